@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use metrics::Histogram;
 use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange};
+use tokio::time::Instant;
 
 /// After this long without a write, the average time of writes is forgotten.
 const WRITE_TIME_KEPT: Duration = Duration::from_secs(60);

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::{DiskCondition, Envelope, LocalMessage, Record};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::environment::NodeStep;
 use crate::failure::Failure;
@@ -358,6 +359,7 @@ impl Queue {
     /// Writes a group and sends the messages that depend on it. If the disk is full, keeps the
     /// group for a retry.
     fn write(&mut self, group: SyncGroup) -> Result<(), LogError> {
+        // Status reports contain this duration, so it must follow virtual time too.
         let begun = Instant::now();
         let written = self.log.append(&group.records);
         self.router.load.add_write(begun.elapsed());

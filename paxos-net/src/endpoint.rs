@@ -495,11 +495,12 @@ fn endpoint_config(secret: &[u8]) -> quinn::EndpointConfig {
 async fn accept(shared: Arc<Shared>) {
     loop {
         tokio::select! {
+            biased;
+            () = shared.client_queues.exceeded.notified() => shared.shorten_queues(),
             incoming = shared.quic.accept() => match incoming {
                 Some(incoming) => admit(&shared, incoming),
                 None => return,
             },
-            () = shared.client_queues.exceeded.notified() => shared.shorten_queues(),
         }
     }
 }

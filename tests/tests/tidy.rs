@@ -130,6 +130,18 @@ fn each_layer_uses_only_lower_layers() {
     }
 }
 
+/// Without `biased`, tokio chooses a branch at random, and a seed would not repeat its trace.
+#[test]
+fn code_that_runs_in_virtual_time_selects_in_a_fixed_order() {
+    for folder in ["paxos-net/src", "paxos-actors/src", "tests/src/virtual_time"] {
+        for path in rust_files(&root().join(folder)) {
+            let text = fs::read_to_string(&path).unwrap();
+            let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");
+            assert!(text.split("select! {").skip(1).all(is_biased), "{}", path.display());
+        }
+    }
+}
+
 /// The modules of `paxos-core`, each with the modules whose names it uses outside its tests.
 fn imports_of_core() -> BTreeMap<String, BTreeSet<String>> {
     let folder = root().join("paxos-core/src");

@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::process::Command;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Position, ReadLevel, TopicFilter};
 use paxos_net::client::Watched;
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
+use paxos_tests::processes::Machine;
 use paxos_tests::simulation::Sum;
 use paxos_tests::virtual_time::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
@@ -52,15 +54,19 @@ fn seeds_pass_all_checks_and_are_reproducible() {
 }
 
 #[test]
-fn another_process_prints_the_same_trace() {
+fn a_slower_machine_prints_the_same_trace() {
     for (seed, codec) in [(5, "codec: Json"), (7, "codec: Binary")] {
-        let run_program = || {
-            let mut program = assert_cmd::Command::cargo_bin("virtual").unwrap();
+        let run_on = |machine: Machine| {
+            let mut program = Command::new(env!("CARGO_BIN_EXE_virtual"));
+            machine.apply(&mut program);
             let output = program.arg(seed.to_string()).output().unwrap();
             assert!(output.status.success());
             String::from_utf8(output.stdout).unwrap()
         };
-        let (one, other) = (run_program(), run_program());
+        let one = run_on(Machine::default());
+        let other = run_on(Machine { clock_step_s: 1, ..Machine::default() });
+        let difference = one.lines().zip(other.lines()).find(|(one, other)| one != other);
+        assert_eq!(difference, None, "seed {seed}");
         assert!(one.contains(codec) && one == other, "seed {seed}: the traces differ");
         let hash = format!("trace hash {:016x} passed", run(seed, Printed::Nothing).hash);
         assert_eq!(one.lines().last(), Some(hash.as_str()));

@@ -15,6 +15,8 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     if (!real) real = dlsym(RTLD_NEXT, "clock_gettime");
     int result = real(clock, now);
     if (clock == CLOCK_REALTIME && result == 0) now->tv_sec += number("TEST_CLOCK_OFFSET_S");
+    static _Atomic long skipped_s;
+    if (clock == CLOCK_MONOTONIC && result == 0) now->tv_sec += skipped_s += number("TEST_CLOCK_STEP_S");
     return result;
 }
 

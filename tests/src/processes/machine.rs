@@ -14,6 +14,8 @@ const SOURCE: &str = include_str!("machine.c");
 pub struct Machine {
     /// The clock is this many seconds ahead.
     pub clock_offset_s: i64,
+    /// The monotonic clock skips this many seconds at each reading, so that all work seems slow.
+    pub clock_step_s: u64,
     /// Every sync of a file takes this many milliseconds longer.
     pub sync_delay_ms: u64,
 }
@@ -28,6 +30,7 @@ impl Machine {
             command
                 .env("LD_PRELOAD", library())
                 .env("TEST_CLOCK_OFFSET_S", self.clock_offset_s.to_string())
+                .env("TEST_CLOCK_STEP_S", self.clock_step_s.to_string())
                 .env("TEST_SYNC_DELAY_MS", self.sync_delay_ms.to_string());
         }
     }
