@@ -40,8 +40,13 @@ fn assert_clean(folder: &Path, nodes: &[u32]) {
 }
 
 /// Runs the demo of an app, and checks that its output contains `parts`. `result` returns the
-/// expected last line for the number in it, which must be at least `minimum`.
-fn check_demo(app: &'static str, parts: &[&str], minimum: u64, result: impl Fn(u64) -> String) {
+/// expected last line for the number in it, which must be at least `minimum`. Returns the output.
+fn check_demo(
+    app: &'static str,
+    parts: &[&str],
+    minimum: u64,
+    result: impl Fn(u64) -> String,
+) -> String {
     let _alone = run_alone();
     let folder = tempfile::tempdir().unwrap();
     let mut demo = demo(app, folder.path());
@@ -56,6 +61,7 @@ fn check_demo(app: &'static str, parts: &[&str], minimum: u64, result: impl Fn(u
         assert!(output.stdout.contains(part), "no {part:?} in {}", output.stdout);
     }
     assert_clean(folder.path(), &nodes);
+    output.stdout
 }
 
 #[test]
@@ -68,10 +74,14 @@ fn the_demo_of_the_counter_prints_its_result_and_cleans_up() {
 
 #[test]
 fn the_demo_of_the_chat_prints_its_result_and_cleans_up() {
-    let parts = ["kill -9 ", "messages continue", "has caught up", "continues at"];
-    check_demo("chat", &parts, 500, |number| {
+    let parts = ["kill -9 ", "messages continue", "has caught up"];
+    let output = check_demo("chat", &parts, 500, |number| {
         format!("said {number}, seen {number} on 3 of 3, lost 0, repeated 0")
     });
+    // A follower reads at the first leader. After a stall, another node may lead and be killed.
+    let first = output.split_once(" leads").unwrap().0.rsplit(' ').next().unwrap();
+    let was_killed = output.contains(&format!("node {first}, the leader"));
+    assert!(!was_killed || output.contains("continues at"), "{output}");
 }
 
 #[test]
