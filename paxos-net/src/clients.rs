@@ -16,6 +16,7 @@ use tracing::debug;
 
 use crate::close::Close;
 use crate::codec::Codec;
+use crate::counts::Counts;
 use crate::endpoint::{ClientPermit, Shared};
 use crate::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, NotQueued, Outbox};
 use crate::half_open::HalfOpen;
@@ -71,7 +72,7 @@ pub(crate) async fn serve(
         identity: identity.into(),
         connection: shared.next_connection(),
         peer: matches!(role, IdentityRole::Peer(_)),
-        replies: client.replies(),
+        replies: client.replies(shared.counts.clone()),
     };
     let replies = caller.replies.clone();
     let reason = serve_requests(&shared, &client, caller, send, reader).await;
@@ -184,9 +185,10 @@ impl ClientConnection {
         }
     }
 
-    fn replies(self: &Arc<Self>) -> Replies {
+    fn replies(self: &Arc<Self>, counts: Arc<Counts>) -> Replies {
         let client = self.clone();
         Replies::to(move |responses| {
+            counts.add_busy(&responses);
             client.requests_done(responses.len());
             client.respond(&responses);
         })

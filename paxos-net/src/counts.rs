@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tracing::{debug, warn};
 
+use crate::protocol::{ClientResponse, Refused, Response};
+
 /// The number of connections, frames and requests that an endpoint has refused or dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EndpointReport {
@@ -20,7 +22,7 @@ pub struct EndpointReport {
     pub incomplete: u64,
     /// Clients that read their responses too slowly.
     pub slow_clients: u64,
-    /// Requests that exceeded the limit of one connection.
+    /// Requests that were answered "busy", by the endpoint or by its node.
     pub busy: u64,
 }
 
@@ -41,6 +43,15 @@ pub(crate) struct Counts {
 pub(crate) struct Count(AtomicU64);
 
 impl Counts {
+    /// Counts the "busy" responses among those of the node.
+    pub(crate) fn add_busy(&self, responses: &[ClientResponse]) {
+        for ClientResponse { response, .. } in responses {
+            if matches!(response, Response::Refused(Refused::Busy)) {
+                self.busy.add();
+            }
+        }
+    }
+
     pub(crate) fn report(&self) -> EndpointReport {
         EndpointReport {
             handshakes_refused: self.handshakes_refused.read(),

@@ -144,7 +144,7 @@ pub(crate) struct Shared {
     verifier: watch::Sender<Verifier>,
     /// The certificate of this node.
     certificate: Mutex<CertificateReport>,
-    pub(crate) counts: Counts,
+    pub(crate) counts: Arc<Counts>,
     pub(crate) network: Network,
     /// The incarnation in which each peer connected last.
     incarnations: Mutex<BTreeMap<NodeId, u64>>,
@@ -218,7 +218,7 @@ impl Endpoint {
             dialing: Mutex::new(dialing),
             verifier: watch::Sender::new(tls::verifier(&config.credentials)?),
             certificate: Mutex::new(config.credentials.report()),
-            counts: Counts::default(),
+            counts: Arc::default(),
             network: network.clone(),
             peers: Mutex::default(),
             incarnations: Mutex::default(),

@@ -106,6 +106,21 @@ async fn a_client_sends_few_large_requests_at_a_time() {
 }
 
 #[tokio::test]
+async fn busy_responses_of_the_node_are_counted() {
+    let world = World::new();
+    let stub = Stub::new(1);
+    *stub.behavior.lock() = Behavior::Hold;
+    let endpoint = world.endpoint(&stub);
+    let client = world.client(&[(1, &endpoint)]);
+    tokio::spawn(async move { client.open().await });
+    until("the request has arrived", || !stub.held.lock().is_empty()).await;
+    let (caller, request) = stub.held.lock().remove(0);
+    let response = Response::Refused(Refused::Busy);
+    caller.replies.send(vec![ClientResponse { id: request.id, leader: None, response }]);
+    assert_eq!(endpoint.report().busy, 1);
+}
+
+#[tokio::test]
 async fn statuses_include_unreachable_nodes() {
     let world = World::new();
     let (_stubs, mut endpoints) = three_nodes(&world);

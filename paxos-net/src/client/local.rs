@@ -81,7 +81,9 @@ impl LocalNode {
     /// Connects to the node. It answers to `calls`.
     pub(super) fn connect(&self, calls: &Arc<Calls>) -> LocalConnection {
         let calls = Arc::downgrade(calls);
+        let counts = self.endpoint().map(|endpoint| endpoint.counts.clone()).unwrap_or_default();
         let replies = Replies::to(move |responses| {
+            counts.add_busy(&responses);
             if let Some(calls) = calls.upgrade() {
                 responses.into_iter().for_each(|response| calls.complete(response));
             }
