@@ -1,7 +1,8 @@
-//! A bank inside an actix-web application: `bank CLUSTER_FILE NODE HTTP_ADDRESS`, once for each
-//! node. `init` in `kv.rs` shows how to create the cluster.
+//! A bank inside an actix-web application. Run it with `cargo run --example bank --`:
 //!
 //! ```text
+//! bank init D 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! bank serve D/cluster.toml 1 127.0.0.1:8080    # the same with nodes 2 and 3, on other ports
 //! curl -X PUT http://127.0.0.1:8080/payments/p1 -H 'Content-Type: application/json' \
 //!   -d '{"from":"ada","to":"bob","amount":30}'
 //! curl http://127.0.0.1:8080/accounts/bob
@@ -10,8 +11,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use actix_web::web::{Bytes, Data, get, put};
-use actix_web::{App, HttpResponse, HttpServer, error, web};
-use paxos_actors::{Client, Context, IdempotencyKey, Node, NodeId, ReadLevel, StateMachine};
+use actix_web::{App, HttpResponse, HttpServer, web};
+use paxos_actors::http::HttpError;
+use paxos_actors::{
+    Client, Context, IdempotencyKey, InitOptions, Node, NodeId, ReadLevel, StateMachine, init,
+};
 use serde::{Deserialize, Serialize};
 
 /// The balance of each account.
@@ -60,10 +64,10 @@ async fn balance(
     account: web::Path<String>,
 ) -> actix_web::Result<HttpResponse> {
     let read = client.query_as::<Bank>(&account, ReadLevel::Linearizable).await;
-    Ok(HttpResponse::Ok().json(read.map_err(error::ErrorServiceUnavailable)?.answer))
+    Ok(HttpResponse::Ok().json(read.map_err(HttpError::from)?.answer))
 }
 
-/// The id in the path makes it safe to repeat a payment, also at another node.
+/// The id in the path makes it safe to repeat a payment within an hour, also at another node.
 async fn pay(
     client: Data<Client>,
     id: web::Path<String>,
@@ -71,11 +75,8 @@ async fn pay(
 ) -> actix_web::Result<HttpResponse> {
     let payment = serde_json::from_slice(&body)?;
     let key = IdempotencyKey::new(&id, &body);
-    match client.execute_once_as::<Bank>(key, &payment).await {
-        Ok(Ok(rest)) => Ok(HttpResponse::Ok().json(rest)),
-        Ok(Err(why)) => Err(error::ErrorConflict(why)),
-        Err(unavailable) => Err(error::ErrorServiceUnavailable(unavailable)),
-    }
+    let paid = client.execute_once_as::<Bank>(key, &payment).await.map_err(HttpError::from)?;
+    Ok(HttpResponse::Ok().json(paid.map_err(|why| HttpError::rejected(&why))?))
 }
 
 /// Runs a node and a web server until one of them stops.
@@ -100,8 +101,13 @@ pub async fn run(cluster_file: &Path, node: u64, address: &str) -> anyhow::Resul
 #[actix_rt::main]
 async fn main() -> anyhow::Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let [cluster_file, node, address] = &words[..] else {
-        anyhow::bail!("usage: bank CLUSTER_FILE NODE HTTP_ADDRESS");
-    };
-    run(cluster_file.as_ref(), node.parse()?, address).await
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["init", folder, addresses] => {
+            let addresses = addresses.split(',').map(String::from).collect();
+            init::<Bank>(&InitOptions::new(folder, addresses))?;
+            Ok(())
+        }
+        ["serve", file, node, address] => run(file.as_ref(), node.parse()?, address).await,
+        _ => anyhow::bail!("init DIR A1,A2,A3 | serve CLUSTER_FILE NODE HTTP_ADDRESS"),
+    }
 }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 600;
 const COLUMNS_MAX: usize = 100;
-const EXAMPLE_LINES_MAX: usize = 65;
 
 /// Allowed files and folders at the top level, in addition to dotfiles.
 const TOP: [&str; 14] = [
@@ -358,10 +357,15 @@ fn the_top_level_contains_only_known_files() {
 }
 
 #[test]
-fn the_example_service_is_short() {
-    let example = root().join("paxos-actors/examples/kv.rs");
-    let lines = fs::read_to_string(example).unwrap().lines().count();
-    assert!(lines <= EXAMPLE_LINES_MAX, "{lines} lines");
+fn the_readme_and_the_examples_are_short() {
+    for (file, limit) in [
+        ("README.md", 150),
+        ("paxos-actors/examples/kv.rs", 65),
+        ("paxos-actors/examples/bank.rs", 119),
+    ] {
+        let lines = fs::read_to_string(root().join(file)).unwrap().lines().count();
+        assert!(lines <= limit, "{file} has {lines} lines");
+    }
 }
 
 /// The ids in the first column of `tests/FAULTS.md`.
