@@ -12,7 +12,7 @@ const newRoom = element("button", { type: "button" }, "New room");
 const messages = element("div", { id: "messages-of-room", className: "messages", tabIndex: 0 });
 messages.setAttribute("role", "log");
 messages.setAttribute("aria-label", "Messages");
-const author = element("input", { id: "author", size: 10, required: true, maxLength: 64 });
+const author = element("input", { id: "author", size: 10, required: true, maxLength: 32 });
 const text = element("input", { id: "text", required: true, autocomplete: "off" });
 const problem = element("p", { className: "wide" });
 problem.setAttribute("role", "alert");
@@ -21,7 +21,9 @@ text.style.flex = "1 1 10rem";
 
 let room = recall("room") || "tea";
 let stream = null;
+let retry = null; // The timer of the next attempt to load or follow the room.
 let first = 0; // The number of the oldest message shown.
+let last = null; // The number of the newest message shown, once the room is loaded.
 let oldest = 0; // The number of the oldest message in the room.
 let isLoading = false;
 let openings = 0;
@@ -41,30 +43,49 @@ const path = () => `/v1/rooms/${encodeURIComponent(room)}/messages`;
 async function open() {
   openings += 1;
   const opening = openings;
+  last = null;
   stream?.close();
+  clearTimeout(retry);
   messages.replaceChildren();
   remember("room", room);
-  let page = null;
-  while (page === null) {
-    page = await get(`${path()}?limit=${PAGE_SIZE}&read=stale`).catch(() => null);
-    if (page === null) await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
-    if (opening !== openings) return;
+  const page = await get(`${path()}?limit=${PAGE_SIZE}&read=stale`).catch((error) => error);
+  if (opening !== openings) return;
+  if (page instanceof Error) {
+    problem.textContent = page.message;
+    if (page.status !== 400) retry = setTimeout(open, RETRY_DELAY_MS);
+    return;
   }
+  problem.textContent = "";
   messages.append(...page.messages.map(line));
   messages.scrollTop = messages.scrollHeight;
   first = page.messages[0]?.seq ?? page.last + 1;
   oldest = page.first;
-  // After a lost connection, the browser continues with the last message that it has received.
-  stream = new EventSource(`${path()}?follow&after=${page.last}`);
+  last = page.last;
+  follow();
+}
+
+// Replaces the stream of new messages. A browser allows few connections to a server, so hidden pages
+// have none.
+function follow() {
+  stream?.close();
+  clearTimeout(retry);
+  if (document.hidden) return;
+  stream = new EventSource(`${path()}?follow&after=${last}`);
   stream.onmessage = (event) => {
+    last = Number(event.lastEventId);
     const isAtEnd = messages.scrollHeight - messages.scrollTop - messages.clientHeight < NEAR_EDGE_PX;
     messages.append(line(JSON.parse(event.data)));
     if (isAtEnd) messages.scrollTop = messages.scrollHeight;
   };
+  // The browser does not reconnect by itself after a refusal.
+  stream.onerror = () => {
+    stream.close();
+    retry = setTimeout(follow, RETRY_DELAY_MS);
+  };
 }
 
 async function loadOlder() {
-  if (isLoading || messages.scrollTop > NEAR_EDGE_PX || first <= Math.max(1, oldest)) return;
+  if (isLoading || last === null || messages.scrollTop > NEAR_EDGE_PX || first <= Math.max(1, oldest)) return;
   isLoading = true;
   try {
     const opening = openings;
@@ -131,6 +152,7 @@ author.oninput = () => {
 text.value = recall("draft");
 author.value = recall("name") || "guest";
 messages.onscroll = () => loadOlder().catch(() => {});
+document.addEventListener("visibilitychange", () => last !== null && follow());
 rooms.onchange = () => enter(rooms.value);
 newRoom.onclick = () => {
   const name = prompt("Name of the room");

@@ -1,7 +1,7 @@
 // The page of a node: shows the live state of the cluster, and moves to another node if this one fails.
 // Scripts of services import the exported functions from "/page/0.js".
 
-const { service, node, token } = document.querySelector("meta[name=server]").dataset;
+const { node, token } = document.querySelector("meta[name=server]").dataset;
 
 // The node that serves this page.
 export const me = Number(node);
@@ -67,7 +67,7 @@ export async function send(method, path, body = {}, key = crypto.randomUUID()) {
 
 async function answerOf(response) {
   const answer = await response.json();
-  if (!response.ok) throw new Error(answer.error);
+  if (!response.ok) throw Object.assign(new Error(answer.error), { status: response.status });
   return answer;
 }
 
@@ -99,7 +99,8 @@ let isLeaving = false;
 function connect() {
   lastEvent = Date.now();
   stream = new EventSource("/v1/status?follow");
-  stream.onerror = () => leave(`Node ${me} does not answer.`);
+  // If the node has refused the stream, the timer below moves the page. That limits the rate of moves.
+  stream.onerror = () => lastState && leave(`Node ${me} does not answer.`);
   stream.onmessage = (event) => {
     lastEvent = Date.now();
     const state = JSON.parse(event.data);

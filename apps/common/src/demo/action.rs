@@ -52,15 +52,15 @@ impl DemoAction {
             }
             ActionKind::Restart => restart(children, node).await,
             ActionKind::Policy => switch_policy(children).await,
-            ActionKind::Kill => harm(children, node, Signal::KILL, "killed").await,
-            ActionKind::Pause => harm(children, node, Signal::STOP, "paused").await,
-            ActionKind::CutOff => harm(children, node, Signal::USR1, "cut off").await,
+            ActionKind::Kill => inject(children, node, Signal::KILL, "killed").await,
+            ActionKind::Pause => inject(children, node, Signal::STOP, "paused").await,
+            ActionKind::CutOff => inject(children, node, Signal::USR1, "cut off").await,
         }
     }
 }
 
 /// Sends a signal to a node, or to the leader. `done` describes the effect.
-async fn harm(
+async fn inject(
     children: &mut Children,
     node: Option<NodeId>,
     signal: Signal,
