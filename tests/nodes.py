@@ -50,14 +50,19 @@ def info(text):
     print(text, flush=True)
 
 
+def require(condition, description):
+    if not condition:
+        raise Failed(description)
+
+
 def require_command(command, package):
     """Installs a missing system command if possible. Skips the test otherwise."""
     if shutil.which(command):
         return
     if os.geteuid() == 0 and shutil.which("apt-get"):
-        line = ["apt-get", "install", "-y", "-q", package]
         try:
-            subprocess.run(line, stdout=sys.stderr, stderr=sys.stderr, timeout=120, check=False)
+            for words in (["update"], ["install", "-y", "--no-install-recommends", package]):
+                subprocess.run(["apt-get", "-q", *words], stdout=sys.stderr, timeout=300, check=False)
         except subprocess.TimeoutExpired:
             pass
     if not shutil.which(command):
@@ -120,15 +125,19 @@ def main(test):
 class Cluster:
     """A cluster whose nodes are child processes."""
 
-    def __init__(self, binary, folder, nodes=3, http=False, **settings):
-        """With `http`, each node serves HTTP on its address, too."""
+    def __init__(self, binary, folder, nodes=3, http=False, last_is=None, **settings):
+        """With `http`, each node serves HTTP on its address, too. `last_is` is an option of `init` that
+        gives the last node another role, such as --witnesses."""
         self.binary, self.folder = str(Path(binary).resolve()), folder
         self.addresses = free_addresses(nodes)
         self.file = folder / "cluster.toml"
-        self.nodes, self.http = range(1, nodes + 1), http
+        self.nodes = range(1, nodes + 1)
+        self.http = dict(zip(self.nodes, self.addresses)) if http else {}
         self.running = {}
         self.node_folders = {node: folder / f"node-{node}" for node in self.nodes}
-        line = [self.binary, "init", "--nodes", ",".join(self.addresses), "--dir", str(folder)]
+        voters = self.addresses[:-1] if last_is else self.addresses
+        line = [self.binary, "init", "--nodes", ",".join(voters), "--dir", str(folder)]
+        line += [last_is, self.addresses[-1]] if last_is else []
         subprocess.run(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
         text = self.file.read_text()
         for name, value in settings.items():
@@ -147,7 +156,7 @@ class Cluster:
         strace."""
         line = [*wrapper, self.binary, "serve", "--cluster", str(self.file), "--node", str(node)]
         line += ["--identity", str(self.node_folders[node]), "--until-stdin-closes"]
-        line += ["--http", self.addresses[node - 1]] if self.http else []
+        line += ["--http", self.http[node]] if self.http else []
         log = open(self.folder / f"node-{node}.log", "ab")
         # A new process group, so that the wrapper is killed together with the node.
         process = subprocess.Popen(

@@ -33,6 +33,8 @@ pub struct Load {
     pub creating_snapshot: AtomicBool,
     /// A snapshot is being written. A log without space then leaves the remaining space to it.
     pub saving: AtomicBool,
+    /// When this process last stored a snapshot.
+    pub snapshot_stored: Mutex<Option<Instant>>,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,
     /// Messages dropped because a queue or the disk was full.

@@ -203,10 +203,10 @@ impl<S: StateMachine> Node<S> {
         let (http, routes, folder) = (config.http, config.routes.clone(), config.folder.clone());
         let mut node = Self::start_on(environment, config)?;
         if let Some(address) = http {
-            let endpoint = node.endpoint.local_node("");
-            let parts = (node.actors.router.clone(), &node.client, endpoint);
-            let (service, files) = (ServiceCalls::of::<S>(), (&*folder, &credentials));
-            match http::Server::start(service, parts, (address, routes), files) {
+            let (service, folder, credentials) = (ServiceCalls::of::<S>(), &folder, &credentials);
+            let config = http::ServerConfig { address, service, routes, folder, credentials };
+            let (router, endpoint) = (node.actors.router.clone(), node.endpoint.local_node(""));
+            match http::Server::start(config, router, &node.client, endpoint) {
                 Ok(server) => {
                     let url = server.url(&host);
                     writeln!(node.graph, "  {:<12}{url}", "http").ok();

@@ -17,6 +17,7 @@ use paxos_core::{
 
 use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response};
+use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::log::{ChunkResult, Snapshots};
@@ -228,6 +229,7 @@ impl<S: StateMachine> SnapshotStore<S> {
     }
 
     fn report_stored(&self) {
+        *self.router.load.snapshot_stored.lock() = Some(Instant::now());
         self.router.send_local(LocalMessage::SnapshotsStored {
             snapshots: self.snapshots.stored().to_vec(),
         });

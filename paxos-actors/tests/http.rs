@@ -8,7 +8,7 @@ mod bank;
 mod sum;
 mod support;
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use sum::Sum;
 use support::addresses;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 const LOCAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 
@@ -94,12 +95,16 @@ impl Cluster {
         self.send(node, "POST /v1/command", &headers, &by.to_string()).await
     }
 
-    /// Adds 1 at the second node until the sum is at least `sum`.
-    async fn add_until(&self, sum: u64) {
-        let reply = |body: String| {
-            body.trim_matches(|c: char| !c.is_ascii_digit()).rsplit(':').next()?.parse().ok()
-        };
-        while reply(self.add(2, 1, "").await.1).is_none_or(|reply: u64| reply < sum) {}
+    /// The first events of the stream of sums at a node, each as its id and its content.
+    async fn events(&self, node: usize, headers: &str, count: usize) -> Vec<(String, String)> {
+        let mut stream = TcpStream::connect(self.address(node)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(stream, "GET /sum HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").unwrap();
+        let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+        let mut field =
+            move |name| lines.find_map(|line| Some(line.strip_prefix(name)?.to_owned())).unwrap();
+        let read = move || (0..count).map(|_| (field("id: "), field("data: "))).collect();
+        spawn_blocking(read).await.unwrap()
     }
 
     async fn stop(self) {
@@ -153,38 +158,20 @@ async fn a_request_with_an_idempotency_key_runs_once_at_all_nodes() {
 
 #[actix_rt::test]
 async fn a_stream_continues_at_another_node_without_gap_or_repeat() {
-    let cluster = Cluster::start().await;
-    cluster.add(1, 1, "").await;
-    // Streams end when the node stops.
-    let address = cluster.address(1);
-    let stream = |address, headers: &str| {
-        send_raw(address, format!("GET /sum HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"))
-    };
-    let first = actix_rt::spawn(stream(address, "Connection: close\r\n"));
-    let mut cluster = cluster;
-    let ids = |text: &str| -> Vec<String> {
-        text.lines().filter_map(|line| Some(line.strip_prefix("id: ")?.to_owned())).collect()
-    };
-    let sums = |text: &str| -> Vec<u64> {
-        let value = |line: &str| {
-            line.strip_prefix(r#"data: {"v":1,"sum":"#)?.strip_suffix('}')?.parse().ok()
-        };
-        text.lines().filter_map(value).collect()
-    };
-    // The stream may start at any of these sums.
-    cluster.add_until(40).await;
+    let mut cluster = Cluster::start().await;
+    let (mut last, current) = cluster.events(1, "", 1).await.remove(0);
+    assert_eq!(current, r#"{"v":1,"sum":0}"#);
+    for _ in 0..20 {
+        assert_eq!(cluster.add(2, 1, "").await.0, 200);
+    }
     cluster.nodes.remove(0).stop().await;
-    let (status, first) = first.await.unwrap();
-    assert_eq!(status, 200);
-    let (seen, last) = (sums(&first), ids(&first).pop().unwrap());
-    assert!(seen.windows(2).all(|pair| pair[1] == pair[0] + 1), "{seen:?}");
-    let headers = format!("Connection: close\r\nLast-Event-ID: {last}\r\n");
-    let second = actix_rt::spawn(stream(cluster.address(1), &headers));
-    cluster.add_until(60).await;
-    cluster.nodes.remove(0).stop().await;
-    let seen_later = sums(&second.await.unwrap().1);
-    assert_eq!(seen_later.first(), Some(&(seen.last().unwrap() + 1)));
-    assert!(seen_later.windows(2).all(|pair| pair[1] == pair[0] + 1), "{seen_later:?}");
+    for (node, first) in [(1, 1), (2, 11)] {
+        let events = cluster.events(node, &format!("Last-Event-ID: {last}\r\n"), 10).await;
+        for (sum, (id, content)) in (first..).zip(events) {
+            assert_eq!(content, format!(r#"{{"v":1,"sum":{sum}}}"#));
+            last = id;
+        }
+    }
     let (status, body) = cluster.send(1, "GET /sum", "Last-Event-ID: x\r\n", "").await;
     assert!(status == 400 && body.contains("not the id of an event"), "{body}");
     cluster.stop().await;
@@ -199,7 +186,7 @@ async fn sec20_other_sites_cannot_use_the_browser_of_a_user() {
     assert!(status == 403 && body.contains("only from the page of this server"), "{body}");
     let headers = format!("Host: {address}\r\nOrigin: http://{address}\r\n");
     assert_eq!(cluster.add(1, 1, &headers).await.0, 403, "the token of the page is missing");
-    // A form of another site cannot have the type of JSON without a question of the browser.
+    // A form of another site cannot have the type of JSON without a preflight request.
     let form = "Content-Type: text/plain\r\n";
     assert_eq!(cluster.send(1, "POST /v1/command", form, "1").await.0, 415);
     let question = "Origin: http://evil.example\r\nAccess-Control-Request-Method: POST\r\n";
@@ -220,7 +207,7 @@ async fn sec21_invalid_requests_get_a_clear_error() {
     let large = "1".repeat(BODY_MAX + 1);
     assert_eq!(cluster.send(1, "POST /v1/command", json, &large).await.0, 413);
     for (body, words) in
-        [("{", "EOF"), ("-1", "integer"), ("", "invalid type: map"), ("1 2", "trailing")]
+        [(" ", "EOF"), ("-1", "integer"), ("", "invalid type: map"), ("1 2", "trailing")]
     {
         let (status, error) = cluster.send(1, "POST /v1/command", json, body).await;
         assert!(status == 400 && error.contains(words), "{body}: {error}");
@@ -258,10 +245,29 @@ async fn a_node_without_quorum_is_alive_but_not_ready() {
 }
 
 #[actix_rt::test]
+async fn a_dropped_node_closes_its_http_port() {
+    let mut cluster = Cluster::start().await;
+    let address = cluster.address(3);
+    drop(cluster.nodes.pop());
+    let request = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let closed = async { while send_raw(address, request.to_owned()).await.0 != 0 {} };
+    timeout(TIMEOUT, closed).await.unwrap();
+    cluster.stop().await;
+}
+
+#[actix_rt::test]
 async fn status_and_page_describe_the_whole_cluster() {
     let cluster = Cluster::start().await;
-    let (status, body) = cluster.send(2, "GET /v1/status", "", "").await;
-    assert_eq!(status, 200);
+    let complete = async {
+        loop {
+            let (_, body) = cluster.send(2, "GET /v1/status", "", "").await;
+            let count = |state| body.matches(&format!(r#""state":"{state}""#)).count();
+            if (count("leads"), count("voter")) == (1, 2) {
+                return body;
+            }
+        }
+    };
+    let body = timeout(TIMEOUT, complete).await.unwrap();
     let state: serde_json::Value = serde_json::from_str(&body).unwrap();
     let leader = state["leader"].as_u64().unwrap();
     let nodes = state["nodes"].as_array().unwrap();
@@ -280,7 +286,9 @@ async fn status_and_page_describe_the_whole_cluster() {
     assert_eq!(cluster.send(2, "GET /page/9.js", "", "").await.0, 404);
     let origin = format!("http://{}", cluster.address(2));
     let host = cluster.address(2);
-    for (token, expected) in [(token, 200), ("wrong", 403)] {
+    for (origin, token, expected) in
+        [(&*origin, token, 200), (&origin, "wrong", 403), ("http://evil.example", token, 403)]
+    {
         let headers = format!("Host: {host}\r\nOrigin: {origin}\r\nX-Page-Token: {token}\r\n");
         assert_eq!(cluster.add(2, 1, &headers).await.0, expected, "{token}");
     }
@@ -325,7 +333,7 @@ async fn the_bank_example_pays_once_at_any_node() {
         let paid = loop {
             // There may be no web server or no leader yet.
             match send_raw(address, text.clone()).await {
-                (0 | 503, _) => {}
+                (0 | 429 | 503 | 504, _) => {}
                 answer => break answer,
             }
         };

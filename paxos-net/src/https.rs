@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
@@ -10,17 +9,28 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use tokio::sync::watch;
 
 use crate::credentials::Credentials;
+use crate::identity::Identity;
 use crate::tls::{self, TlsError, Verifier};
 
 /// The certificate of an HTTPS server, and the authorities and revocations for its clients. All can
 /// be replaced while the server runs.
 #[derive(Debug)]
 pub struct HttpsCertificate {
-    current: RwLock<(Arc<CertifiedKey>, Verifier)>,
+    current: watch::Sender<(Arc<CertifiedKey>, Verifier)>,
     /// Whether clients without a certificate may connect.
     allow_anonymous: bool,
+}
+
+/// A connected client with a certificate, which may be revoked after the handshake.
+#[derive(Clone, Debug)]
+pub struct HttpsClient {
+    identity: Identity,
+    certificate: CertificateDer<'static>,
+    server: watch::Receiver<(Arc<CertifiedKey>, Verifier)>,
+    is_trusted: bool,
 }
 
 impl HttpsCertificate {
@@ -30,16 +40,17 @@ impl HttpsCertificate {
     /// # Errors
     /// See [`TlsError`].
     pub fn new(credentials: &Credentials, allow_anonymous: bool) -> Result<Arc<Self>, TlsError> {
-        let current = RwLock::new(load(credentials)?);
+        let current = watch::Sender::new(load(credentials)?);
         Ok(Arc::new(HttpsCertificate { current, allow_anonymous }))
     }
 
-    /// Uses other credentials for all new connections. Open connections continue.
+    /// Uses other credentials for all new connections. An [`HttpsClient`] of an open connection
+    /// is checked again.
     ///
     /// # Errors
     /// [`TlsError`] if they cannot be used. The old ones then stay in use.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), TlsError> {
-        *self.current.write() = load(credentials)?;
+        self.current.send_replace(load(credentials)?);
         Ok(())
     }
 
@@ -58,8 +69,39 @@ impl HttpsCertificate {
         Ok(config)
     }
 
+    /// The client that has shown this certificate in its handshake. `None` if it has no identity.
+    pub fn client(&self, certificate: &CertificateDer<'static>) -> Option<HttpsClient> {
+        let identity = Identity::of_certificate(certificate).ok()?;
+        let mut server = self.current.subscribe();
+        // The credentials may have been replaced during the handshake.
+        server.mark_changed();
+        Some(HttpsClient { identity, certificate: certificate.clone(), server, is_trusted: false })
+    }
+
     fn verifier(&self) -> Verifier {
-        self.current.read().1.clone()
+        self.current.borrow().1.clone()
+    }
+}
+
+impl HttpsClient {
+    /// The identity in the certificate.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Whether the current credentials of the server accept the certificate.
+    pub fn is_trusted(&mut self) -> bool {
+        let server = self.server.borrow_and_update();
+        if server.has_changed() {
+            let verified = server.1.verify_client_cert(&self.certificate, &[], UnixTime::now());
+            self.is_trusted = verified.is_ok();
+        }
+        self.is_trusted
+    }
+
+    /// Waits until the server no longer accepts the certificate, or is dropped.
+    pub async fn revoked(&mut self) {
+        while self.is_trusted() && self.server.clone().changed().await.is_ok() {}
     }
 }
 
@@ -71,7 +113,7 @@ fn load(credentials: &Credentials) -> Result<(Arc<CertifiedKey>, Verifier), TlsE
 
 impl ResolvesServerCert for HttpsCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current.read().0.clone())
+        Some(self.current.borrow().0.clone())
     }
 }
 
@@ -120,7 +162,7 @@ impl ClientCertVerifier for HttpsCertificate {
 mod tests {
     use super::*;
     use crate::authority::Authority;
-    use crate::identity::{Identity, server_name};
+    use crate::identity::server_name;
     use paxos_core::{ClusterId, NodeId};
     use rustls::{ClientConnection, ServerConnection};
 

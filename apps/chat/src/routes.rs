@@ -15,7 +15,7 @@ use utoipa::{IntoParams, OpenApi, ToSchema};
 use chat::client::{history, rooms};
 use chat::cursor::{Cursor, RoomUpdate};
 use chat::follower::{read, watch};
-use chat::machine::{ChatEvent, check_name};
+use chat::machine::{ChatError, ChatEvent, check_name};
 use chat::message::Line;
 use chat::room::{PAGE_MESSAGES_MAX, Span};
 use chat::{Chat, Command};
@@ -59,7 +59,7 @@ struct Messages {
     #[serde(default)]
     #[param(value_type = Option<String>)]
     read: ReadLevel,
-    /// Only messages with smaller numbers, newest first in the page.
+    /// Only messages with smaller numbers.
     before: Option<u64>,
     /// Only messages with greater numbers.
     after: Option<u64>,
@@ -105,9 +105,11 @@ async fn say(
     let Say { name, text } = body.0;
     let (room, node, line) = (room.into_inner(), caller.node(), Line::now(text));
     let command = Command::SayByHttp { room: room.clone(), name, node, line };
-    let said = caller.execute::<Chat>(&command).await?;
-    let seq = said.map_err(|error| HttpError::invalid(error.to_string()))?.last;
-    Ok(answer(Numbered { room: &room, seq }))
+    match caller.execute::<Chat>(&command).await? {
+        Ok(said) => Ok(answer(Numbered { room: &room, seq: said.last })),
+        Err(error @ ChatError::TooMany) => Err(HttpError::rejected(&error)),
+        Err(error) => Err(HttpError::invalid(error.to_string())),
+    }
 }
 
 /// The newest messages before an id, or the oldest after one. With `?follow`, all messages after
@@ -149,7 +151,7 @@ async fn messages(
     };
     let client = caller.client().clone();
     let watcher = watch(&client, &room, paxos_core::Slot(0));
-    let cursor = Cursor::before(after + 1);
+    let cursor = Cursor::before(after.saturating_add(1));
     let stream = RoomStream { client, room, cursor, watcher, updates: VecDeque::new() };
     caller.stream(stream, RoomStream::next)
 }

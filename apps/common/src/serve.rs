@@ -13,6 +13,7 @@ use clap::Args;
 use paxos_actors::http::Routes;
 use paxos_actors::{Failure, Node, NodeConfig};
 use paxos_core::StateMachine;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -62,6 +63,9 @@ impl ServeCommand {
         // commands.
         #[cfg(target_os = "linux")]
         nix::sys::prctl::set_thp_disable(true).ok();
+        // The usual soft limit of 1,024 files allows few HTTP connections.
+        let files = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).ok();
         let mut config = self.node.config()?;
         config.bind = self.bind;
         config.http = self.http.or(config.http);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
 use actix_web::web::{Path, Query, ServiceConfig, delete, get, post, put};
 use paxos_actors::http::{
     HttpCaller, HttpError, JsonBody, ReadParameter, Routes, WithSource, answer, answer_from,
@@ -11,7 +12,6 @@ use paxos_core::{ReadLevel, TopicFilter, parse_duration};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use lock::client::AcquireError;
 use lock::event::{LockEvent, lock_topic};
 use lock::locks::is_name;
 use lock::{
@@ -93,16 +93,15 @@ async fn acquire(
     };
     let if_held = if body.wait { IfHeld::Wait } else { IfHeld::Return };
     let (mode, start) = (body.mode, None);
-    // A repeated request for the lock has no further effect, so it needs no key.
-    let locks = LockClient::new(caller.client().clone());
     let request = Command::Acquire { session, name: name.clone(), mode, if_held, start };
-    let (token, place) = match locks.run(&request).await.map_err(error)? {
-        Done::State(LockState::Held(token)) => (Some(token), None),
-        Done::State(LockState::Waiting(place)) => (None, Some(place)),
-        _ => {
+    let (token, place) = match caller.execute::<LockService>(&request).await? {
+        Ok(Done::State(LockState::Held(token))) => (Some(token), None),
+        Ok(Done::State(LockState::Waiting(place))) => (None, Some(place)),
+        refused => {
             if body.session.is_none() {
-                locks.close(session).await.ok();
+                run(&caller, &Command::Close { session }).await.ok();
             }
+            refused.map_err(error)?;
             return Err(HttpError::rejected(&format!("{name} is held by another client")));
         }
     };
@@ -115,10 +114,9 @@ async fn open(caller: &HttpCaller, body: &Acquire) -> Result<LockSession, HttpEr
     let command = body.command.clone();
     let client = ClientInfo { host, user: String::new(), process: 0, command };
     let times = SessionTimes { ttl, grace: Duration::ZERO };
-    match caller.execute::<LockService>(&Command::Open { times, client }).await? {
-        Ok(Done::Opened(session)) => Ok(session),
-        Ok(_) => Err(HttpError::invalid("the answer does not match the command")),
-        Err(rejection) => Err(error(rejection.into())),
+    match run(caller, &Command::Open { times, client }).await? {
+        Done::Opened(session) => Ok(session),
+        _ => Err(HttpError::invalid("the answer does not match the command")),
     }
 }
 
@@ -130,7 +128,7 @@ async fn open(caller: &HttpCaller, body: &Acquire) -> Result<LockSession, HttpEr
     responses((status = 200))
 )]
 async fn renew(caller: HttpCaller, session: Path<LockSession>) -> Result<HttpResponse, HttpError> {
-    LockClient::new(caller.client().clone()).renew(*session).await.map_err(error)?;
+    run(&caller, &Command::Renew { session: *session }).await?;
     Ok(done(*session))
 }
 
@@ -142,7 +140,7 @@ async fn renew(caller: HttpCaller, session: Path<LockSession>) -> Result<HttpRes
     responses((status = 200))
 )]
 async fn close(caller: HttpCaller, session: Path<LockSession>) -> Result<HttpResponse, HttpError> {
-    LockClient::new(caller.client().clone()).close(*session).await.map_err(error)?;
+    run(&caller, &Command::Close { session: *session }).await?;
     Ok(done(*session))
 }
 
@@ -245,12 +243,16 @@ fn check(name: Path<String>) -> Result<String, HttpError> {
     }
 }
 
-fn error(error: AcquireError) -> HttpError {
+async fn run(caller: &HttpCaller, command: &Command) -> Result<Done, HttpError> {
+    caller.execute::<LockService>(command).await?.map_err(error)
+}
+
+fn error(error: LockServiceError) -> HttpError {
     match error {
-        AcquireError::Client(error) => error.into(),
-        AcquireError::Refused(LockServiceError::NotYours { .. }) => {
-            HttpError::new(actix_web::http::StatusCode::FORBIDDEN, error.to_string())
+        LockServiceError::NotYours { .. } => {
+            HttpError::new(StatusCode::FORBIDDEN, error.to_string())
         }
+        LockServiceError::BadTimes => HttpError::invalid(error.to_string()),
         error => HttpError::rejected(&error),
     }
 }

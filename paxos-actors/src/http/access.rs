@@ -11,22 +11,20 @@
 //! - No answer allows other sites to read it (there are no CORS headers).
 
 use std::any::Any;
+use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use actix_tls::accept::rustls_0_23::TlsStream;
-use actix_web::body::BoxBody;
-use actix_web::dev::{Extensions, ServiceRequest, ServiceResponse};
+use actix_web::dev::{Extensions, ServiceRequest};
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
-use actix_web::middleware::Next;
 use actix_web::rt::net::TcpStream;
-use actix_web::web;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use paxos_net::Identity;
+use paxos_net::https::{HttpsCertificate, HttpsClient};
 
-use super::{HttpError, ServerState};
+use super::HttpError;
 
 /// The identity of all callers without a client certificate. It is the same at every node, so that
 /// a caller can repeat a request at another one.
@@ -51,9 +49,8 @@ pub(super) struct Access {
     page_token: String,
 }
 
-/// The identity in the client certificate of a connection.
-#[derive(Clone)]
-pub(super) struct CertifiedIdentity(pub(super) String);
+/// The client of a connection, if it has shown a certificate.
+pub(super) type CertifiedClient = RefCell<HttpsClient>;
 
 impl Access {
     /// The rules for a server on this address.
@@ -87,8 +84,8 @@ impl Access {
         self.token.is_some()
     }
 
-    /// Checks a request, except for its certificate.
-    fn check(&self, request: &ServiceRequest) -> Result<(), HttpError> {
+    /// Refuses requests that the rules do not allow.
+    pub(super) fn check(&self, request: &ServiceRequest) -> Result<(), HttpError> {
         let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = header(HOST).unwrap_or_default();
         if self.is_local && !names_this_host(host) {
@@ -96,7 +93,11 @@ impl Access {
                 "{host:?} is not a name of this host: use localhost or 127.0.0.1"
             )));
         }
-        if !self.is_local && request.conn_data::<CertifiedIdentity>().is_none() {
+        if let Some(client) = request.conn_data::<CertifiedClient>() {
+            if !client.borrow_mut().is_trusted() {
+                return Err(HttpError::revoked());
+            }
+        } else if !self.is_local {
             let sent = header(AUTHORIZATION).and_then(sent_token);
             if !sent.zip(self.token.as_deref()).is_some_and(|(sent, token)| is_equal(&sent, token))
             {
@@ -146,23 +147,11 @@ fn is_equal(sent: &str, secret: &str) -> bool {
         && sent.bytes().zip(secret.bytes()).map(different).fold(0, |all, one| all | one) == 0
 }
 
-/// Stores the identity in the client certificate of a new connection.
-pub(super) fn remember_certificate(connection: &dyn Any, data: &mut Extensions) {
-    let stream = connection.downcast_ref::<TlsStream<TcpStream>>();
+/// Stores the [`CertifiedClient`] of a new connection.
+pub(super) fn remember_client(server: &HttpsCertificate, stream: &dyn Any, data: &mut Extensions) {
+    let stream = stream.downcast_ref::<TlsStream<TcpStream>>();
     let chain = stream.and_then(|stream| stream.get_ref().1.peer_certificates());
-    if let Some(identity) = chain.and_then(|it| Identity::of_certificate(it.first()?).ok()) {
-        data.insert(CertifiedIdentity(identity.name()));
+    if let Some(client) = chain.and_then(|chain| server.client(chain.first()?)) {
+        data.insert(CertifiedClient::new(client));
     }
-}
-
-/// Refuses requests that the rules do not allow.
-pub(super) async fn check(
-    request: ServiceRequest,
-    next: Next<BoxBody>,
-) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
-    let shared = request.app_data::<web::Data<ServerState>>().cloned();
-    if let Some(shared) = shared {
-        shared.access.check(&request)?;
-    }
-    next.call(request).await
 }

@@ -4,17 +4,20 @@ use std::future::{Ready, ready};
 use std::str::FromStr;
 
 use actix_web::dev::Payload;
-use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
+use actix_web::{FromRequest, HttpRequest, web};
 use paxos_core::{IdempotencyKey, NodeId, ReadLevel, StateMachine};
 use paxos_net::{Client, Read};
 use serde::Deserialize;
+use tokio::sync::Mutex;
 
-use super::access::CertifiedIdentity;
-use super::json::ReceivedBody;
-use super::{HttpError, ServerState};
+use super::access::CertifiedClient;
+use super::{HttpError, ServerState, body};
 
 /// The header that makes a repeated command run once.
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// Maximum length of that header. The rest of a key is for the number of the command.
+const KEY_MAX: usize = IdempotencyKey::BYTES_MAX - 15;
 
 /// The header with which a client continues a stream of events.
 const LAST_EVENT_ID: &str = "Last-Event-ID";
@@ -50,7 +53,9 @@ const LAST_EVENT_ID: &str = "Last-Event-ID";
 pub struct HttpCaller {
     server: web::Data<ServerState>,
     client: Client,
-    request: HttpRequest,
+    pub(super) request: HttpRequest,
+    /// The number of commands that have run under the key of the request.
+    commands: Mutex<u32>,
 }
 
 /// The query parameter `read`.
@@ -66,16 +71,22 @@ impl HttpCaller {
     /// within an hour, also at another node, the command does not run again, and the reply is the
     /// first one.
     ///
+    /// A handler can run several commands. After the same replies, it must run them in the same
+    /// order.
+    ///
     /// # Errors
     /// See [`paxos_net::ClientError`].
     pub async fn execute<S: StateMachine>(
         &self,
         command: &S::Command,
     ) -> Result<S::Reply, HttpError> {
-        Ok(match self.key()? {
-            Some(key) => self.client.execute_once_as::<S>(key, command).await?,
-            None => self.client.execute_as::<S>(command).await?,
-        })
+        let Some(header) = self.header(IDEMPOTENCY_KEY)? else {
+            return Ok(self.client.execute_as::<S>(command).await?);
+        };
+        let mut commands = self.commands.lock().await;
+        let reply = self.client.execute_once_as::<S>(self.key(header, *commands)?, command).await?;
+        *commands += 1;
+        Ok(reply)
     }
 
     /// Runs a query.
@@ -110,14 +121,17 @@ impl HttpCaller {
         id.parse().map(Some).map_err(invalid)
     }
 
-    /// The key of the request, which consists of its method, path and body. The command can differ
-    /// when the request is repeated: it may contain the time, or the node that received it.
-    fn key(&self) -> Result<Option<IdempotencyKey>, HttpError> {
-        let Some(key) = self.header(IDEMPOTENCY_KEY)? else { return Ok(None) };
-        let request = format!("{} {} ", self.request.method(), self.request.uri());
-        let extensions = self.request.extensions();
-        let body = extensions.get::<ReceivedBody>().map_or(&[][..], |body| &body.0);
-        Ok(Some(IdempotencyKey::new(key, &[request.as_bytes(), body].concat())))
+    /// The key of the command with this number. It covers the method, path and body of the request.
+    /// The command itself can differ in a repeat: it may contain the time, or the receiving node.
+    fn key(&self, header: &str, number: u32) -> Result<IdempotencyKey, HttpError> {
+        if !(1..=KEY_MAX).contains(&header.len()) {
+            let message = format!("{IDEMPOTENCY_KEY} must have 1 to {KEY_MAX} characters");
+            return Err(HttpError::invalid(message));
+        }
+        // No header contains a line break, so the keys of two requests cannot collide.
+        let key = if number == 0 { header.to_owned() } else { format!("{header}\n{number}") };
+        let head = format!("{} {} ", self.request.method(), self.request.uri());
+        Ok(IdempotencyKey::new(&key, &[head.as_bytes(), &body::of(&self.request)].concat()))
     }
 
     fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
@@ -138,11 +152,11 @@ impl FromRequest for HttpCaller {
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let server = request.app_data::<web::Data<ServerState>>().cloned();
         let server = server.expect("the server of a node has this data");
-        let client = match request.conn_data::<CertifiedIdentity>() {
-            Some(CertifiedIdentity(identity)) => server.client.with_identity(identity),
+        let client = match request.conn_data::<CertifiedClient>() {
+            Some(client) => server.client_of(client.borrow().identity().name()),
             None => server.client.clone(),
         };
         let request = request.clone();
-        ready(Ok(HttpCaller { server, client, request }))
+        ready(Ok(HttpCaller { server, client, request, commands: Mutex::new(0) }))
     }
 }

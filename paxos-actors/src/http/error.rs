@@ -25,16 +25,13 @@ use super::Versioned;
 /// | 74, disk full | 507 |
 /// | 75, busy or timed out | 429 with `Retry-After` |
 /// | 77, not allowed | 403 |
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize)]
 #[error("{message}")]
 pub struct HttpError {
+    #[serde(skip)]
     status: StatusCode,
+    #[serde(rename = "error")]
     message: String,
-}
-
-#[derive(Serialize)]
-struct Body<'a> {
-    error: &'a str,
 }
 
 impl HttpError {
@@ -59,6 +56,14 @@ impl HttpError {
 
     pub(super) fn forbidden(message: String) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub(super) fn revoked() -> Self {
+        Self::new(StatusCode::FORBIDDEN, "the certificate is no longer valid: use a new one")
+    }
+
+    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
     pub(super) fn busy(message: &str) -> Self {
@@ -117,6 +122,31 @@ impl ResponseError for HttpError {
             }
             _ => {}
         }
-        response.json(Versioned::of(Body { error: &self.message }))
+        response.json(Versioned::of(self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{Rejection, SessionId};
+
+    use super::*;
+
+    #[test]
+    fn a_busy_cluster_asks_for_a_later_retry() {
+        for error in [ClientError::Busy, ClientError::Rejected(Rejection::TooManyKeys)] {
+            let response = HttpError::from(error).error_response();
+            assert_eq!(response.status(), 429);
+            assert!(response.headers().contains_key(RETRY_AFTER));
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_says_how_to_repeat_the_request() {
+        let unkeyed = ClientError::Unknown { session: SessionId(1), sequence: 1, why: "".into() };
+        for error in [unkeyed, ClientError::KeyedOutcomeUnknown(String::new())] {
+            let HttpError { status, message } = error.into();
+            assert!(status == 504 && message.to_lowercase().contains("idempotency"), "{message}");
+        }
     }
 }

@@ -9,12 +9,15 @@ use std::str::FromStr;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::web::Bytes;
-use futures_util::stream::unfold;
+use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
+use futures_util::stream::{LocalBoxStream, try_unfold, unfold};
 use paxos_core::{Position, Slot, TopicFilter};
 use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::access::CertifiedClient;
 use super::{HttpCaller, HttpError, Versioned};
 
 /// An event for the reader of a stream.
@@ -25,20 +28,37 @@ impl ServerEvent {
     /// An event with content. A client that reconnects sends the id of its last event in the header
     /// `Last-Event-ID`.
     pub fn new(id: impl Display, content: &impl Serialize) -> Self {
-        // JSON contains no line breaks.
-        let json = serde_json::to_string(&Versioned::of(content)).unwrap_or_default();
-        ServerEvent(format!("id: {id}\ndata: {json}\n\n"))
+        ServerEvent(format!("id: {id}\ndata: {}\n\n", json(content)))
     }
 
     /// A comment, which shows that the connection works.
     pub fn idle() -> Self {
         ServerEvent(":\n\n".to_owned())
     }
+
+    /// An id without content. Without it, the last id of a quiet stream would become too old.
+    fn progress(id: impl Display) -> Self {
+        ServerEvent(format!("id: {id}\n\n"))
+    }
+
+    /// The last event of a stream.
+    fn error(error: &HttpError) -> Self {
+        ServerEvent(format!("event: error\ndata: {}\n\n", json(error)))
+    }
+}
+
+/// What a stream does if its node is cut off.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfCutOff {
+    /// It ends, so that the client moves to a node that learns of new events.
+    End,
+    Continue,
 }
 
 impl HttpCaller {
-    /// Answers with a stream of events. `next` waits for the next one and is called again until it
-    /// fails, the client disconnects, or the node stops. The client then reconnects.
+    /// Answers with a stream of events. `next` waits for the next one. The stream ends with an
+    /// `error` event if `next` fails, if the node stops or is cut off, or if the certificate of the
+    /// caller is revoked.
     ///
     /// # Errors
     /// If too many streams are open.
@@ -50,28 +70,17 @@ impl HttpCaller {
     where
         F: Future<Output = Result<(ServerEvent, T), ClientError>> + 'static,
     {
-        let permit = self.server().streams.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| HttpError::busy("too many event streams are open"))?;
-        let stopping = self.server().stopping.subscribe();
-        let start = (state, next, stopping, permit);
-        let events = unfold(start, async |(state, next, mut stopping, permit)| {
-            let (event, state) = tokio::select! {
-                biased;
-                _ = stopping.wait_for(|stopping| *stopping) => return None,
-                next = next(state) => next.ok()?,
-            };
-            Some((Ok::<_, HttpError>(Bytes::from(event.0)), (state, next, stopping, permit)))
+        let events = try_unfold(state, move |state| {
+            let next = next(state);
+            async { Ok(Some(next.await?)) }
         });
-        Ok(HttpResponse::Ok()
-            .content_type("text/event-stream")
-            .insert_header((CACHE_CONTROL, "no-store"))
-            .streaming(events))
+        self.send_events(events.boxed_local(), IfCutOff::End)
     }
 
     /// Streams a value of the state: as `current` reads it, and after every event on `topic`, as
     /// `changed` derives it from the event. A client that reconnects to any node receives each
     /// later change once. If the node no longer stores the missed events, the stream continues with
-    /// the current value.
+    /// the current value, and adds `"lagged":true` to it.
     ///
     /// # Errors
     /// If too many streams are open, or if the `Last-Event-ID` header is invalid.
@@ -82,31 +91,91 @@ impl HttpCaller {
         changed: impl Fn(E) -> V + 'static,
     ) -> Result<HttpResponse, HttpError> {
         let client = self.client().clone();
-        let watch = move |after| client.watch(vec![topic.clone()], after);
-        let after = self.last_event_id::<EventId>()?.map(|id| id.0);
-        let shared = Rc::new((self.client().clone(), current, changed, watch));
-        let watcher = after.map(&shared.3);
-        self.stream(watcher, move |watcher: Option<Watcher>| {
-            let shared = shared.clone();
-            async move {
-                let (client, current, changed, watch) = &*shared;
-                if let Some(mut watcher) = watcher {
-                    match watcher.next_as().await? {
-                        Watched::Event { position, event, .. } => {
-                            let event = ServerEvent::new(EventId(position), &changed(event));
-                            return Ok((event, Some(watcher)));
-                        }
-                        Watched::Idle { .. } => return Ok((ServerEvent::idle(), Some(watcher))),
-                        Watched::Lagged { .. } => {}
+        let after = self.last_event_id::<EventId>()?;
+        let watcher = after.map(|id| client.watch(vec![topic.clone()], id.0));
+        let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
+            if let Some(watcher) = watcher {
+                match watcher.next_as().await? {
+                    Watched::Event { position, event, .. } => {
+                        return Ok(ServerEvent::new(EventId(position), &changed(event)));
                     }
+                    Watched::Idle { .. } => {
+                        return Ok(ServerEvent::progress(EventId(watcher.after())));
+                    }
+                    Watched::Lagged { .. } => {}
                 }
-                let Read { answer, source } = current(client).await?;
-                let position = Position::start_of(source.next);
-                let event = ServerEvent::new(EventId(position), &answer);
-                Ok((event, Some(watch(position))))
             }
+            let Read { answer, source } = current(&client).await?;
+            let position = Position::start_of(source.next);
+            let lagged = watcher.replace(client.watch(vec![topic.clone()], position)).is_some();
+            Ok(ServerEvent::new(EventId(position), &CurrentValue { answer, lagged }))
+        });
+        self.stream(watcher, move |mut watcher| {
+            let next = next.clone();
+            async move { next(&mut watcher).await.map(|event| (event, watcher)) }
         })
     }
+
+    /// Answers with these events, up to the first error or interruption.
+    pub(super) fn send_events(
+        &self,
+        events: LocalBoxStream<'static, Result<ServerEvent, HttpError>>,
+        if_cut_off: IfCutOff,
+    ) -> Result<HttpResponse, HttpError> {
+        let permit = self.server().streams.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| HttpError::busy("too many event streams are open"))?;
+        let interruption = Box::pin(self.interruption(if_cut_off));
+        let events = unfold(Some((events, interruption, permit)), async |open| {
+            let (mut events, mut interruption, permit) = open?;
+            let next = tokio::select! {
+                biased;
+                error = &mut interruption => Err(error),
+                next = events.next() => next?,
+            };
+            Some(match next {
+                Ok(event) => (event, Some((events, interruption, permit))),
+                Err(error) => (ServerEvent::error(&error), None),
+            })
+        });
+        Ok(HttpResponse::Ok()
+            .content_type("text/event-stream")
+            .insert_header((CACHE_CONTROL, "no-store"))
+            .streaming(events.map(|event| Ok::<_, HttpError>(Bytes::from(event.0)))))
+    }
+
+    /// Waits until a stream of this caller must end, and returns the reason.
+    fn interruption(&self, if_cut_off: IfCutOff) -> impl Future<Output = HttpError> + use<> {
+        let mut stopping = self.server().stopping.subscribe();
+        let mut cut_off = self.server().cut_off.subscribe();
+        let mut client = self.request.conn_data::<CertifiedClient>().map(|it| it.borrow().clone());
+        async move {
+            let revoked = OptionFuture::from(client.as_mut().map(|client| client.revoked()));
+            let cut_off = async { cut_off.wait_for(Option::is_some).await.ok()?.clone() };
+            tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => {
+                    HttpError::unavailable("the node is stopping: continue at another one")
+                }
+                Some(()) = revoked => HttpError::revoked(),
+                Some(error) = cut_off, if if_cut_off == IfCutOff::End => error,
+            }
+        }
+    }
+}
+
+/// The content of an event. JSON contains no line breaks.
+fn json(content: &impl Serialize) -> String {
+    serde_json::to_string(&Versioned::of(content)).unwrap_or_default()
+}
+
+/// A value that was read from the state.
+#[derive(Serialize)]
+struct CurrentValue<V> {
+    #[serde(flatten)]
+    answer: V,
+    /// Whether the client may have missed changes before it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lagged: bool,
 }
 
 /// A position as the id of an event: slot and index.

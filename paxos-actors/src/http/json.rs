@@ -1,19 +1,16 @@
 //! JSON in requests and answers.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::future::{Ready, ready};
 
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
-use actix_web::web::{Bytes, PathConfig, PayloadConfig, QueryConfig, ServiceConfig};
+use actix_web::web::{PathConfig, PayloadConfig, QueryConfig, ServiceConfig};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, HttpResponse};
 use paxos_net::{Read, ReadSource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tokio::time::timeout;
 
-use super::{BODY_MAX, BODY_TIMEOUT, HttpError};
+use super::{BODY_MAX, HttpError, body};
 
 /// The version of the JSON format.
 const VERSION: u32 = 1;
@@ -50,7 +47,7 @@ impl<T> From<Read<T>> for WithSource<T> {
     }
 }
 
-/// The JSON body of a request. A request without a body counts as `{}`.
+/// The JSON body of a request to the server of a node. An empty body counts as `{}`.
 #[derive(Clone, Copy, Debug)]
 pub struct JsonBody<T>(pub T);
 
@@ -64,55 +61,28 @@ pub fn answer_from(source: ReadSource, answer: impl Serialize) -> HttpResponse {
     self::answer(WithSource { answer, source })
 }
 
-/// The body of a request, as [`JsonBody`] has received it.
-pub(super) struct ReceivedBody(pub(super) Bytes);
-
 impl<T: DeserializeOwned> FromRequest for JsonBody<T> {
     type Error = HttpError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self, HttpError>>>>;
+    type Future = Ready<Result<Self, HttpError>>;
 
-    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let content_type = request.content_type().to_owned();
-        let (request, body) = (request.clone(), Bytes::from_request(request, payload));
-        Box::pin(async move {
-            let body = timeout(BODY_TIMEOUT, body).await.map_err(|_| {
-                let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
-                HttpError::new(StatusCode::REQUEST_TIMEOUT, message)
-            })?;
-            let body = body.map_err(|error| {
-                let error = error.as_response_error();
-                HttpError::new(error.status_code(), format!("{error}: at most {BODY_MAX} bytes"))
-            })?;
-            request.extensions_mut().insert(ReceivedBody(body.clone()));
-            if body.is_empty() {
-                return parse(b"{}");
-            }
-            // A page of another site can send a request without asking only if it has another type.
-            if content_type != "application/json" {
-                return Err(HttpError::new(
-                    StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                    "send the header `Content-Type: application/json`",
-                ));
-            }
-            parse(&body)
-        })
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        ready(decode(request).map(JsonBody))
     }
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<JsonBody<T>, HttpError> {
-    serde_json::from_slice(body).map(JsonBody).map_err(invalid)
+/// Decodes the body of a request.
+pub(super) fn decode<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
+    let body = body::of(request);
+    // A page of another site can send this type only after a preflight request, which fails.
+    if !body.is_empty() && request.content_type() != "application/json" {
+        let message = "send the header `Content-Type: application/json`";
+        return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+    }
+    serde_json::from_slice(if body.is_empty() { b"{}" } else { &body })
+        .map_err(|error| HttpError::invalid(format!("the body is not valid: {error}")))
 }
 
-/// Converts a JSON value to a type of the service.
-pub(super) fn decode<T: DeserializeOwned>(value: Value) -> Result<T, HttpError> {
-    serde_json::from_value(value).map_err(invalid)
-}
-
-fn invalid(error: serde_json::Error) -> HttpError {
-    HttpError::invalid(format!("the body is not valid: {error}"))
-}
-
-/// Limits the size of bodies, and makes all errors JSON.
+/// Gives the extractors of actix-web the size limit and the JSON errors of this server.
 pub(super) fn configure(config: &mut ServiceConfig) {
     let invalid = |error: &dyn std::fmt::Display| HttpError::invalid(error.to_string()).into();
     config

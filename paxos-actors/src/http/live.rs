@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::web::{Data, Query};
+use futures_util::StreamExt;
+use futures_util::stream::unfold;
 use parking_lot::Mutex;
-use paxos_net::ClientError;
 use paxos_net::client::ClusterObserver;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use utoipa::IntoParams;
 
+use super::events::IfCutOff;
 use super::{HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
 /// The interval between two events of the stream.
@@ -41,16 +43,12 @@ pub(super) async fn status(
     if query.follow.is_none() {
         return Ok(answer(ClusterObserver::new(caller.client().clone()).observe().await));
     }
-    let latest = subscribe(caller.server());
-    caller.stream(latest, |mut latest| async {
-        loop {
-            latest.changed().await.map_err(|_| ClientError::Closed)?;
-            let event = latest.borrow_and_update().clone();
-            if let Some(event) = event {
-                return Ok((event, latest));
-            }
-        }
-    })
+    let events = unfold(subscribe(caller.server()), async |mut latest| {
+        latest.changed().await.ok()?;
+        let event = latest.borrow_and_update().clone().unwrap_or_else(ServerEvent::idle);
+        Some((Ok(event), latest))
+    });
+    caller.send_events(events.boxed_local(), IfCutOff::Continue)
 }
 
 /// Receives the state of the cluster from now on.
@@ -77,6 +75,7 @@ async fn observe(server: Data<ServerState>) {
         let mut is_observed = server.live.is_observed.lock();
         if server.live.latest.receiver_count() == 0 {
             *is_observed = false;
+            server.live.latest.send_replace(None);
             return;
         }
         server.live.latest.send_replace(Some(event));

@@ -1,16 +1,15 @@
 //! The figures of a node, in the text format of Prometheus.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use actix_web::http::StatusCode;
 use metrics::{counter, gauge, histogram, with_local_recorder};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
 use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
-use tokio::time::sleep;
+use tokio::time::Instant;
 
-use super::ServerState;
 use crate::load::Durations;
 use crate::router::SharedRouter;
 
@@ -20,13 +19,11 @@ const BUCKETS: [f64; 16] = [
     5.0, 10.0,
 ];
 
-/// How often the durations are added to the histograms, so that they take no more memory.
-const TIDY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Collects the figures of one node. They are computed when they are requested, except for the
-/// durations.
+/// Collects the figures of one node. Most are computed when they are requested.
 pub(super) struct Metrics {
-    durations: PrometheusHandle,
+    /// Collects the others: durations and HTTP responses.
+    recorder: PrometheusRecorder,
+    started: Instant,
     router: SharedRouter,
     endpoint: LocalNode,
 }
@@ -42,7 +39,20 @@ impl Metrics {
         });
         // A node has only one HTTP server.
         router.load.durations.set(durations).ok();
-        Metrics { durations: recorder.handle(), router, endpoint }
+        Metrics { recorder, started: Instant::now(), router, endpoint }
+    }
+
+    /// Counts an answer of the HTTP server.
+    pub(super) fn count_response(&self, status: StatusCode) {
+        with_local_recorder(&self.recorder, || {
+            let status = status.as_str().to_owned();
+            counter!("paxos_http_responses_total", "status" => status).increment(1);
+        });
+    }
+
+    /// Adds new durations to the histograms, so that they take no more memory.
+    pub(super) fn run_upkeep(&self) {
+        self.recorder.handle().run_upkeep();
     }
 
     /// All figures as text.
@@ -54,7 +64,7 @@ impl Metrics {
             self.describe_log(report);
             self.describe_network(report);
         });
-        recorder.handle().render() + &self.durations.render()
+        recorder.handle().render() + &self.recorder.handle().render()
     }
 
     /// The leader, the quorum, and the failure detector.
@@ -89,6 +99,8 @@ impl Metrics {
         gauge!("paxos_unapplied_slots").set(lag as f64);
         let unsaved = report.next.0.saturating_sub(status.snapshot_end.0);
         gauge!("paxos_slots_since_snapshot").set(unsaved as f64);
+        let stored = load.snapshot_stored.lock().unwrap_or(self.started);
+        gauge!("paxos_snapshot_age_seconds").set(stored.elapsed());
         gauge!("paxos_slots_in_flight").set(status.in_flight as f64);
         for (queue, bytes) in [("log", &load.writing), ("state_machine", &load.applying)] {
             gauge!("paxos_queue_bytes", "queue" => queue).set(bytes.load(Ordering::Relaxed) as f64);
@@ -122,14 +134,5 @@ impl Metrics {
         ] {
             counter!("paxos_refused_total", "reason" => reason).absolute(count);
         }
-    }
-}
-
-/// Adds new durations to the histograms until the server is dropped.
-pub(super) async fn tidy(shared: Weak<ServerState>) {
-    while let Some(shared) = shared.upgrade() {
-        shared.metrics.durations.run_upkeep();
-        drop::<Arc<ServerState>>(shared);
-        sleep(TIDY_INTERVAL).await;
     }
 }

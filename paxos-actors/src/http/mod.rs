@@ -27,10 +27,11 @@
 //!
 //! # Limits
 //!
-//! [`BODY_MAX`], [`BODY_TIMEOUT`], [`HEAD_TIMEOUT`], [`CONNECTIONS_MAX`] and [`STREAMS_MAX`]. Calls
-//! also have the limits of every client: a busy node answers 429.
+//! [`BODY_MAX`], [`BODIES_MAX`], [`BODY_TIMEOUT`], [`HEAD_TIMEOUT`], [`CONNECTIONS_MAX`] and
+//! [`STREAMS_MAX`]. Calls also have the limits of every client: a busy node answers 429.
 
 mod access;
+mod body;
 mod caller;
 mod error;
 mod events;
@@ -39,19 +40,22 @@ mod live;
 mod metrics;
 mod page;
 mod routes;
+mod state;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
-use actix_web::middleware::from_fn;
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
+use actix_web::middleware::{Next, from_fn};
 use actix_web::{App, HttpServer, web};
-use paxos_core::NodeId;
+use parking_lot::Mutex;
 use paxos_net::client::LocalNode;
 use paxos_net::https::HttpsCertificate;
 use paxos_net::{Client, Credentials};
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, watch};
 use utoipa::openapi::OpenApi;
 
@@ -68,6 +72,7 @@ use live::LiveStatus;
 use metrics::Metrics;
 use page::PageFiles;
 pub(crate) use routes::ServiceCalls;
+use state::ServerState;
 
 /// What a service adds to the HTTP server of its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +94,9 @@ impl Routes {
 /// Maximum size of a request body in bytes. In JSON, a command of the maximum size can be larger.
 pub const BODY_MAX: usize = 4 << 20;
 
+/// Maximum total size in bytes of all bodies over 8 KiB. Further ones are refused with 429.
+pub const BODIES_MAX: usize = 64 << 20;
+
 /// Time limit for the body of a request.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -96,9 +104,13 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of connections. Further ones wait until another one is closed.
+///
+/// Connections never use more than half of the files that the process may open. A node stops if its
+/// log cannot open a file.
 pub const CONNECTIONS_MAX: usize = 8192;
 
-/// Maximum number of event streams. Further ones are refused with 429.
+/// Maximum number of event streams. Further ones are refused with 429. Streams never use more than
+/// half of the connections.
 pub const STREAMS_MAX: usize = 4096;
 
 /// The number of threads that serve requests.
@@ -115,38 +127,43 @@ pub(crate) struct Server {
     https: Option<Arc<HttpsCertificate>>,
 }
 
-/// What all requests use.
-pub(crate) struct ServerState {
-    node: NodeId,
-    client: Client,
-    access: Access,
-    metrics: Metrics,
-    page: PageFiles,
-    live: LiveStatus,
-    streams: Arc<Semaphore>,
-    /// Becomes true when the server stops. Event streams then end.
-    stopping: watch::Sender<bool>,
+/// What a server needs to start.
+pub(crate) struct ServerConfig<'a> {
+    pub(crate) address: SocketAddr,
+    pub(crate) service: ServiceCalls,
+    pub(crate) routes: Vec<Routes>,
+    /// The folder of the node.
+    pub(crate) folder: &'a Path,
+    pub(crate) credentials: &'a Credentials,
 }
 
 impl Server {
-    /// Starts the server of a node with this folder.
+    /// Starts the server of a node.
     pub(crate) fn start(
-        service: ServiceCalls,
-        (router, client, endpoint): (SharedRouter, &Client, LocalNode),
-        (address, routes): (SocketAddr, Vec<Routes>),
-        (folder, credentials): (&Path, &Credentials),
+        config: ServerConfig<'_>,
+        router: SharedRouter,
+        client: &Client,
+        endpoint: LocalNode,
     ) -> Result<Self, StartError> {
+        let ServerConfig { address, service, routes, folder, credentials } = config;
+        let connections = connections_max();
         let failed = |reason: String| StartError::Http { address, reason };
         let access = Access::new(address, folder).map_err(failed)?;
+        let certificate = || HttpsCertificate::new(credentials, access.has_token());
+        let https = (!access.is_local()).then(certificate).transpose();
+        let https = https.map_err(|error| failed(error.to_string()))?;
         let page = PageFiles::new(service.name(), router.me.0, access.page_token(), &routes);
         let shared = Arc::new(ServerState {
             node: router.me,
             client: client.with_identity(access::ANONYMOUS),
+            certified_clients: Mutex::default(),
             access,
             metrics: Metrics::new(router, endpoint),
             page,
             live: LiveStatus::default(),
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX.min(connections / 2))),
+            body_memory: Semaphore::new(BODIES_MAX),
+            cut_off: watch::Sender::default(),
             stopping: watch::Sender::default(),
         });
         let data = web::Data::from(shared.clone());
@@ -160,26 +177,27 @@ impl Server {
                 .app_data(description.clone())
                 .app_data(web::Data::new(service))
                 .configure(json::configure)
-                .wrap(from_fn(access::check))
+                .wrap(from_fn(admit))
                 .configure(routes::add)
                 .configure(add)
                 .default_service(web::to(routes::unknown))
         });
         let server = server
             .workers(THREADS)
-            .max_connections(CONNECTIONS_MAX / THREADS)
+            .max_connections(connections / THREADS)
             .client_request_timeout(HEAD_TIMEOUT)
             .shutdown_timeout(SHUTDOWN_TIMEOUT_S)
-            .on_connect(access::remember_certificate)
             .disable_signals();
-        let certificate = || HttpsCertificate::new(credentials, shared.access.has_token());
-        let https = (!shared.access.is_local()).then(certificate).transpose();
-        let https = https.map_err(|error| failed(error.to_string()))?;
         let bound = match &https {
             None => server.bind(address),
             Some(certificate) => {
                 let tls = certificate.server_config();
-                server.bind_rustls_0_23(address, tls.map_err(|error| failed(error.to_string()))?)
+                let certificate = certificate.clone();
+                server
+                    .on_connect(move |stream, data| {
+                        access::remember_client(&certificate, stream, data)
+                    })
+                    .bind_rustls_0_23(address, tls.map_err(|error| failed(error.to_string()))?)
             }
         };
         let server = bound.map_err(|error| failed(error.to_string()))?;
@@ -187,7 +205,7 @@ impl Server {
         let server = server.run();
         let handle = server.handle();
         actix_rt::spawn(server);
-        actix_rt::spawn(metrics::tidy(Arc::downgrade(&shared)));
+        actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
         Ok(Server { address, handle, shared, https })
     }
 
@@ -219,6 +237,41 @@ impl Server {
     pub(crate) async fn stop(self) {
         self.shared.stopping.send_replace(true);
         self.handle.stop(true).await;
-        self.shared.client.close_sessions().await;
+        self.shared.close_sessions().await;
     }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // The call sends the command. Its future would only wait for the result.
+        drop(self.handle.stop(false));
+    }
+}
+
+/// Checks a request, receives its body, passes it to its handler, and counts the answer.
+async fn admit(
+    server: web::Data<ServerState>,
+    mut request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    let admitted = async {
+        server.access.check(&request)?;
+        body::receive(&mut request, &server.body_memory).await
+    };
+    let response = match admitted.await {
+        Ok(_memory) => next.call(request).await?,
+        Err(error) => body::refuse(request, error),
+    };
+    server.metrics.count_response(response.status());
+    Ok(response)
+}
+
+/// [`CONNECTIONS_MAX`], or fewer if the process may open few files.
+fn connections_max() -> usize {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let connections = (files / 2).min(CONNECTIONS_MAX as u64) as usize;
+    if connections < CONNECTIONS_MAX {
+        tracing::info!(files, connections, "the limit of open files restricts HTTP connections");
+    }
+    connections
 }

@@ -2,24 +2,18 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::time::Duration;
 
-use actix_web::http::StatusCode;
 use actix_web::web::{Data, Json, Query, ServiceConfig, get, post};
 use actix_web::{HttpRequest, HttpResponse};
 use paxos_core::{ReadLevel, StateMachine};
-use paxos_net::protocol::{NodeReport, Unavailable};
 use serde::Serialize;
 use serde_json::Value;
-use tokio::time::timeout;
 use utoipa::openapi::{Info, OpenApi};
 use utoipa::{OpenApi as _, ToSchema};
 
 use super::json::{answer, answer_from, decode};
-use super::{HttpCaller, HttpError, JsonBody, ReadParameter, Routes, Versioned, live, page};
-
-/// Time limit for the answer of the node to a health check.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+use super::state::check_quorum;
+use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
 #[derive(Serialize, ToSchema)]
 struct Reply<R> {
@@ -50,8 +44,8 @@ type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
 pub(crate) struct ServiceCalls {
     name: &'static str,
     version: u32,
-    command: fn(HttpCaller, Value) -> Answered,
-    query: fn(HttpCaller, Value, ReadLevel) -> Answered,
+    command: fn(HttpCaller) -> Answered,
+    query: fn(HttpCaller, ReadLevel) -> Answered,
 }
 
 impl ServiceCalls {
@@ -60,15 +54,15 @@ impl ServiceCalls {
         ServiceCalls {
             name: S::NAME,
             version: S::VERSION,
-            command: |caller, command| {
+            command: |caller| {
                 Box::pin(async move {
-                    let reply = caller.execute::<S>(&decode(command)?).await?;
+                    let reply = caller.execute::<S>(&decode(&caller.request)?).await?;
                     Ok(answer(Reply { reply }))
                 })
             },
-            query: |caller, query, level| {
+            query: |caller, level| {
                 Box::pin(async move {
-                    let read = caller.query::<S>(&decode(query)?, level).await?;
+                    let read = caller.query::<S>(&decode(&caller.request)?, level).await?;
                     Ok(answer_from(read.source, Answer { answer: read.answer }))
                 })
             },
@@ -113,9 +107,8 @@ pub(super) fn add(config: &mut ServiceConfig) {
 async fn command(
     caller: HttpCaller,
     service: Data<ServiceCalls>,
-    command: JsonBody<Value>,
 ) -> Result<HttpResponse, HttpError> {
-    (service.command)(caller, command.0).await
+    (service.command)(caller).await
 }
 
 /// Runs a query.
@@ -130,9 +123,8 @@ async fn query(
     caller: HttpCaller,
     service: Data<ServiceCalls>,
     parameter: Query<ReadParameter>,
-    query: JsonBody<Value>,
 ) -> Result<HttpResponse, HttpError> {
-    (service.query)(caller, query.0, parameter.read).await
+    (service.query)(caller, parameter.read).await
 }
 
 async fn openapi(description: Data<OpenApi>) -> Json<Data<OpenApi>> {
@@ -141,37 +133,23 @@ async fn openapi(description: Data<OpenApi>) -> Json<Data<OpenApi>> {
 
 /// The figures of the node, in the text format of Prometheus.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, body = String)))]
-async fn metrics(caller: HttpCaller) -> Result<HttpResponse, HttpError> {
-    let report = report(&caller).await?;
-    let text = caller.server().metrics.render(&report);
+async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
+    let text = server.metrics.render(&server.report().await?);
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))
 }
 
 /// Answers 200 while the actors of the node work.
 #[utoipa::path(get, path = "/livez", responses((status = 200, body = Health)))]
-async fn livez(caller: HttpCaller) -> Result<Json<Versioned<Health>>, HttpError> {
-    report(&caller).await?;
+async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
+    server.report().await?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }
 
 /// Answers 200 while the node reaches a quorum.
 #[utoipa::path(get, path = "/readyz", responses((status = 200, body = Health), (status = 503)))]
-async fn readyz(caller: HttpCaller) -> Result<Json<Versioned<Health>>, HttpError> {
-    let reach = Unavailable::of(&report(&caller).await?.status);
-    if reach.total == 0 || reach.reached < reach.needed {
-        return Err(unavailable(reach.to_string()));
-    }
+async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
+    check_quorum(&server.report().await?)?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
-}
-
-/// The status of the node.
-async fn report(caller: &HttpCaller) -> Result<NodeReport, HttpError> {
-    let report = timeout(HEALTH_TIMEOUT, caller.client().status(caller.node())).await;
-    Ok(report.map_err(|_| unavailable("the node does not answer".to_owned()))??)
-}
-
-fn unavailable(message: String) -> HttpError {
-    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 /// Answers all other requests.

@@ -38,7 +38,7 @@ use crate::codec::{Codec, Protocol};
 use crate::credentials::Credentials;
 use crate::limits::Limits;
 use crate::network::Network;
-use crate::protocol::{Call, Response};
+use crate::protocol::{Call, Refused, Response};
 use crate::tls::{self, TlsError};
 
 use self::calls::{FailedCall, Session, SessionPool};
@@ -326,7 +326,17 @@ impl Client {
     /// See [`ClientError`]. A query never has an effect.
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
-        match self.ask(&Call::Query { query, level, next }, self.deadline()).await {
+        let (mut call, deadline) = (Call::Query { query, level, next }, self.deadline());
+        let mut answer = self.ask(&call, deadline).await;
+        // A local client cannot move to another node, but a witness relays the stronger reads.
+        if let Err(FailedCall { error: ClientError::Refused(Refused::NoState { .. }), .. }) = answer
+            && self.inner.nodes.dialer().local.is_some()
+            && let Call::Query { level, .. } = &mut call
+        {
+            *level = ReadLevel::Linearizable;
+            answer = self.ask(&call, deadline).await;
+        }
+        match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
                 self.read_from(next);
                 Ok(Read { answer, source: ReadSource { level, next, behind_ms } })

@@ -2,6 +2,7 @@ use super::*;
 use crate::ids::NodeId;
 use crate::membership::{ChangeError, Membership};
 use crate::service::batch::{Entry, Operation};
+use crate::service::keyed_replies::KEY_LIFETIME;
 
 fn new() -> Replica<Sum> {
     Replica::new(genesis())
@@ -67,6 +68,22 @@ fn d5_a_snapshot_contains_sessions_and_replicated_time() {
     let again = restored.apply(Slot(2), &batch(2, vec![add(1, 5)])).unwrap();
     assert_eq!(again.outcomes, [Outcome::Replied(encode(&5u64))]);
     assert_eq!(restored.machine(), &Sum(5));
+}
+
+#[test]
+fn a_command_with_a_key_runs_once_across_a_snapshot_until_the_key_expires() {
+    let add_once = |at: u64| {
+        let key = IdempotencyKey::new("k1", b"add 5");
+        batch(at, vec![Operation::RunOnce { key, command: encode(&5u64) }])
+    };
+    let mut replica = new();
+    replica.apply(Slot(1), &add_once(1)).unwrap();
+    let mut restored = Replica::<Sum>::restore(&replica.snapshot()).unwrap();
+    let expiry = Time(1).after(KEY_LIFETIME).0;
+    let again = restored.apply(Slot(2), &add_once(expiry - 1)).unwrap();
+    assert_eq!(again.outcomes, [Outcome::Replied(encode(&5u64))]);
+    restored.apply(Slot(3), &add_once(expiry)).unwrap();
+    assert_eq!(restored.machine(), &Sum(10));
 }
 
 fn without_three(base: Slot, number: u64) -> Value {

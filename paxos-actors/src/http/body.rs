@@ -1,0 +1,98 @@
+//! Receives the bodies of requests, with limits on their size, their time and their total memory.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use actix_web::HttpMessage;
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
+use actix_web::http::{ConnectionType, StatusCode};
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use super::{BODY_MAX, BODY_TIMEOUT, HttpError};
+
+/// Bodies of up to this many bytes need no share of the total, so that large ones cannot block
+/// them. The number of connections limits their memory.
+const SMALL: usize = 8 << 10;
+
+struct ReceivedBody(Bytes);
+
+/// Receives the body of a request before its handler runs. The result is its share of `memory`,
+/// which has one permit for each byte.
+pub(super) async fn receive<'a>(
+    request: &mut ServiceRequest,
+    memory: &'a Semaphore,
+) -> Result<SemaphorePermit<'a>, HttpError> {
+    let received = timeout(BODY_TIMEOUT, read(request.parts_mut().1, memory)).await;
+    let (body, share) = received.map_err(|_| {
+        let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
+        HttpError::new(StatusCode::REQUEST_TIMEOUT, message)
+    })??;
+    request.extensions_mut().insert(ReceivedBody(body.clone()));
+    request.set_payload(body.into());
+    Ok(share)
+}
+
+/// The body of a request to the server of a node.
+pub(super) fn of(request: &impl HttpMessage) -> Bytes {
+    let extensions = request.extensions();
+    extensions.get::<ReceivedBody>().expect("the server of a node receives every body").0.clone()
+}
+
+/// Answers a request without reading the rest of its body, and closes the connection.
+pub(super) fn refuse(mut request: ServiceRequest, error: HttpError) -> ServiceResponse {
+    let unread = request.take_payload();
+    request.error_response(error).map_body(|head, answer| {
+        head.set_connection_type(ConnectionType::Close);
+        BoxBody::new(Refusal { answer, _unread: unread })
+    })
+}
+
+async fn read<'a>(
+    payload: &mut Payload,
+    memory: &'a Semaphore,
+) -> Result<(Bytes, SemaphorePermit<'a>), HttpError> {
+    let reserve = |bytes: usize| {
+        let busy = |_| HttpError::busy("too many large requests are in progress: try again");
+        memory.try_acquire_many(bytes as u32).map_err(busy)
+    };
+    let (mut body, mut share) = (BytesMut::new(), reserve(0)?);
+    while let Some(chunk) = payload.next().await {
+        let chunk = chunk.map_err(|error| HttpError::invalid(error.to_string()))?;
+        let size = body.len() + chunk.len();
+        if size > BODY_MAX {
+            let message = format!("the body exceeds the limit of {BODY_MAX} bytes: split it");
+            return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        }
+        if size > SMALL {
+            share.merge(reserve(size - share.num_permits())?);
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok((body.freeze(), share))
+}
+
+/// An answer that keeps the body of its request. If a chunked body is dropped before the answer is
+/// sent, actix-web waits for the rest of it without a time limit.
+struct Refusal {
+    answer: BoxBody,
+    _unread: Payload,
+}
+
+impl MessageBody for Refusal {
+    type Error = <BoxBody as MessageBody>::Error;
+
+    fn size(&self) -> BodySize {
+        self.answer.size()
+    }
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Self::Error>>> {
+        Pin::new(&mut self.answer).poll_next(context)
+    }
+}

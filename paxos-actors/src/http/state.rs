@@ -1,0 +1,108 @@
+//! What all requests to the HTTP server of a node share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use paxos_core::NodeId;
+use paxos_net::Client;
+use paxos_net::protocol::{NodeReport, Unavailable};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+use super::HttpError;
+use super::access::Access;
+use super::live::LiveStatus;
+use super::metrics::Metrics;
+use super::page::PageFiles;
+
+/// Time limit for the answer of the node to a health check.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The interval between two rounds of [`run_upkeep`].
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The node counts as cut off after this many consecutive rounds without a leader and a quorum.
+const CUT_OFF_ROUNDS: u64 = 3;
+
+/// Maximum number of identities that keep their sessions between requests.
+const IDENTITIES_MAX: usize = 1024;
+
+/// The state of a server.
+pub(super) struct ServerState {
+    pub(super) node: NodeId,
+    /// The client of all callers without a certificate.
+    pub(super) client: Client,
+    /// The clients of the other callers, by identity.
+    pub(super) certified_clients: Mutex<BTreeMap<String, Client>>,
+    pub(super) access: Access,
+    pub(super) metrics: Metrics,
+    pub(super) page: PageFiles,
+    pub(super) live: LiveStatus,
+    /// One permit for each event stream.
+    pub(super) streams: Arc<Semaphore>,
+    /// One permit for each byte of large request bodies.
+    pub(super) body_memory: Semaphore,
+    /// Becomes true when the server stops. Event streams then end.
+    pub(super) stopping: watch::Sender<bool>,
+    /// Why the node is cut off, if it is.
+    pub(super) cut_off: watch::Sender<Option<HttpError>>,
+}
+
+impl ServerState {
+    /// The client of an identity. Its requests share it, or each would open a new session.
+    pub(super) fn client_of(&self, identity: String) -> Client {
+        let mut clients = self.certified_clients.lock();
+        if clients.len() >= IDENTITIES_MAX
+            && !clients.contains_key(&identity)
+            && let Some((_, evicted)) = clients.pop_first()
+        {
+            actix_rt::spawn(async move { evicted.close_sessions().await });
+        }
+        clients.entry(identity).or_insert_with_key(|name| self.client.with_identity(name)).clone()
+    }
+
+    /// Closes the idle sessions of all clients.
+    pub(super) async fn close_sessions(&self) {
+        let certified = std::mem::take(&mut *self.certified_clients.lock());
+        join_all(certified.values().chain([&self.client]).map(Client::close_sessions)).await;
+    }
+
+    /// The status of the node.
+    pub(super) async fn report(&self) -> Result<NodeReport, HttpError> {
+        let report = timeout(HEALTH_TIMEOUT, self.client.status(self.node)).await;
+        Ok(report.map_err(|_| HttpError::unavailable("the node does not answer"))??)
+    }
+}
+
+/// Fails unless the node of this report reaches a quorum.
+pub(super) fn check_quorum(report: &NodeReport) -> Result<(), HttpError> {
+    let reach = Unavailable::of(&report.status);
+    if reach.total == 0 || reach.reached < reach.needed {
+        return Err(HttpError::unavailable(reach.to_string()));
+    }
+    Ok(())
+}
+
+/// Maintains the histograms and [`ServerState::cut_off`] until the server is dropped.
+pub(super) async fn run_upkeep(server: Weak<ServerState>) {
+    let mut failed_rounds = 0;
+    loop {
+        sleep(UPKEEP_INTERVAL).await;
+        let Some(server) = server.upgrade() else { return };
+        server.metrics.run_upkeep();
+        let error = match server.report().await {
+            // With flexible quorums, a leader can work with fewer nodes than an election needs.
+            Ok(report) if report.status.leader.is_some() => None,
+            report => report.and_then(|report| check_quorum(&report)).err(),
+        };
+        failed_rounds = if error.is_some() { failed_rounds + 1 } else { 0 };
+        let cut_off = error.filter(|_| failed_rounds >= CUT_OFF_ROUNDS);
+        // Each notification wakes all streams.
+        if *server.cut_off.borrow() != cut_off {
+            server.cut_off.send_replace(cut_off);
+        }
+    }
+}
