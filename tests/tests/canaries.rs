@@ -12,8 +12,8 @@ use paxos_core::{
     Applied, Effect, EventBuffer, Input, NodeId, Page, Recovered, Replica, Role, RoleKind, Slot,
     Time, Undecodable, Value,
 };
-use paxos_tests::canaries::{Canary, Detection, Property, all};
-use paxos_tests::simulation::{
+use paxos_simulator::canaries::{Canary, Detection, Property, all};
+use paxos_simulator::simulation::{
     AnyRole, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run, run_with,
     run_with_bug,
 };

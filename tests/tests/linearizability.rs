@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use paxos_core::Random;
-use paxos_tests::checkers::{compare_and_set, counter_history, positions, registers, tokens};
+use paxos_simulator::checkers::{compare_and_set, counter_history, positions, registers, tokens};
 
 /// The invocation and answer times of one operation.
 #[derive(Clone, Copy)]

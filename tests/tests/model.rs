@@ -4,9 +4,8 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use paxos_tests::model::leases::{BOTH, OVERLAP};
-use paxos_tests::model::{BugSearch, Configuration, LeaseBug, Leases, NoBug, Rule, check};
-use stateright::{Checker, Model};
+use paxos_simulator::model::leases::LeaseVerdict;
+use paxos_simulator::model::{BugSearch, Configuration, LeaseBug, Leases, NoBug, Rule, check};
 
 const TINY: Configuration = Configuration::FLEXIBLE;
 
@@ -70,29 +69,17 @@ fn every_planted_bug_is_found() {
     }
 }
 
-/// Searches for overlapping leases. Returns the number of states, whether two leases overlapped,
-/// and whether both leaders ever held one.
-fn leases(until: u64, restarts: u64, bug: LeaseBug) -> (usize, bool, bool) {
+/// Searches for overlapping leases.
+fn leases(until: u64, restarts: u64, bug: LeaseBug) -> LeaseVerdict {
     let changed = bug == LeaseBug::GrantsToHigherBallot;
-    search(Leases { until, rounds: 1, restarts, changed, bug })
-}
-
-fn search(model: Leases) -> (usize, bool, bool) {
-    let checker = model.checker().threads(2).spawn_bfs().join();
-    let found = checker.discoveries();
-    if let Some(path) = found.get(OVERLAP) {
-        let steps: Vec<_> =
-            path.clone().into_actions().iter().map(|it| format!("{it:?}")).collect();
-        println!("{}", steps.join("\n"));
-    }
-    (checker.unique_state_count(), found.contains_key(OVERLAP), found.contains_key(BOTH))
+    Leases { until, rounds: 1, restarts, changed, bug }.search()
 }
 
 #[test]
 fn no_leases_overlap_in_any_small_history() {
-    let (states, overlap, both) = leases(3, 0, LeaseBug::None);
+    let LeaseVerdict { states, overlap, both } = leases(3, 0, LeaseBug::None);
     println!("{states} states");
-    assert!(both && !overlap, "{states} states: overlap {overlap}, both {both}");
+    assert!(both && overlap.is_none(), "{states} states: overlap {overlap:#?}, both {both}");
 }
 
 /// The old leader knows only the old membership, and learns of the change at any time. Two time
@@ -101,9 +88,9 @@ fn no_leases_overlap_in_any_small_history() {
 fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {
     let bug = LeaseBug::None;
     let model = Leases { until: 1, rounds: 1, restarts: 0, changed: true, bug };
-    let (states, overlap, _) = search(model);
+    let LeaseVerdict { states, overlap, .. } = model.search();
     println!("{states} states");
-    assert!(!overlap && states > 50_000, "{states} states: overlap {overlap}");
+    assert!(overlap.is_none() && states > 50_000, "{states} states: overlap {overlap:#?}");
 }
 
 #[test]
@@ -116,9 +103,9 @@ fn every_planted_lease_bug_is_found() {
     ] {
         let restarts = u64::from(bug == LeaseBug::NoRestartDelay);
         let until = if bug == LeaseBug::GrantsToHigherBallot { 1 } else { 2 };
-        let (states, overlap, _) = leases(until, restarts, bug);
+        let LeaseVerdict { states, overlap, .. } = leases(until, restarts, bug);
         println!("{bug:?}: {states} states");
-        assert!(overlap, "{bug:?}: missed in {states} states");
+        assert!(overlap.is_some(), "{bug:?}: missed in {states} states");
     }
 }
 

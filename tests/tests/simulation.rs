@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_tests::checkers::locks::LockCounts;
-use paxos_tests::simulation::{
+use paxos_simulator::checkers::locks::LockCounts;
+use paxos_simulator::simulation::{
     FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, run, run_traced, run_with,
 };
 

@@ -11,8 +11,8 @@ use paxos_core::{NodeId, Position, ReadLevel, TopicFilter};
 use paxos_net::client::Watched;
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
+use paxos_simulator::simulation::Sum;
 use paxos_tests::processes::Machine;
-use paxos_tests::simulation::Sum;
 use paxos_tests::virtual_time::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 

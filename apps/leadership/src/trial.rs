@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use paxos_core::{Membership, NodeId, Random};
 use paxos_net::ClientConfig;
-use paxos_tests::checkers::counter_history::{self, Action, Call};
+use paxos_simulator::checkers::counter_history::{self, Action, Call};
 use paxos_tests::virtual_time::{Clients, Cluster, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep, timeout};
 

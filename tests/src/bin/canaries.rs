@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use paxos_tests::canaries::{ASSERTION, Canary, Property, SCENARIO, all};
+use paxos_simulator::canaries::{ASSERTION, Canary, Property, SCENARIO, all};
 
 const USAGE: &str = "usage: canaries [--ranges] [--jobs N] [ID...]";
 

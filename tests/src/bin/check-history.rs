@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use paxos_tests::checkers::history_file::{HistoryError, check_history};
+use paxos_simulator::checkers::history_file::{HistoryError, check_history};
 
 const NOT_LINEARIZABLE: u8 = 1;
 const USAGE: u8 = 64;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use paxos_tests::model::{BugSearch, Configuration, NoBug, Rule, Verdict, Violation, check};
+use paxos_simulator::model::{BugSearch, Configuration, NoBug, Rule, Verdict, Violation, check};
 
 const USAGE: &str = "usage: model [NAME...] | model --large | model --planted | model --help";
 

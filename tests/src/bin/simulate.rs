@@ -1,13 +1,13 @@
-//! Runs seeds of the simulator; see [`paxos_tests::simulation`].
+//! Runs seeds of the simulator; see [`paxos_simulator::simulation`].
 
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use paxos_tests::checkers::locks::LockCounts;
+use paxos_simulator::checkers::locks::LockCounts;
+use paxos_simulator::simulation::{Report, Service, run_traced, run_with};
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
-use paxos_tests::simulation::{Report, Service, run_traced, run_with};
 use serde::{Deserialize, Serialize};
 
 /// Simulate a cluster with random faults: print every event of one seed, or check a range of seeds

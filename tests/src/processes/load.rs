@@ -9,9 +9,9 @@ use bytes::Bytes;
 use counter::{Answer, Command, CounterError, Counters, Query};
 use paxos_core::{ReadLevel, SessionId};
 use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_simulator::checkers::counter_history::{Action, Call, check};
 use tokio::task::JoinSet;
 
-use crate::checkers::counter_history::{Action, Call, check};
 use crate::processes::wait::{TIMEOUT, until};
 
 /// The timeout of one attempt. The next attempt uses the same request id.

@@ -8,13 +8,12 @@ use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId,
     ProposerMessage, Record, Recovered, Replica, Slot, Time, Value,
 };
-
-use crate::checkers::agreement::Agreement;
-use crate::checkers::leadership::Leadership;
-use crate::checkers::leases::Leases;
-use crate::checkers::snapshots::Snapshots;
-use crate::checkers::{durability, recovery, window};
-use crate::simulation::{Sum, held_duration};
+use paxos_simulator::checkers::agreement::Agreement;
+use paxos_simulator::checkers::leadership::Leadership;
+use paxos_simulator::checkers::leases::Leases;
+use paxos_simulator::checkers::snapshots::Snapshots;
+use paxos_simulator::checkers::{durability, recovery, window};
+use paxos_simulator::simulation::{Sum, held_duration};
 
 /// The checkers of a run, and the first violation that they found.
 #[derive(Debug)]

@@ -8,13 +8,13 @@ use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{Random, ReadLevel, Slot};
 use paxos_net::Client;
 use paxos_net::client::Read;
+use paxos_simulator::checkers::counter_history::{Action, Call};
+use paxos_simulator::checkers::stale_reads::StaleRead;
+use paxos_simulator::simulation::Sum;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::trace::Trace;
-use crate::checkers::counter_history::{Action, Call};
-use crate::checkers::stale_reads::StaleRead;
-use crate::simulation::Sum;
 
 /// A group of clients.
 pub struct Clients {

@@ -20,6 +20,7 @@ use paxos_actors::{
 };
 use paxos_core::{Membership, NodeId, Random, Recovered, StateMachine, Time};
 use paxos_net::{Client, ClientConfig, Credentials, Entropy, Network};
+use paxos_simulator::simulation::{DRIFT_PPM, FaultKind, Sum};
 use tokio::time::{Instant, timeout_at};
 
 use super::checkers::RunCheckers;
@@ -29,7 +30,6 @@ use super::plan::Setup;
 use super::switch::{Host, Switch, address_of, address_of_client};
 use super::syncs::{NextStall, Syncs};
 use super::trace::{Trace, describe};
-use crate::simulation::{DRIFT_PPM, FaultKind, Sum};
 
 /// The port of all nodes.
 const PORT: u16 = 7400;

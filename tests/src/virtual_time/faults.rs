@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Random};
+use paxos_simulator::simulation::FaultKind;
+use paxos_simulator::simulation::network::{self, CutLinks};
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
 use super::plan::{FaultCounts, Plan};
-use crate::simulation::FaultKind;
-use crate::simulation::network::{self, CutLinks};
 
 /// Additional time for planned faults that have not happened yet.
 const EXTRA_TIME: Duration = Duration::from_secs(30);

@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 use paxos_core::{Position, Slot, TopicFilter};
 use paxos_net::Client;
 use paxos_net::client::{ClientError, Watched, Watcher};
+use paxos_simulator::checkers::counter_history::{Action, Call};
 use tokio::task::JoinSet;
 
 use super::trace::Trace;
-use crate::checkers::counter_history::{Action, Call};
 
 /// A group of watching clients.
 #[derive(Default)]

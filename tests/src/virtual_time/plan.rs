@@ -9,9 +9,9 @@ use paxos_core::{
     ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums, Random,
 };
 use paxos_net::{ClientConfig, Codec};
+use paxos_simulator::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
 
 use super::switch::{Conditions, Traffic};
-use crate::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
 
 /// The plan of a run.
 #[derive(Clone, Debug)]

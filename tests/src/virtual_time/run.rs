@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use actix_rt::System;
 use paxos_core::{Random, ReadLevel, Slot};
+use paxos_simulator::checkers::{counter_history, stale_reads};
+use paxos_simulator::simulation::Sum;
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
@@ -15,8 +17,6 @@ use super::faults::FaultInjector;
 use super::followers::Followers;
 use super::plan::{FaultCounts, Plan};
 use super::trace::{Printed, Trace};
-use crate::checkers::{counter_history, stale_reads};
-use crate::simulation::Sum;
 
 /// After all faults have ended, the cluster must answer all clients and agree within this virtual
 /// time.

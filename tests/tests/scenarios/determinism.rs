@@ -7,7 +7,7 @@ use paxos_core::{
     Batch, Configurations, Context, Membership, NodeId, Operation, Origin, Replica, SessionId,
     StateMachine, Time, Value,
 };
-use paxos_tests::checkers::replication::Replication;
+use paxos_simulator::checkers::replication::Replication;
 use serde::{Deserialize, Serialize};
 
 /// Stores up to 8 words. Which word it removes when it is full depends on the order of a `HashMap`,
@@ -93,7 +93,7 @@ fn d17_the_next_check_detects_a_nondeterministic_state_machine() {
 
 #[test]
 fn d17_clus11_a_run_reports_the_node_with_a_diverged_state() {
-    let mut cluster = paxos_tests::simulation::cluster::Cluster::of(3);
+    let mut cluster = paxos_simulator::simulation::cluster::Cluster::of(3);
     cluster.run_until_led();
     cluster.corrupt_state(2);
     let diverged = std::panic::AssertUnwindSafe(|| cluster.run_until_more(200));

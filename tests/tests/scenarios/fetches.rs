@@ -1,8 +1,8 @@
 //! Scenarios of snapshot transfers while senders and receivers fail.
 
 use paxos_core::SnapshotSyncOptions;
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::{millis, rules, seconds};
 

@@ -1,7 +1,7 @@
 //! Scenarios D12 and CLI2: an idle cluster.
 
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::seconds;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use paxos_core::{MemberRole, NodeId, ReadLevel};
-use paxos_tests::simulation::cluster::Cluster;
-use paxos_tests::simulation::{FaultKind, FaultRate, Plan, run_with};
+use paxos_simulator::simulation::cluster::Cluster;
+use paxos_simulator::simulation::{FaultKind, FaultRate, Plan, run_with};
 
 use crate::seconds;
 

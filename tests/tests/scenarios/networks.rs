@@ -2,8 +2,8 @@
 //! links, and flapping links.
 
 use paxos_core::ElectionOptions;
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::{millis, rules, seconds};
 

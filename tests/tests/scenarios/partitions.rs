@@ -1,8 +1,8 @@
 //! Scenarios NET6, NET7, NET9 to NET12 and B15 to B17: partitions, and which side has a leader.
 
 use paxos_core::{ElectionOptions, ProposerOptions};
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::{millis, rules, seconds};
 

@@ -1,8 +1,8 @@
 //! Scenarios A2, B14, B19, B20, B22, PROC2 and PROC6: power failures, pauses, restarts, and rival
 //! candidates.
 
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::{millis, rules, seconds};
 

@@ -1,7 +1,7 @@
 //! Scenario S22: a network that only delays and reorders, and a node that is hard to reach.
 
 use paxos_core::NodeId;
-use paxos_tests::simulation::{Plan, Report, run_with};
+use paxos_simulator::simulation::{Plan, Report, run_with};
 
 const SEEDS: u64 = 50;
 

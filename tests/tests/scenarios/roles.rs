@@ -1,8 +1,8 @@
 //! Clusters with separate roles: witnesses without state, and replicas without a vote.
 
 use paxos_core::{MemberRole, NodeId};
-use paxos_tests::simulation::Plan;
-use paxos_tests::simulation::cluster::Cluster;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
 use crate::seconds;
 

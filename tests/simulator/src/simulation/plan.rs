@@ -399,7 +399,7 @@ fn policy(random: &Random) -> ElectionPolicy {
 const HANDLING_MAX: Duration = Duration::from_micros(500);
 
 /// A separate random generator, which does not change the later draws of `random`.
-pub(crate) fn separate_random(random: &Random) -> Random {
+pub fn separate_random(random: &Random) -> Random {
     Random::new(!random.clone().draw())
 }
 
@@ -495,7 +495,7 @@ fn with_read_replica(random: &Random, mut membership: Membership) -> Membership 
 }
 
 /// Majority quorums of `count` acceptors in half of the draws, otherwise flexible or weighted ones.
-pub(crate) fn quorums(random: &mut Random, count: u64) -> Quorums {
+pub fn quorums(random: &mut Random, count: u64) -> Quorums {
     let acceptors = (1..=count).map(NodeId);
     let quorums = match random.below(4) {
         0 => {

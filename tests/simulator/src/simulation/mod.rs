@@ -28,7 +28,7 @@ pub use client::Sum;
 pub use leases::held_duration;
 pub use node::CLUSTER;
 pub use plan::{DRIFT_PPM, FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};
-pub(crate) use plan::{quorums, separate_random};
+pub use plan::{quorums, separate_random};
 pub use planted_bug::{AnyRole, NoPlantedBug, PlantedBug, WatchQuery};
 pub use report::Report;
 pub use services::{Service, Services};

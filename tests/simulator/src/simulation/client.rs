@@ -11,7 +11,7 @@ use super::services::{ChatCommand, Service};
 use crate::checkers::counter_history::{Action, Call};
 use crate::checkers::positions;
 
-#[path = "../../../paxos-core/tests/support/sum.rs"]
+#[path = "../../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 
 pub use sum::Sum;

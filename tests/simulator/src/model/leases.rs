@@ -12,7 +12,7 @@ use paxos_core::{
     Envelope, Input, LocalMessage, Membership, Message, NodeId, Origin, Proposer, ProposerMessage,
     ProposerOptions, Quorums, Reconfigure, Record, Recovered, Role, Slot, Time, Value,
 };
-use stateright::{Model, Property};
+use stateright::{Checker, Model, Property};
 
 /// The acceptors and the two proposers have separate nodes. A phase 1 quorum is both acceptors and
 /// a phase 2 quorum is one, so there are few states and each acceptor can grant a lease alone. In
@@ -25,10 +25,10 @@ const PROPOSERS: [NodeId; 2] = [NodeId(4), NodeId(5)];
 const LEASE: Duration = Duration::from_micros(2);
 
 /// The rule that must hold in every state.
-pub const OVERLAP: &str = "no two leaders have valid leases at once";
+const OVERLAP: &str = "no two leaders have valid leases at once";
 
 /// The goal that the search must reach. Otherwise it proves nothing.
-pub const BOTH: &str = "one leader has a lease, and later another";
+const BOTH: &str = "one leader has a lease, and later another";
 
 /// A bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -290,6 +290,31 @@ impl State {
             LocalMessage::TransferTo { ballot, to },
         ] {
             self.handle(index, Input::Message(me, Message::Local(message)));
+        }
+    }
+}
+
+/// The result of [`Leases::search`].
+#[derive(Debug)]
+pub struct LeaseVerdict {
+    /// The number of different states.
+    pub states: usize,
+    /// Steps that lead to two leases at the same time, if there are any.
+    pub overlap: Option<Vec<String>>,
+    /// Whether both leaders have held a lease in some history.
+    pub both: bool,
+}
+
+impl Leases {
+    /// Searches all histories, on two threads.
+    pub fn search(self) -> LeaseVerdict {
+        let checker = self.checker().threads(2).spawn_bfs().join();
+        let mut found = checker.discoveries();
+        let steps = found.remove(OVERLAP).map(|path| path.into_actions());
+        LeaseVerdict {
+            states: checker.unique_state_count(),
+            overlap: steps.map(|steps| steps.iter().map(|step| format!("{step:?}")).collect()),
+            both: found.contains_key(BOTH),
         }
     }
 }
