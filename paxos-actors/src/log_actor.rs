@@ -362,7 +362,10 @@ impl Queue {
         // Status reports contain this duration, so it must follow virtual time too.
         let begun = Instant::now();
         let written = self.log.append(&group.records);
-        self.router.load.add_write(begun.elapsed());
+        // Groups without a sync take microseconds, and would hide a slow disk.
+        if group.records.iter().any(Record::needs_sync) {
+            self.router.load.add_write(begun.elapsed());
+        }
         match written {
             Err(LogError::NoSpace { path }) => {
                 tracing::warn!(path = %path.display(), "no space left for the log");
