@@ -11,7 +11,7 @@ use crate::leader::describe;
 use crate::timeline::grouped;
 
 /// The number of slots in the column "last slots".
-const SLOTS_SHOWN: u64 = 16;
+const SLOTS_SHOWN: u64 = 10;
 
 /// The lowest suspicion that is shown, in thousandths. Smaller ones are normal.
 const SUSPICION_SHOWN: u64 = 100;
@@ -32,7 +32,6 @@ const HEADER: [&str; 10] = [
     "log write",
     "suspects",
 ];
-const WIDTHS: [u16; 10] = [4, 12, 9, 11, 5, 16, 4, 10, 9, 16];
 
 /// What the terminal shows.
 pub(super) struct Picture<'a> {
@@ -49,7 +48,7 @@ impl Picture<'_> {
         let nodes = self.observation.status.nodes.len() as u16;
         let notes = self.notes.len() as u16;
         let heights = [
-            Constraint::Min(2),
+            Constraint::Length(2),
             Constraint::Length(nodes + 2),
             Constraint::Length(2),
             Constraint::Fill(1),
@@ -79,6 +78,7 @@ impl Picture<'_> {
     fn table(&self) -> Table<'static> {
         let status = &self.observation.status;
         let last = status.nodes.iter().filter_map(|node| node.chosen).max().unwrap_or(0);
+        let mut widths = HEADER.map(|title| title.len() as u16);
         let rows = status.nodes.iter().map(|node| {
             let leads = status.leader == Some(node.node);
             let style = match (node.up, leads) {
@@ -86,9 +86,14 @@ impl Picture<'_> {
                 (true, true) => Style::new().add_modifier(Modifier::BOLD),
                 (true, false) => Style::new(),
             };
-            Row::new(cells(node, status.leader, last)).style(style)
+            let cells = cells(node, status.leader, last);
+            for (width, cell) in widths.iter_mut().zip(&cells) {
+                *width = (*width).max(cell.chars().count() as u16);
+            }
+            Row::new(cells).style(style)
         });
-        Table::new(rows, WIDTHS).header(Row::new(HEADER).dim())
+        let rows: Vec<_> = rows.collect();
+        Table::new(rows, widths).header(Row::new(HEADER).dim())
     }
 
     /// One column for each picture, in the color of the leader.
@@ -108,7 +113,9 @@ impl Picture<'_> {
     fn changes(&self, height: u16) -> Paragraph<'static> {
         let lines = self.observation.changes.iter().rev().take(usize::from(height));
         let lines: Vec<_> = lines.map(|change| Line::from(describe(change))).collect();
-        Paragraph::new(lines).block(Block::new().title("leader changes".dim()))
+        Paragraph::new(lines)
+            .wrap(Wrap { trim: true })
+            .block(Block::new().title("leader changes".dim()))
     }
 }
 
@@ -181,10 +188,11 @@ mod tests {
 
     #[test]
     fn picture_shows_leader_nodes_and_reasons() {
-        let text = drawn(110, 24);
+        let text = drawn(80, 24);
         for part in [
             "node 2 leads: n1 was silent",
-            "██████████████▒▒",
+            "last slots gaps round trip log write suspects",
+            "████████▒▒",
             "down",
             "1 2",
             "17 increments",

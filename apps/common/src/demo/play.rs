@@ -15,8 +15,9 @@ use crate::demo::{ActionKind, DemoAction, DemoCluster};
 /// Maximum number of actions that wait. Further ones are refused.
 const ACTIONS_MAX: usize = 1;
 
-const HELP: &str = "k kill  p pause  c cut off  (1-9 a node, 0 the leader)  h heal all  \
-                    r restart killed  e election policy  q quit";
+/// The keys. The line fits into a terminal with 80 columns.
+const HELP: &str =
+    "q quit  k kill  p pause  c cut off  h heal  r restart killed  e election policy";
 
 impl DemoCluster {
     /// Shows the cluster and lets the user break it until `q` is pressed. Then repairs it.
@@ -64,7 +65,7 @@ impl DemoCluster {
         loop {
             let target = node.map_or("the leader".to_owned(), |node| format!("node {node}"));
             let notes = || {
-                let chosen = format!("keys k, p and c act on {target}");
+                let chosen = format!("k, p and c act on {target} (1-9: a node, 0: the leader)");
                 vec![progress(), format!("page: {page}"), chosen, result.borrow().clone()]
             };
             let action = tokio::select! {
