@@ -17,7 +17,7 @@ const text = element("input", { id: "text", required: true, autocomplete: "off" 
 const problem = element("p", { className: "wide" });
 problem.setAttribute("role", "alert");
 Object.assign(messages.style, { height: "min(22rem, 55vh)", overflowY: "auto", margin: ".6rem 0" });
-text.style.flex = "1 1 10rem";
+Object.assign(text.style, { flex: "1", minWidth: "0" });
 
 let room = recall("room") || "tea";
 let stream = null;
@@ -121,8 +121,8 @@ function enter(name) {
 // sent twice.
 const form = element("form", {},
   element("label", { htmlFor: "author" }, "Name"), author,
-  element("label", { htmlFor: "text" }, "Message"), text,
-  element("button", { className: "main" }, "Say"));
+  element("div", { className: "row", style: "flex-basis: 100%" },
+    element("label", { htmlFor: "text" }, "Message"), text, element("button", { className: "main" }, "Say")));
 form.onsubmit = async (event) => {
   event.preventDefault();
   problem.textContent = "";

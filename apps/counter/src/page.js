@@ -5,7 +5,7 @@ const SHOWN_MAX = 50;
 const INTERVAL_MS = 250;
 
 const section = addSection("Counters");
-const rows = new Map();
+const values = new Map();
 const body = element("tbody");
 const more = element("p", { className: "quiet" });
 const name = element("input", { id: "counter-name", required: true, value: "hits", size: 12 });
@@ -24,20 +24,16 @@ async function increment(counter) {
 
 function addRow(counter) {
   const value = element("td", { className: "number value" });
-  const button = element("button", { onclick: () => increment(counter) }, "+1");
-  button.setAttribute("aria-label", `Add 1 to ${counter}`);
-  const row = element("tr", {}, element("th", { scope: "row", className: "wide" }, counter), value,
-    element("td", { className: "number" }, button));
-  body.append(row);
-  rows.set(counter, { row, value });
+  body.append(element("tr", {}, element("th", { scope: "row", className: "wide" }, counter), value));
+  values.set(counter, value);
 }
 
 // Reads the state of this node, which answers even without a leader.
 async function show() {
   const { counters } = await get("/v1/counters?read=stale");
   for (const { name: counter, value } of counters.slice(0, SHOWN_MAX)) {
-    if (!rows.has(counter)) addRow(counter);
-    rows.get(counter).value.textContent = value.toLocaleString("en");
+    if (!values.has(counter)) addRow(counter);
+    values.get(counter).textContent = value.toLocaleString("en");
   }
   more.textContent = counters.length > SHOWN_MAX ? `The first ${SHOWN_MAX} counters are shown.` : "";
 }

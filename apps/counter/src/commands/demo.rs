@@ -46,7 +46,8 @@ Examples:
 /// Starts three nodes in a temporary folder and 16 clients that increment one counter. In a
 /// terminal, you can kill, pause and cut off nodes, with keys and on a web page, until you press
 /// `q`. Otherwise, the demo kills the leader with SIGKILL and restarts it. At the end it compares
-/// the acknowledged increments with the counter on every node. Exit 1 if they differ.
+/// the acknowledged increments with the counter on every node. Exit 1 if they differ, so do not
+/// change the counter `demo` yourself.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct CounterDemo {
