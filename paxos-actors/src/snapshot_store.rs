@@ -11,8 +11,8 @@ use actix::{Actor, ActorContext, Context, Handler};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::{
-    Configurations, Effect, Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot,
-    SnapshotMessage, StateMachine, Value,
+    Configurations, Effect, Envelope, LocalMessage, Manifest, Message, NodeId, Replica,
+    RestoreError, Slot, SnapshotMessage, StateMachine, Value,
 };
 
 use paxos_net::Caller;
@@ -59,6 +59,8 @@ pub struct SnapshotStore<S: StateMachine> {
     router: SharedRouter,
     /// The peer's snapshot of which the last chunk was written.
     fetching: Option<Slot>,
+    /// The values of snapshots that could not be decoded. The next snapshot needs them.
+    unsaved: Vec<(Slot, Value)>,
 }
 
 impl<S: StateMachine> SnapshotStore<S> {
@@ -69,7 +71,7 @@ impl<S: StateMachine> SnapshotStore<S> {
         fetched: FetchedStates<S>,
         router: SharedRouter,
     ) -> Self {
-        SnapshotStore { snapshots, genesis, fetched, router, fetching: None }
+        SnapshotStore { snapshots, genesis, fetched, router, fetching: None, unsaved: Vec::new() }
     }
 
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
@@ -95,11 +97,15 @@ impl<S: StateMachine> SnapshotStore<S> {
 
     /// Saves the state. If it was not encoded yet, creates it from the previous snapshot and the
     /// values applied since.
+    ///
+    /// Invariant: a snapshot is stored, and so allows a trim, only after it was decoded again.
     fn create(
         &mut self,
-        values: Vec<(Slot, Value)>,
+        new_values: Vec<(Slot, Value)>,
         state: Option<(Slot, Bytes)>,
     ) -> Result<(), Failure> {
+        let mut values = std::mem::take(&mut self.unsaved);
+        values.extend(new_values);
         let (end, state) = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.
             Some((end, _)) if self.snapshots.stored().last().is_some_and(|it| it.end >= end) => {
@@ -113,6 +119,15 @@ impl<S: StateMachine> SnapshotStore<S> {
                 Replica::<S>::next_snapshot(previous, genesis, &values, Replica::apply)?
             }
         };
+        let verified = Replica::<S>::verify_snapshot(&state);
+        self.router.load.unreadable_snapshot.store(verified.is_err(), Ordering::Relaxed);
+        if let Err(error) = verified {
+            tracing::error!(why = unreadable(end, &error), "alarm");
+            self.unsaved = values;
+            // The next attempt is due at the same point as after a success.
+            self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
+            return Ok(());
+        }
         self.router.load.saving.store(true, Ordering::Relaxed);
         let saved = self.snapshots.save(end, &state);
         self.router.load.saving.store(false, Ordering::Relaxed);
@@ -234,6 +249,16 @@ impl<S: StateMachine> SnapshotStore<S> {
             snapshots: self.snapshots.stored().to_vec(),
         });
     }
+}
+
+/// The text of the alarm for a snapshot that cannot be decoded.
+fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
+    format!(
+        "the service cannot decode its own snapshot of every slot below {end} ({reason}). The node \
+         discards the snapshot and keeps its log, which grows in memory and on disk. Remove \
+         `skip_serializing_if`, `tag`, `untagged` and `serde_json::Value` from the state, or \
+         implement `snapshot` and `restore`"
+    )
 }
 
 /// The actor of a snapshot store. It passes the jobs to a thread, or performs them itself.

@@ -43,6 +43,6 @@ pub struct Status {
     pub dropped: u64,
     /// From the roles: the number of contradictions found, which need an operator. One ballot
     /// proposed two values for a slot, a peer knows another chosen value, or the snapshots of two
-    /// nodes differ.
+    /// nodes differ. The driver adds 1 while the service cannot decode its own snapshots.
     pub alarms: u64,
 }

@@ -183,7 +183,11 @@ pub async fn save(
         }
         last_check = now;
         if now >= deadline {
-            let text = format!("node {} saved no snapshot in time: use a longer --timeout", node.0);
+            let advice = match report.status.alarms {
+                0 => "use a longer --timeout",
+                _ => "it has raised an alarm, see its log",
+            };
+            let text = format!("node {} saved no snapshot in time: {advice}", node.0);
             return Err(Fault::new(Exit::TryAgain, text).into());
         }
         sleep(POLL_INTERVAL).await;

@@ -306,7 +306,8 @@ fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {
 
 /// The status reported by the roles of a node, or by only one of them.
 async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
-    let mut status = Status::default();
+    let alarms = u64::from(router.load.unreadable_snapshot.load(Ordering::Relaxed));
+    let mut status = Status { alarms, ..Status::default() };
     for (kind, role) in &router.roles {
         if only.is_none_or(|only| only == *kind) {
             let (answer, described) = oneshot::channel();

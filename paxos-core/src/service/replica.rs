@@ -433,6 +433,28 @@ impl<S: StateMachine> Replica<S> {
             reported_deadline: None,
         })
     }
+
+    /// Checks that a replica can start from a snapshot. A driver must call this before the snapshot
+    /// allows a trim, because serde can encode some types that it cannot decode.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the service cannot decode its state, or decodes only a part of it.
+    pub fn verify_snapshot(bytes: &[u8]) -> Result<(), RestoreError> {
+        let snapshot = decode_snapshot(bytes)?;
+        let version = snapshot.configurations.at(snapshot.next).service_version;
+        let state = snapshot.machine;
+        // Only the lengths are compared: the order of a `HashMap` changes the bytes.
+        if S::restore(state, version)?.snapshot(version).len() == state.len() {
+            return Ok(());
+        }
+        // With compression, the order changes the length too. Such a decoder needs the last byte.
+        match state.split_last() {
+            Some((_, shorter)) if S::restore(shorter, version).is_ok() => {
+                Err(RestoreError("the service decodes only a part of the state".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot<'_>, RestoreError> {

@@ -1,22 +1,17 @@
 //! A cluster with nodes that run two versions of a service.
-#![allow(clippy::unwrap_used, reason = "a test may fail")]
-
-mod support;
 
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_actors::{
-    ClusterFile, Context, Failure, InitOptions, Node, NodeConfig, NodeId, StartError, StateMachine,
-    init,
-};
-use paxos_core::{ReadLevel, Rejection, RestoreError};
+use paxos_actors::{ClusterFile, Context, Failure, InitOptions, Node, StateMachine, init};
+use paxos_core::{Rejection, RestoreError};
 use paxos_net::{Client, ClientError, Credentials};
 use serde::{Deserialize, Serialize};
-use support::addresses;
 use tokio::task::JoinHandle;
+
+use crate::support::addresses;
+use crate::{answered, propose, query, start};
 
 /// The first version.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -100,39 +95,6 @@ impl<const DECLARED: bool> StateMachine for New<DECLARED> {
         match version {
             1 => Old::restore(snapshot, 1).map(|Old(sum)| New { sum, doubled: 0 }),
             _ => postcard::from_bytes(snapshot).map_err(|error| RestoreError(error.to_string())),
-        }
-    }
-}
-
-async fn start<S: StateMachine>(folder: &Path, node: u64) -> Result<Node<S>, StartError> {
-    let file = folder.join("cluster.toml");
-    loop {
-        match Node::start(NodeConfig::load(&file, NodeId(node), None).unwrap()).await {
-            // The port of the previous run is still in use.
-            Err(StartError::Bind(_)) => tokio::task::yield_now().await,
-            started => return started,
-        }
-    }
-}
-
-async fn propose<S: StateMachine>(
-    node: &Node<S>,
-    command: S::Command,
-) -> Result<S::Reply, ClientError> {
-    node.client().execute_as::<S>(&command).await
-}
-
-async fn query<S: StateMachine<Query = ()>>(node: &Node<S>) -> Result<S::Answer, ClientError> {
-    Ok(node.client().query_as::<S>(&(), ReadLevel::Linearizable).await?.answer)
-}
-
-/// Repeats a call until the cluster can answer it.
-async fn answered<T>(mut call: impl AsyncFnMut() -> Result<T, ClientError>) -> T {
-    loop {
-        match call().await {
-            Ok(answer) => return answer,
-            Err(error) if error.certainly_not_applied() => {}
-            Err(error) => panic!("{error}"),
         }
     }
 }
