@@ -129,6 +129,7 @@ impl<S: StateMachine> ApplyActor<S> {
 
     /// Handles effects of the learner. Returns the results of this node's batches.
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, Undecodable> {
+        let version = self.replica.framework_version();
         let mut batches = Vec::new();
         for effect in effects {
             match effect {
@@ -136,6 +137,9 @@ impl<S: StateMachine> ApplyActor<S> {
                 Effect::Restore { next } => self.restore(next),
                 _ => {}
             }
+        }
+        if self.replica.framework_version() != version {
+            self.router.upgrades.on_applied(self.replica.framework_version());
         }
         Ok(batches)
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use paxos_core::membership::MembershipError;
 use paxos_core::service::replica::{service_of_snapshot, snapshot_for_new_cluster};
 use paxos_core::{
-    ClusterId, Configurations, ElectionOptions, Member, MemberRole, Membership, NodeId, Record,
-    RestoreError, SessionLimits, StateMachine, format_duration,
+    ClusterId, Configurations, ElectionOptions, FrameworkVersion, Member, MemberRole, Membership,
+    NodeId, Record, RestoreError, SessionLimits, StateMachine, format_duration,
 };
 use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Identity, IdentityRole};
@@ -323,6 +323,8 @@ fn begin(
         let genesis = genesis.clone();
         let identity = DataIdentity { cluster, node, genesis, role: member.role };
         create_node_folder(&home, &authority, &identity)?;
+        // A new cluster has no members of an earlier release, so it need not wait for any.
+        log::set_format(&mut Directory::new(home.join(DATA)), &identity, FrameworkVersion::LATEST)?;
         fill(&identity, &home.join(DATA))?;
     }
     // The cluster file is written last, so a folder that contains one is complete.

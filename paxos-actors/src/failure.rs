@@ -1,6 +1,7 @@
 //! Why a node does not start, and why a running node stops itself.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use paxos_core::{NodeId, RestoreError, Slot, Undecodable};
 use paxos_net::protocol::PeerRefusal;
@@ -94,6 +95,14 @@ pub enum StartError {
     System {
         /// The missing resource.
         what: &'static str,
+        /// The reason.
+        reason: String,
+    },
+    /// The file with the settings of the node is invalid.
+    #[error("cannot use {}: {}", path.display(), reason.trim_end())]
+    Settings {
+        /// The file.
+        path: PathBuf,
         /// The reason.
         reason: String,
     },

@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{ElectionMessage, LocalMessage, Message, NodeId, PeerRun, Synced, Time};
+use paxos_core::{
+    ElectionMessage, ExtendedMessage, LocalMessage, Message, NodeId, PeerRun, Synced, Time,
+};
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
-use paxos_net::{Caller, Service};
+use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service};
 use tokio::sync::oneshot;
 
 use crate::failure::Failure;
@@ -96,7 +98,8 @@ impl Service for Ingress {
     ) -> oneshot::Receiver<Result<(), PeerRefusal>> {
         let (answer, answered) = oneshot::channel();
         let Some(peers) = self.router.peers.get() else { return answered };
-        let member = peers.check_peer(&hello);
+        let member =
+            peers.check_peer(&hello).and_then(|()| self.router.upgrades.check_peer(&hello));
         match member.and_then(|()| self.check_run(&hello, from)) {
             Err(refusal) => {
                 tracing::warn!(%refusal, "a peer was refused");
@@ -124,6 +127,22 @@ impl Service for Ingress {
             }
         }
         self.router.receive(from, messages);
+    }
+
+    fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
+        if let Some(peers) = self.router.peers.get() {
+            self.router.upgrades.on_message(from, &message, peers);
+        }
+    }
+
+    fn extended_call(&self, _: &Caller, call: ExtendedCall) -> ExtendedResponse {
+        let Some(peers) = self.router.peers.get() else {
+            return ExtendedResponse::Refused(Refused::Busy);
+        };
+        match call {
+            ExtendedCall::Details => ExtendedResponse::Details(self.router.upgrades.details(peers)),
+            _ => ExtendedResponse::Refused(Refused::Unsupported),
+        }
     }
 
     fn relayed(&self, from: NodeId, relay: Relay) {

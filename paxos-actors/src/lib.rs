@@ -91,10 +91,12 @@ mod renewal;
 mod role;
 mod router;
 mod setting_ranges;
+mod settings;
 mod snapshot_store;
 mod start;
 mod timed;
 mod topic_index;
+mod upgrades;
 mod watches;
 
 pub use bootstrap::{
@@ -111,3 +113,4 @@ pub use paxos_core::{
     StateMachine, Time, TopicFilter,
 };
 pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
+pub use settings::NodeSettings;

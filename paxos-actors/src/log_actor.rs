@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{DiskCondition, Envelope, LocalMessage, Record};
+use paxos_core::{DiskCondition, Envelope, FrameworkVersion, LocalMessage, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -22,6 +22,7 @@ use crate::failure::Failure;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::messages::LogInput;
 use crate::router::{LogCapacity, SharedRouter};
+use crate::upgrades::RaiseFormat;
 
 /// A group accepts no further jobs once it has this many bytes of payload.
 const GROUP_BYTES: usize = 4 << 20;
@@ -94,6 +95,8 @@ struct Job {
     records: Vec<Record>,
     then: Vec<Envelope>,
     done: Option<oneshot::Sender<()>>,
+    /// The version with which to mark the data directory.
+    format: Option<FrameworkVersion>,
     /// The job writes nothing and only retries a full disk.
     retry: bool,
 }
@@ -283,6 +286,14 @@ impl Handler<LogInput> for LogActor {
     }
 }
 
+impl Handler<RaiseFormat> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, RaiseFormat(version): RaiseFormat, context: &mut Context<Self>) {
+        self.submit(Job { format: Some(version), ..Job::default() }, context);
+    }
+}
+
 /// The size in bytes that a record without its value, or a dependent message, counts in the queue.
 const RECORD_BYTES: usize = 32;
 
@@ -383,6 +394,12 @@ impl Queue {
             // The receiver may have been dropped.
             waiting.send(()).ok();
         }
+        if let Some(version) = group.format {
+            // If the disk is full, the next start repeats it. Meanwhile, an old program stops at
+            // the first entry or snapshot that it does not support.
+            unless_full(self.log.raise_format(version))?;
+            self.router.upgrades.on_stored(self.log.version());
+        }
         // No message depends on this. If the node crashes first, the next group repeats it.
         let segments = unless_full(self.log.release())?;
         if segments > 0 {
@@ -452,6 +469,7 @@ struct SyncGroup {
     records: Vec<Record>,
     then: Vec<Envelope>,
     done: Vec<oneshot::Sender<()>>,
+    format: Option<FrameworkVersion>,
 }
 
 impl SyncGroup {
@@ -459,12 +477,13 @@ impl SyncGroup {
     fn of(first: Job, mut next: impl FnMut() -> Option<Job>) -> Self {
         let mut group = SyncGroup::default();
         let mut job = Some(first);
-        while let Some(Job { bytes, records, then, done, .. }) = job {
+        while let Some(Job { bytes, records, then, done, format, .. }) = job {
             group.jobs += 1;
             group.bytes += bytes;
             group.records.extend(records);
             group.then.extend(then);
             group.done.extend(done);
+            group.format = group.format.max(format);
             job = if group.bytes < GROUP_BYTES { next() } else { None };
         }
         group
@@ -478,7 +497,7 @@ pub(crate) mod tests {
 
     use paxos_core::{
         Ballot, Batch, ClusterId, MemberRole, Membership, NodeId, PeerRun, Persist, Slot, Time,
-        Value,
+        Upgrader, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
 
@@ -487,6 +506,7 @@ pub(crate) mod tests {
     use crate::load::Load;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
     use crate::router::Router;
+    use crate::upgrades::Upgrades;
 
     /// Replaces every other actor of a node.
     pub(crate) struct Nobody;
@@ -503,6 +523,7 @@ pub(crate) mod tests {
 
     pub(crate) fn router() -> SharedRouter {
         let nobody = Nobody.start();
+        let upgrader = Upgrader::new(NodeId(1), 1, FrameworkVersion::V1, FrameworkVersion::V1);
         Arc::new(Router {
             me: NodeId(1),
             incarnation: 1,
@@ -510,6 +531,7 @@ pub(crate) mod tests {
             observer: None,
             roles: BTreeMap::new(),
             log: nobody.clone().recipient(),
+            upgrades: Upgrades::new(upgrader, nobody.clone().recipient()),
             state: None,
             gateway: nobody.recipient(),
             peers: OnceLock::new(),

@@ -27,6 +27,7 @@ use crate::log::{Inspection, SnapshotReport};
 use crate::peers::Peers;
 use crate::renewal;
 use crate::router::SharedRouter;
+use crate::settings::NodeSettings;
 use crate::start;
 
 /// Maximum time for the transfer of leadership when a node stops. If it fails, the other nodes
@@ -131,6 +132,7 @@ pub struct Node<S: StateMachine> {
 #[must_use]
 pub struct NodeBuilder<S> {
     config: Result<NodeConfig, StartError>,
+    settings: Option<NodeSettings>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -155,12 +157,17 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|config| config.routes.push(routes))
     }
 
+    /// Uses these settings instead of the file `settings.toml` in the folder of the node.
+    pub fn settings(self, settings: NodeSettings) -> Self {
+        NodeBuilder { settings: Some(settings), ..self }
+    }
+
     /// Starts the node, as [`Node::start`] does.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<S>, StartError> {
-        Node::start(self.config?).await
+        Node::start_with(self.config?, self.settings).await
     }
 
     fn with(mut self, change: impl FnOnce(&mut NodeConfig)) -> Self {
@@ -196,12 +203,20 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(config: NodeConfig) -> Result<Self, StartError> {
+        Self::start_with(config, None).await
+    }
+
+    async fn start_with(
+        config: NodeConfig,
+        settings: Option<NodeSettings>,
+    ) -> Result<Self, StartError> {
         let host = config.address()?.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
         let mut environment = Environment::of_folder(&config.folder)?;
         environment.network = config.network.clone();
         let credentials = environment.credentials.clone();
         let (http, routes, folder) = (config.http, config.routes.clone(), config.folder.clone());
-        let mut node = Self::start_on(environment, config)?;
+        let settings = settings.map_or_else(|| NodeSettings::load(&folder), Ok)?;
+        let mut node = start::start::<S>(environment, config, &settings)?;
         if let Some(address) = http {
             let (service, folder, credentials) = (ServiceCalls::of::<S>(), &folder, &credentials);
             let config = http::ServerConfig { address, service, routes, folder, credentials };
@@ -232,7 +247,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// See [`StartError`].
     pub fn start_on(environment: Environment, config: NodeConfig) -> Result<Self, StartError> {
-        start::start(environment, config)
+        start::start(environment, config, &NodeSettings::default())
     }
 
     /// A readable description of the node's actors and configuration.
@@ -271,7 +286,7 @@ impl<S: StateMachine> Node<S> {
     /// ```
     pub fn builder(cluster_file: impl AsRef<Path>, node: NodeId) -> NodeBuilder<S> {
         let config = NodeConfig::load(cluster_file.as_ref(), node, None);
-        NodeBuilder { config, service: PhantomData }
+        NodeBuilder { config, settings: None, service: PhantomData }
     }
 
     /// Lets an external failure detector report suspicions to this node's election role.

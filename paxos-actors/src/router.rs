@@ -19,6 +19,7 @@ use crate::load::Load;
 use crate::log::DiskSpace;
 use crate::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
 use crate::peers::Peers;
+use crate::upgrades::Upgrades;
 
 /// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
 /// that would add records, including its own, and its gateway holds back commands.
@@ -55,6 +56,8 @@ pub struct Router {
     pub gateway: Recipient<GatewayInput>,
     /// The membership, and the links to the other nodes. Set as soon as the endpoint exists.
     pub peers: OnceLock<Peers>,
+    /// The version of the framework that the cluster runs.
+    pub upgrades: Upgrades,
     /// Receives the reason if the node has to stop.
     pub failures: UnboundedSender<Failure>,
     /// The current load of the node.

@@ -13,9 +13,9 @@ use actix::{Addr, Arbiter, AsyncContext, Context};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     Acceptor, AcceptorOptions, Applied, Configurations, Election, ElectionPolicy,
-    EventBufferOptions, HostedRoles, Learner, LearnerOptions, MembershipStatus, NodeId, Proposer,
-    ProposerOptions, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync,
-    SnapshotSyncOptions, StateMachine,
+    EventBufferOptions, FrameworkVersion, HostedRoles, Learner, LearnerOptions, MembershipStatus,
+    NodeId, Proposer, ProposerOptions, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule,
+    SnapshotSync, SnapshotSyncOptions, StateMachine, Upgrader,
 };
 use paxos_net::{Client, Endpoint, EndpointConfig, Entropy};
 use tokio::sync::mpsc::unbounded_channel;
@@ -34,8 +34,10 @@ use crate::node::{Actors, Node, NodeConfig};
 use crate::peers::Peers;
 use crate::role::{MAILBOX, RoleActor};
 use crate::router::{Router, StateActors};
+use crate::settings::NodeSettings;
 use crate::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
 use crate::timed::Timed;
+use crate::upgrades::Upgrades;
 use crate::watches::{WatchOptions, Watches};
 
 /// The identity of the application to which a node belongs. It is the same at every node, so that
@@ -46,6 +48,7 @@ const LOCAL_CLIENT: &str = "app";
 pub(crate) fn start<S: StateMachine>(
     environment: Environment,
     config: NodeConfig,
+    settings: &NodeSettings,
 ) -> Result<Node<S>, StartError> {
     let address = config.address()?.to_owned();
     let NodeConfig { cluster, node: me, folder, bind, .. } = config;
@@ -74,6 +77,9 @@ pub(crate) fn start<S: StateMachine>(
     let (sender, apply_receiver) = channel(MAILBOX);
     let apply = Addr::<ApplyActor<Timed<S>>>::new(sender);
     let (failing, failures) = unbounded_channel();
+    let stored = log.version();
+    let offered = if settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
+    let upgrader = Upgrader::new(me, incarnation, offered, stored);
     let router = Arc::new(Router {
         me,
         incarnation,
@@ -87,6 +93,7 @@ pub(crate) fn start<S: StateMachine>(
         }),
         gateway: gateway_context.address().recipient(),
         peers: OnceLock::new(),
+        upgrades: Upgrades::new(upgrader, log_context.address().recipient()),
         failures: failing,
         load: Load::default(),
         http: OnceLock::new(),
@@ -147,6 +154,7 @@ pub(crate) fn start<S: StateMachine>(
     if let Some(state) = state {
         let State { learner, replica, snapshot_schedule, watches, snapshot_sync, snapshots } =
             state;
+        router.upgrades.on_applied(replica.framework_version());
         let learner = learner.beside_acceptor(hosted.accepts);
         first_messages.push(learner.advanced());
         first_messages.extend(snapshots.start_messages());

@@ -95,6 +95,7 @@
 
 pub mod duration;
 pub mod effect;
+mod extension;
 pub mod ids;
 pub mod local;
 pub mod membership;
@@ -108,12 +109,15 @@ pub mod routing;
 pub mod service;
 pub mod status;
 mod trace;
+mod upgrader;
 pub mod value;
+mod version;
 
 pub use duration::{format_duration, parse_duration};
 pub use effect::{
     Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist, Refusal, Role,
 };
+pub use extension::{ExtendedEntry, ExtendedMessage};
 pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
 pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
 pub use membership::hosted_roles::HostedRoles;
@@ -142,4 +146,6 @@ pub use service::replica::{Applied, Outcome, Replica};
 pub use service::snapshot_schedule::SnapshotSchedule;
 pub use service::state_machine::{Context, RestoreError, StateMachine};
 pub use status::Status;
+pub use upgrader::Upgrader;
 pub use value::{Batch, Proposal, Value};
+pub use version::{FrameworkVersion, Versioned};

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::NodeId;
 use paxos_core::service::batch::COMMAND_MAX;
-use quinn::{Connection, RecvStream, SendStream};
+use paxos_core::{FrameworkVersion, NodeId, Versioned};
+use quinn::{Connection, SendStream};
+use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -18,12 +19,13 @@ use crate::close::Close;
 use crate::codec::Codec;
 use crate::counts::Counts;
 use crate::endpoint::{ClientPermit, Shared};
+use crate::extension::{ExtendedFrame, ExtendedResponse};
 use crate::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, NotQueued, Outbox};
 use crate::half_open::HalfOpen;
 use crate::identity::IdentityRole;
 use crate::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
-    Response, Unavailable, VERSION,
+    Response, Unavailable,
 };
 use crate::service::{Caller, Replies};
 
@@ -60,9 +62,12 @@ pub(crate) async fn serve(
     });
     let hello_result = timeout_at(deadline, exchange_hello(&shared, &connection, &client)).await;
     drop(half_open);
-    let Ok(Some((send, reader))) = hello_result else {
-        shared.counts.handshakes_refused.warn(&identity, &Close::NO_HELLO);
-        return Close::NO_HELLO.apply(&connection);
+    let (send, reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
+        Ok(streams) => streams,
+        Err(reason) => {
+            shared.counts.handshakes_refused.warn(&identity, &reason);
+            return reason.apply(&connection);
+        }
     };
     shared.register_client(&client);
     // The addresses may have changed since the welcome message.
@@ -83,11 +88,11 @@ pub(crate) async fn serve(
 }
 
 impl Shared {
-    /// The first message to a client that supports this protocol version.
+    /// The first message to a client, with the negotiated protocol version.
     pub(crate) fn welcome(&self, version: u32) -> ClientWelcome {
         let (from, addresses) = self.addresses();
         ClientWelcome {
-            version: version.min(VERSION),
+            version,
             cluster: self.hello.cluster,
             service: self.service_name.clone(),
             node: self.hello.node,
@@ -103,14 +108,16 @@ async fn exchange_hello(
     shared: &Shared,
     connection: &Connection,
     client: &ClientConnection,
-) -> Option<(SendStream, FrameReader)> {
-    let (send, receive): (SendStream, RecvStream) = connection.accept_bi().await.ok()?;
+) -> Result<(SendStream, FrameReader), Close> {
+    let (send, receive) = connection.accept_bi().await.map_err(|_| Close::NO_HELLO)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
-    let hello: ClientHello = client.codec.decode(&reader.next().await.ok()?).ok()?;
-    let welcome = shared.welcome(hello.version);
+    let frame = reader.next().await.map_err(|_| Close::NO_HELLO)?;
+    let hello: ClientHello = client.codec.decode(&frame).map_err(|_| Close::NO_HELLO)?;
+    let version = FrameworkVersion::negotiate(hello.version).ok_or(Close::TOO_OLD)?;
+    let welcome = shared.welcome(version.protocol());
     client.sent_addresses.lock().clone_from(&welcome.addresses);
-    client.outbox.push(client.codec, &[welcome], CLIENT_FRAME_MAX).ok()?;
-    Some((send, reader))
+    client.outbox.push(client.codec, &[welcome], CLIENT_FRAME_MAX).map_err(|_| Close::NO_HELLO)?;
+    Ok((send, reader))
 }
 
 /// Reads requests and writes responses until the connection must be closed. Returns the reason.
@@ -210,10 +217,14 @@ impl ClientConnection {
         let in_flight_max = shared.limits.requests_per_connection;
         let (mut accepted, mut answered) = (Vec::with_capacity(frames.len()), Vec::new());
         for frame in frames {
-            let request: ClientRequest = self.codec.decode(frame).map_err(|error| {
-                shared.counts.undecodable.warn(&caller.identity, &error);
-                Close::UNDECODABLE
-            })?;
+            let request: ClientRequest = match self.codec.decode(frame) {
+                Ok(request) => request,
+                Err(_) if self.answer_other_call(shared, caller, frame) => continue,
+                Err(error) => {
+                    shared.counts.undecodable.warn(&caller.identity, &error);
+                    return Err(Close::UNDECODABLE);
+                }
+            };
             if request.call == Call::Ping {
                 answered.push(ClientResponse {
                     id: request.id,
@@ -252,6 +263,25 @@ impl ClientConnection {
         Ok(())
     }
 
+    /// Answers an extended or unknown call. Returns false if the frame is no request at all.
+    fn answer_other_call(&self, shared: &Shared, caller: &Caller, frame: &[u8]) -> bool {
+        if let Ok(Versioned { body, .. }) = self.codec.decode::<Versioned<ExtendedFrame>>(frame) {
+            let response = match body.content() {
+                Some(call) => shared.service.extended_call(caller, call),
+                None => ExtendedResponse::Refused(Refused::Unsupported),
+            };
+            let response = ExtendedFrame::wrap(body.id, &response);
+            if self.outbox.push(self.codec, &[response], CLIENT_FRAME_MAX).is_err() {
+                self.overflow.notify_one();
+            }
+            return true;
+        }
+        let Some(id) = id_of_unknown_call(self.codec, frame) else { return false };
+        let response = Response::Refused(Refused::Unsupported);
+        self.respond(&[ClientResponse { id, leader: None, response }]);
+        true
+    }
+
     fn respond(&self, responses: &[ClientResponse]) {
         let push = |responses: &[_]| self.outbox.push(self.codec, responses, CLIENT_FRAME_MAX);
         let queued = match push(responses) {
@@ -267,6 +297,23 @@ impl ClientConnection {
             self.overflow.notify_one();
         }
     }
+}
+
+/// The id of a request that is well formed, but whose call cannot be decoded.
+fn id_of_unknown_call(codec: Codec, frame: &[u8]) -> Option<u64> {
+    #[derive(Deserialize)]
+    struct Head {
+        id: u64,
+    }
+    let head: Head = match codec {
+        Codec::Binary => match postcard::from_bytes::<ClientRequest>(frame) {
+            // serde reports an unknown variant as a custom error.
+            Err(postcard::Error::SerdeDeCustom) => postcard::from_bytes(frame).ok()?,
+            _ => return None,
+        },
+        Codec::Json => serde_json::from_slice(frame).ok()?,
+    };
+    Some(head.id)
 }
 
 /// The replacement for a response that does not fit into a frame. A command may have run

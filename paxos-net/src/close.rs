@@ -22,6 +22,12 @@ impl Close {
     pub(crate) const FOREIGN: Close =
         Close { code: 257, text: "the certificate belongs to another cluster" };
     pub(crate) const ROLE: Close = Close { code: 258, text: "role not allowed on this ALPN" };
+    /// Clients of release 24bdc03 give up and print the text only for the codes of certificate
+    /// errors. After any other code they retry, and then report a missing quorum.
+    pub(crate) const TOO_OLD: Close = Close {
+        code: Close::ROLE.code,
+        text: "this client is too old for the cluster: upgrade it; its certificate is valid",
+    };
     pub(crate) const NO_IDENTITY: Close =
         Close { code: 259, text: "the certificate contains no identity" };
     pub(crate) const TOO_MANY: Close = Close {

@@ -75,6 +75,15 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// The reason, if the peer runs and refuses the connection until an operator acts.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        match self {
+            DialError::Refused(PeerRefusal::NotReady) => None,
+            DialError::Refused(_) | DialError::Certificate(_) => Some(self.to_string()),
+            _ => None,
+        }
+    }
+
     /// The error for a failed connection.
     pub(crate) fn from_connection(error: &ConnectionError, address: &str) -> Self {
         match error {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use paxos_core::{Message, NodeId};
+use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, Versioned};
 use quinn::{Connection, RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
@@ -91,7 +91,7 @@ async fn exchange_hello(
 
 /// Checks everything that does not depend on the node's stored state.
 fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), PeerRefusal> {
-    if theirs.version < VERSION {
+    if FrameworkVersion::negotiate(theirs.version).is_none() {
         return Err(PeerRefusal::Version { ours: VERSION, theirs: theirs.version });
     }
     if theirs.cluster != ours.cluster {
@@ -170,13 +170,23 @@ impl Inbound {
         }
     }
 
-    /// Decodes frames, and skips those that cannot be decoded. The second one closes the
-    /// connection.
+    /// Delivers a frame with an extended message. Returns false for any other frame.
+    fn deliver_extended(&self, frame: &[u8]) -> bool {
+        let Ok(envelope) = self.codec.decode::<Versioned<ExtendedMessage>>(frame) else {
+            return false;
+        };
+        self.shared.service.extended_message(self.from, envelope.body);
+        true
+    }
+
+    /// Decodes frames, and delivers the extended messages among them. Skips frames that cannot be
+    /// decoded. The second one closes the connection.
     fn decode<T: DeserializeOwned>(&self, frames: &[Bytes]) -> Vec<T> {
         let mut decoded = Vec::with_capacity(frames.len());
         for frame in frames {
             match self.codec.decode(frame) {
                 Ok(value) => decoded.push(value),
+                Err(_) if self.deliver_extended(frame) => {}
                 Err(error) => {
                     self.shared.counts.undecodable.warn(&self.from, &error);
                     let before = self.undecodable.fetch_add(1, Ordering::Relaxed);

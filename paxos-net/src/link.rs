@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::routing::Lane;
-use paxos_core::{Message, NodeId, Slot};
+use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, Slot, Versioned};
 use quinn::{Connection, WriteError};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -29,7 +29,7 @@ use crate::endpoint::Shared;
 use crate::frame::{self, Ended, FrameReader, NotQueued, Outbox, PEER_FRAME_MAX};
 use crate::limits::Limits;
 use crate::network::Entropy;
-use crate::protocol::{HelloAnswer, LinkReport, PeerRefusal, Relay};
+use crate::protocol::{Hello, HelloAnswer, LinkReport, PeerRefusal, Relay};
 use crate::tls;
 
 /// The first byte of a stream names its lane.
@@ -71,7 +71,10 @@ struct State {
     /// They differ if the peer has moved. The certificate shows at which one it answers.
     addresses: Mutex<BTreeMap<AddressSource, String>>,
     codec: Codec,
-    up: Mutex<Option<Connection>>,
+    /// The connection, and the version that it has negotiated.
+    up: Mutex<Option<(Connection, FrameworkVersion)>>,
+    /// Why the peer refused the last dial, if it did.
+    refusal: Mutex<Option<String>>,
     control: Outbox,
     values: Outbox,
     relay: Outbox,
@@ -96,6 +99,7 @@ impl Link {
             addresses: Mutex::new([(source, address)].into()),
             codec: shared.codec,
             up: Mutex::new(None),
+            refusal: Mutex::new(None),
             control: Outbox::new(shared.limits.lane_bytes),
             values: Outbox::new(shared.limits.values_lane_bytes),
             relay: Outbox::new(shared.limits.lane_bytes),
@@ -115,6 +119,17 @@ impl Link {
     /// If the message is local to one node: such messages have no encoding.
     pub fn send(&self, message: &Message) {
         self.state.send(message);
+    }
+
+    /// Sends an extended message like [`Link::send`], unless the peer does not support it.
+    pub fn send_extended(&self, message: &ExtendedMessage) {
+        let state = &self.state;
+        // The lock keeps the message from reaching a later connection with a lower version.
+        let up = state.up.lock();
+        if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
+            let envelope = Versioned::new(message.since(), message);
+            state.count(state.control.push(state.codec, &[envelope], PEER_FRAME_MAX).is_ok());
+        }
     }
 
     /// Sends a message to the gateway of the peer. Returns false if it was dropped, so that the
@@ -156,7 +171,7 @@ impl State {
     }
 
     fn connection(&self) -> Option<Connection> {
-        self.up.lock().clone()
+        self.up.lock().as_ref().map(|(connection, _)| connection.clone())
     }
 
     fn count(&self, sent: bool) {
@@ -188,8 +203,8 @@ impl State {
         queued.is_ok()
     }
 
-    fn set_connection(&self, connection: &Connection) {
-        *self.up.lock() = Some(connection.clone());
+    fn set_connection(&self, connection: &Connection, version: FrameworkVersion) {
+        *self.up.lock() = Some((connection.clone(), version));
     }
 
     /// Closes the connection and clears the queues. Returns whether the link was up.
@@ -198,7 +213,7 @@ impl State {
         for outbox in [&self.control, &self.values, &self.relay, &self.snapshots] {
             outbox.clear();
         }
-        was.inspect(|connection| Close::DONE.apply(connection)).is_some()
+        was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
     }
 }
 
@@ -220,12 +235,13 @@ async fn keep_dialing(
             () = connected_during_old_dial(&state, &peer_seen) => continue,
         };
         let began = Instant::now();
+        *state.refusal.lock() = dialed.as_ref().err().and_then(DialError::refusal);
         let (was_up, reason) = match dialed {
-            Ok((connection, incarnation)) => {
-                state.set_connection(&connection);
+            Ok(Dialed { connection, incarnation, version }) => {
+                state.set_connection(&connection, version);
                 let address = connection.remote_address();
                 shared.change_addresses(|addresses| addresses.set_reached(peer, address));
-                info!(to = %peer, %address, "link up");
+                info!(to = %peer, %address, protocol = version.protocol(), "link up");
                 shared.service.link_changed(peer, true);
                 // Each lane has a task, so that a message wakes no other lane.
                 let mut lanes: JoinSet<_> = [CONTROL, VALUES, RELAY, SNAPSHOTS]
@@ -337,8 +353,16 @@ async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connec
     "its port is closed".to_owned()
 }
 
-/// Dials a peer, and returns the connection and the peer's incarnation.
-async fn dial(shared: &Shared, state: &State) -> Result<(Connection, u64), DialError> {
+/// A connection that a peer has accepted.
+struct Dialed {
+    connection: Connection,
+    /// The incarnation of the peer.
+    incarnation: u64,
+    version: FrameworkVersion,
+}
+
+/// Dials a peer, and negotiates a version.
+async fn dial(shared: &Shared, state: &State) -> Result<Dialed, DialError> {
     let deadline = Instant::now() + shared.limits.hello_deadline;
     let target = (shared.hello.cluster, state.peer);
     let (config, sockets) = (shared.dialing_config(), &shared.network.sockets);
@@ -348,18 +372,20 @@ async fn dial(shared: &Shared, state: &State) -> Result<(Connection, u64), DialE
     let address = connection.remote_address().to_string();
     let hello = timeout_at(deadline, exchange_hello(shared, state, &connection, &address)).await;
     let silent = || DialError::Silent { address };
-    let incarnation = hello.map_err(|_| silent())??;
-    Ok((connection, incarnation))
+    let hello = hello.map_err(|_| silent())??;
+    let too_old = PeerRefusal::Version { ours: shared.hello.version, theirs: hello.version };
+    let version = FrameworkVersion::negotiate(hello.version).ok_or(DialError::Refused(too_old))?;
+    Ok(Dialed { connection, incarnation: hello.incarnation, version })
 }
 
-/// Exchanges hellos, and returns the peer's incarnation. Only after this round trip is it certain
+/// Exchanges hellos, and returns that of the peer. Only after this round trip is it certain
 /// that the peer has accepted the connection.
 async fn exchange_hello(
     shared: &Shared,
     state: &State,
     connection: &Connection,
     address: &str,
-) -> Result<u64, DialError> {
+) -> Result<Hello, DialError> {
     let lost = |error| DialError::from_connection(&error, address);
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut bytes = Vec::new();
@@ -377,7 +403,7 @@ async fn exchange_hello(
             let (ours, theirs) = (shared.hello.genesis, hello.genesis);
             Err(DialError::Refused(PeerRefusal::OtherGenesis { ours, theirs }))
         }
-        HelloAnswer::Welcome { hello } => Ok(hello.incarnation),
+        HelloAnswer::Welcome { hello } => Ok(hello),
         HelloAnswer::Refused(refusal) => {
             Close::DONE.apply(connection);
             Err(DialError::Refused(refusal))
@@ -482,6 +508,19 @@ impl Links {
         if let Some(link) = self.open.lock().get(&to) {
             link.send(message);
         }
+    }
+
+    /// Sends an extended message like [`Links::send`], unless the peer does not support it.
+    pub fn send_extended(&self, to: NodeId, message: &ExtendedMessage) {
+        if let Some(link) = self.open.lock().get(&to) {
+            link.send_extended(message);
+        }
+    }
+
+    /// The peers that refused the last dial, with their reasons.
+    pub fn refusals(&self) -> BTreeMap<NodeId, String> {
+        let refusal = |link: &Link| link.state.refusal.lock().clone();
+        self.open.lock().iter().filter_map(|(peer, link)| Some((*peer, refusal(link)?))).collect()
     }
 
     /// Sends a message to the gateway of a peer. Returns false if it was dropped, so that the

@@ -1,4 +1,5 @@
 //! The messages that nodes and clients exchange in addition to those of the consensus protocol.
+//! Their encodings are frozen. A new call is an [`ExtendedCall`](crate::ExtendedCall).
 
 use std::collections::BTreeMap;
 
@@ -6,8 +7,8 @@ use bytes::Bytes;
 use paxos_core::payload;
 use paxos_core::service::events::{FILTER_BYTES_MAX, FILTERS_MAX};
 use paxos_core::{
-    ClusterId, LeaderChange, Manifest, MemberRole, Membership, NodeId, Operation, Outcome, Page,
-    Position, ReadLevel, Rejection, RoleKind, Slot, Status, Synced, TopicFilter,
+    ClusterId, FrameworkVersion, LeaderChange, Manifest, MemberRole, Membership, NodeId, Operation,
+    Outcome, Page, Position, ReadLevel, Rejection, RoleKind, Slot, Status, Synced, TopicFilter,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -16,8 +17,9 @@ use crate::credentials::CertificateReport;
 
 pub use crate::unavailable::Unavailable;
 
-/// The version of the network protocol that this crate implements.
-pub const VERSION: u32 = 13;
+/// The highest version of the network protocol that this crate implements. A connection uses the
+/// lower version of its two ends: see [`FrameworkVersion::negotiate`].
+pub const VERSION: u32 = FrameworkVersion::LATEST.protocol();
 
 /// The first frame between two nodes, sent in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -486,6 +488,9 @@ pub enum Refused {
         /// Why.
         why: String,
     },
+    /// The node does not know the call.
+    #[error("unsupported: the node does not know this call; upgrade the node")]
+    Unsupported,
 }
 
 fn names(nodes: &[NodeId]) -> String {

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_core::{Message, NodeId};
+use paxos_core::{ExtendedMessage, Message, NodeId};
 use tokio::sync::oneshot;
 
-use crate::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Relay};
+use crate::extension::{ExtendedCall, ExtendedResponse};
+use crate::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay};
 
 /// A node, as seen by its endpoint. Every method must return immediately, because the tasks that
 /// read from the network call it.
@@ -46,6 +47,17 @@ pub trait Service: Send + Sync + 'static {
     /// [`PeerRefusal::IdentityTaken`], [`PeerRefusal::OlderData`], [`PeerRefusal::OldProgram`] or
     /// [`PeerRefusal::Removed`], this node must stop.
     fn refused(&self, by: NodeId, refusal: PeerRefusal);
+
+    /// An extended message of a peer. Default: drops it.
+    fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
+        let _ = (from, message);
+    }
+
+    /// Answers an extended call of a client. Default: [`Refused::Unsupported`].
+    fn extended_call(&self, caller: &Caller, call: ExtendedCall) -> ExtendedResponse {
+        let _ = (caller, call);
+        ExtendedResponse::Refused(Refused::Unsupported)
+    }
 }
 
 /// The sender of requests.

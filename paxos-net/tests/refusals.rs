@@ -90,7 +90,7 @@ async fn g4_a_huge_length_closes_the_connection_of_its_sender_only() {
     let (_endpoint, connection) =
         raw::dial(target, &leaf.authority, Some(&leaf), "paxos-client-json/1").await.unwrap();
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
-    send.write_all(&raw::frame(br#"{"version":1}"#)).await.unwrap();
+    send.write_all(&raw::frame(br#"{"version":13}"#)).await.unwrap();
     raw::read(&mut receive).await;
     send.write_all(&[0xff, 0xff, 0xff, 0xff, 1, 2, 3]).await.unwrap();
     let reason = connection.closed().await.to_string();

@@ -11,6 +11,7 @@ use paxos_actors::gateway::GatewayOptions;
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
+use paxos_app::versions::long_version;
 use paxos_app::{app, logging};
 use paxos_core::service::batch::COMMAND_MAX;
 
@@ -32,6 +33,7 @@ Examples:
 /// A replicated chat log: every reader receives each message once and in the same order
 #[derive(Parser)]
 #[command(name = "chat", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
+#[command(long_version = long_version::<Chat>(env!("CARGO_PKG_VERSION")))]
 struct CommandLine {
     #[command(flatten)]
     output: Output,

@@ -10,6 +10,7 @@
 //! | [`logging`], [`stderr`] | logs and messages on stderr |
 //! | [`exit`] | exit codes, and the mapping from errors to them |
 //! | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`] |
+//! | [`versions`] | the text of `--version` |
 //! | [`children`], [`ports`] | a cluster of child processes |
 //! | [`dash`] | a live picture of a cluster in the terminal |
 //! | [`demo`] | the steps that all demos share, and a demo that its user controls |
@@ -41,6 +42,7 @@ pub mod status;
 pub mod stderr;
 pub mod timeline;
 pub mod timestamp;
+pub mod versions;
 
 /// glibc's allocator is slow when one thread frees memory that another one allocated. A node does
 /// this with every command.

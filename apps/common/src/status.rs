@@ -1,18 +1,24 @@
 //! `status`: shows the leader and the state of every node.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use paxos_net::client::ClusterStatus;
+use paxos_core::NodeId;
+use paxos_net::Versions;
+use paxos_net::client::{ClusterStatus, NodeStatus};
 use paxos_net::credentials::expiry_warning;
+use serde::Serialize;
 
 use crate::exit::{Exit, Fault};
 use crate::options::Common;
 use crate::output::Output;
+use crate::versions::ClusterVersions;
 
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusCommand {
     /// For probes: exit with 0 only if there is a leader and every node is up, with 1 if a node is
-    /// down or reports an alarm, and with 69 if there is no leader
+    /// down, cut off, refused by a peer or reports an alarm, and with 69 if there is no leader
     #[arg(long)]
     check: bool,
 
@@ -27,15 +33,19 @@ impl StatusCommand {
     /// If the configuration is invalid, or if no node answers.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let addresses = self.common.client_config()?.nodes;
-        let reports = self.common.with_client(async |client| Ok(client.statuses().await))?;
+        let (reports, versions) = self.common.with_client(async |client| {
+            Ok(tokio::join!(client.statuses(), ClusterVersions::ask(client)))
+        })?;
         let status = ClusterStatus::new(&reports, &addresses);
-        output.result(table(&status), &status)?;
+        let result = StatusResult::new(&status, &versions);
+        let lines = [vec![table(&status)], versions.lines(), result.problems()];
+        output.result(lines.concat().join("\n"), &result)?;
         for line in status.nodes.iter().filter(|line| !line.up) {
             let why = line.why.as_deref().unwrap_or("no answer");
             output.message(format_args!("node {}: {why}", line.node));
         }
         if status.nodes.iter().any(|line| line.up) {
-            return Ok(if self.check { health(&status) } else { Exit::Done });
+            return Ok(if self.check { result.health() } else { Exit::Done });
         }
         // If every node rejects the certificate, the cluster is running.
         if let Some(Err(error)) = reports.into_values().next()
@@ -50,12 +60,52 @@ impl StatusCommand {
     }
 }
 
-/// The exit code of a probe.
-fn health(status: &ClusterStatus) -> Exit {
-    match status.leader {
-        None => Exit::NoQuorum,
-        Some(_) if status.nodes.iter().all(|node| node.up && node.alarms == 0) => Exit::Done,
-        Some(_) => Exit::CheckFailed,
+/// A [`ClusterStatus`] with the versions of its nodes.
+#[derive(Serialize)]
+struct StatusResult<'a> {
+    leader: Option<u64>,
+    nodes: Vec<NodeResult<'a>>,
+}
+
+#[derive(Serialize)]
+struct NodeResult<'a> {
+    #[serde(flatten)]
+    status: &'a NodeStatus,
+    versions: Option<&'a Versions>,
+    refused_by: BTreeMap<NodeId, String>,
+}
+
+impl<'a> StatusResult<'a> {
+    fn new(status: &'a ClusterStatus, versions: &'a ClusterVersions) -> Self {
+        let nodes = status.nodes.iter().map(|status| {
+            let node = NodeId(status.node);
+            NodeResult { status, versions: versions.of(node), refused_by: versions.refusals(node) }
+        });
+        StatusResult { leader: status.leader, nodes: nodes.collect() }
+    }
+
+    /// A line for each node that runs and cannot take part.
+    fn problems(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for NodeResult { status: NodeStatus { node, reach, .. }, refused_by, .. } in &self.nodes {
+            if reach.reached < reach.needed {
+                lines.push(format!("node {node} is cut off: {reach}"));
+            }
+            for (NodeId(peer), reason) in refused_by {
+                lines.push(format!("node {peer} refuses node {node}: {reason}"));
+            }
+        }
+        lines
+    }
+
+    /// The exit code of a probe.
+    fn health(&self) -> Exit {
+        let works = |node: &NodeResult<'_>| node.status.up && node.status.alarms == 0;
+        match self.leader {
+            None => Exit::NoQuorum,
+            Some(_) if self.nodes.iter().all(works) && self.problems().is_empty() => Exit::Done,
+            Some(_) => Exit::CheckFailed,
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use paxos_actors::http::Routes;
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
+use paxos_app::versions::long_version;
 use paxos_app::{app, logging};
 
 use counter::Counters;
@@ -35,6 +36,7 @@ Examples:
 /// A replicated counter: each increment counts exactly once, even if nodes fail
 #[derive(Parser)]
 #[command(name = "counter", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
+#[command(long_version = long_version::<Counters>(env!("CARGO_PKG_VERSION")))]
 struct CommandLine {
     #[command(flatten)]
     output: Output,

@@ -10,6 +10,7 @@ use paxos_actors::Preset;
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
 use paxos_app::output::Output;
+use paxos_app::versions::long_version;
 use paxos_app::{app, logging};
 
 use paxos_actors::gateway::GatewayOptions;
@@ -39,6 +40,7 @@ Examples:
 /// Replicated locks with a fair queue and fencing tokens
 #[derive(Parser)]
 #[command(name = "lock", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
+#[command(long_version = long_version::<LockService>(env!("CARGO_PKG_VERSION")))]
 struct Line {
     #[command(flatten)]
     output: Output,

@@ -267,9 +267,22 @@ impl GatewayActor {
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
         self.router.load.count_leader_change(change);
+        self.router.upgrades.on_leader_change(change);
+        self.upgrade_framework();
         let record = ChangeRecord { at_ms: clock_ms(), change: change.clone() };
         remember(&mut self.leader_changes, record);
         !matches!(change.took, Some(ElectionPhase::Ready(_)))
+    }
+
+    fn upgrade_framework(&self) {
+        let Some(peers) = self.router.peers.get() else { return };
+        let now = self.router.clock.now();
+        self.router.upgrades.ask(now, peers);
+        if self.log_capacity() == LogCapacity::Open
+            && let Some(proposal) = self.router.upgrades.propose(now, peers)
+        {
+            self.router.send_local(proposal);
+        }
     }
 
     fn update_service_version(&mut self) {
@@ -328,6 +341,7 @@ impl Actor for GatewayActor {
             actor.request_table.answering(actor.router.load.answering.load(Ordering::Relaxed));
             let now = actor.router.clock.now();
             actor.update_service_version();
+            actor.upgrade_framework();
             actor.request_table.set_log_capacity(now, actor.log_capacity());
             actor.request_table.tick(now);
             actor.run_actions(context);

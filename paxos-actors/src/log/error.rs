@@ -135,8 +135,8 @@ pub enum OpenError {
     },
     /// The data was written by a newer version of this program.
     #[error(
-        "{} has format version {found}, this program knows versions up to {known}: use the \
-         program that wrote it, or a newer one",
+        "{} has format version {found} of a newer release, this program knows versions up to \
+         {known}: use the program that wrote it, or a newer one",
         path.display()
     )]
     NewerFormat {
@@ -149,8 +149,8 @@ pub enum OpenError {
     },
     /// The data was written by an older version of this program in another format.
     #[error(
-        "{} has format version {found}, this program reads only version {known}: use the program \
-         that wrote it",
+        "{} has format version {found}, which belongs to no release; this program writes version \
+         {known}: use the program that wrote it",
         path.display()
     )]
     OlderFormat {

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use paxos_core::{Ballot, ClusterId, MemberRole, Membership, NodeId, Record, Slot};
+use paxos_core::{
+    Ballot, ClusterId, FrameworkVersion, MemberRole, Membership, NodeId, Record, Slot,
+};
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, DiskError};
@@ -14,7 +16,6 @@ use super::snapshots::SNAPSHOTS;
 
 const NAME: &str = "identity.json";
 const TEMPORARY: &str = "identity.tmp";
-const VERSION: u64 = 8;
 
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a
 /// segment of full size.
@@ -40,6 +41,8 @@ pub struct DataIdentity {
 /// The identity is written last, so a directory with an identity also has a log. A lost log is
 /// therefore never mistaken for a new one.
 ///
+/// The directory has the lowest supported format, because its cluster may still run that version.
+///
 /// # Errors
 /// See [`FormatError`].
 pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), FormatError> {
@@ -51,19 +54,34 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     first.extend(first_frame(checksum));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let file = IdentityFile { format: VERSION, identity: identity.clone(), crc32c: crc(identity) };
-    let text = serde_json::to_vec_pretty(&file).expect("an identity is plain data");
+    let text = encode(identity, FrameworkVersion::V1);
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, NAME, &text)?;
     Ok(())
 }
 
-/// Reads the identity and checks that it has the expected cluster and node.
+/// Marks a data directory with the format of a version, durably. Earlier releases then refuse it.
+pub(crate) fn set_format(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    version: FrameworkVersion,
+) -> Result<(), DiskError> {
+    replace_identity(disk, &encode(identity, version))
+}
+
+/// Replaces the content of the identity file in one step, durably.
+pub(crate) fn replace_identity(disk: &mut dyn Disk, text: &[u8]) -> Result<(), DiskError> {
+    // A disk prepares one file at a time, and an open log may be preparing a segment.
+    disk.create(TEMPORARY, text.len() as u64)?;
+    write_and_rename(disk, TEMPORARY, NAME, text)
+}
+
+/// Reads the identity and the version of its format. Checks the cluster and the node.
 pub(super) fn read(
     disk: &mut dyn Disk,
     cluster: ClusterId,
     node: NodeId,
-) -> Result<DataIdentity, OpenError> {
+) -> Result<(DataIdentity, FrameworkVersion), OpenError> {
     let names = match disk.list() {
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
@@ -76,7 +94,7 @@ pub(super) fn read(
         return Err(OpenError::NoIdentity { path: path.join(NAME) });
     }
     let text = disk.read(NAME)?;
-    let identity = parse(path.join(NAME), &text)?;
+    let (identity, version) = parse(path.join(NAME), &text)?;
     if identity.cluster != cluster {
         let found = identity.cluster;
         return Err(OpenError::OtherCluster { path, found, expected: cluster });
@@ -84,7 +102,7 @@ pub(super) fn read(
     if identity.node != node {
         return Err(OpenError::OtherNode { path, found: identity.node, expected: node });
     }
-    Ok(identity)
+    Ok((identity, version))
 }
 
 /// The content of the identity file.
@@ -92,7 +110,8 @@ pub(super) fn read(
 struct IdentityFile {
     format: u64,
     identity: DataIdentity,
-    /// The CRC-32C of `identity`, serialized without white space.
+    /// The CRC-32C of `identity`, serialized without white space. From format 9 on, it also covers
+    /// the format, since one flipped bit turns 8 into 9.
     crc32c: u32,
 }
 
@@ -102,26 +121,41 @@ struct Version {
     format: u64,
 }
 
-fn parse(path: PathBuf, text: &[u8]) -> Result<DataIdentity, OpenError> {
+fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, FrameworkVersion), OpenError> {
     let damaged = |reason: String| OpenError::DamagedIdentity { path: path.clone(), reason };
     let Version { format } =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
-    if format > VERSION {
-        return Err(OpenError::NewerFormat { path, found: format, known: VERSION });
-    }
-    if format < VERSION {
-        return Err(OpenError::OlderFormat { path, found: format, known: VERSION });
-    }
+    let has_format = |version: &FrameworkVersion| u64::from(version.data_format()) == format;
+    let Some(version) = FrameworkVersion::supported().find(has_format) else {
+        let known = FrameworkVersion::LATEST.data_format().into();
+        return Err(match format {
+            found if found > known => OpenError::NewerFormat { path, found, known },
+            found => OpenError::OlderFormat { path, found, known },
+        });
+    };
     let file: IdentityFile =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
-    if file.crc32c != crc(&file.identity) {
+    if file.crc32c != crc(&file.identity, version) {
         return Err(damaged("its checksum is wrong".to_owned()));
     }
-    Ok(file.identity)
+    Ok((file.identity, version))
 }
 
-fn crc(identity: &DataIdentity) -> u32 {
-    crc32c::crc32c(&serde_json::to_vec(identity).expect("an identity is plain data"))
+fn encode(identity: &DataIdentity, version: FrameworkVersion) -> Vec<u8> {
+    let file = IdentityFile {
+        format: version.data_format().into(),
+        identity: identity.clone(),
+        crc32c: crc(identity, version),
+    };
+    serde_json::to_vec_pretty(&file).expect("an identity is plain data")
+}
+
+fn crc(identity: &DataIdentity, version: FrameworkVersion) -> u32 {
+    let crc = crc32c::crc32c(&serde_json::to_vec(identity).expect("an identity is plain data"));
+    match version {
+        FrameworkVersion::V1 => crc,
+        _ => crc32c::crc32c_append(crc, &version.data_format().to_le_bytes()),
+    }
 }
 
 fn first_frame(checksum: Checksum) -> Vec<u8> {
@@ -141,6 +175,15 @@ fn first_frame(checksum: Checksum) -> Vec<u8> {
 /// Writes a prepared file and gives it its final name, both durably.
 fn publish(disk: &mut dyn Disk, from: &str, to: &str, bytes: &[u8]) -> Result<(), DiskError> {
     disk.ready(from)?;
+    write_and_rename(disk, from, to, bytes)
+}
+
+fn write_and_rename(
+    disk: &mut dyn Disk,
+    from: &str,
+    to: &str,
+    bytes: &[u8],
+) -> Result<(), DiskError> {
     disk.write_at(from, 0, bytes)?;
     disk.sync(from)?;
     disk.rename(from, to)?;

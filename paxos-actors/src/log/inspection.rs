@@ -71,7 +71,7 @@ impl Inspection {
         cluster: ClusterId,
         node: NodeId,
     ) -> Result<Self, OpenError> {
-        let identity = identity::read(disk.as_mut(), cluster, node)?;
+        let (identity, _) = identity::read(disk.as_mut(), cluster, node)?;
         let reader = Reader::new(disk.as_mut(), Checksum::new(cluster, node), true)?;
         Ok(Inspection { disk, identity, reader, _lock: lock })
     }

@@ -31,6 +31,7 @@ pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
+pub(crate) use identity::set_format;
 pub use identity::{DataIdentity, format};
 pub use inspection::{Inspection, LocatedRecord, SegmentReport};
 pub use lock::{DirectoryLock, LockError};

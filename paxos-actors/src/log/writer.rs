@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use paxos_core::{ClusterId, NodeId, Record, Recovered};
+use paxos_core::{ClusterId, FrameworkVersion, NodeId, Record, Recovered};
 use serde::Deserialize;
 
 use super::disk::{Disk, Preparation};
@@ -69,6 +69,8 @@ pub enum DiskSpace {
 pub struct Log {
     disk: Box<dyn Disk + Send>,
     options: LogOptions,
+    identity: DataIdentity,
+    version: FrameworkVersion,
     checksum: Checksum,
     /// The state that a head contains. It excludes accepted values and chosen slots.
     state: Recovered,
@@ -109,11 +111,11 @@ impl Log {
         node: NodeId,
         options: LogOptions,
     ) -> Result<(Log, Recovered, DataIdentity), OpenError> {
-        let identity = identity::read(disk.as_mut(), cluster, node)?;
+        let (identity, version) = identity::read(disk.as_mut(), cluster, node)?;
         let checksum = Checksum::new(cluster, node);
         let found = recovery::read(disk.as_mut(), checksum)?;
         tracing::info!("read the log: {}", found.read_times);
-        let (log, recovered) = Log::resume(disk, checksum, options, found)?;
+        let (log, recovered) = Log::resume(disk, identity.clone(), version, options, found)?;
         Ok((log, recovered, identity))
     }
 
@@ -233,9 +235,29 @@ impl Log {
         self.segment - self.first + 1
     }
 
+    /// The version whose format the data directory has.
+    pub(crate) fn version(&self) -> FrameworkVersion {
+        self.version
+    }
+
+    /// Marks the data directory with the format of a higher version.
+    pub(crate) fn raise_format(&mut self, version: FrameworkVersion) -> Result<(), LogError> {
+        self.stop_on_error(|log| {
+            match identity::set_format(log.disk.as_mut(), &log.identity, version) {
+                Ok(()) => log.version = version,
+                Err(error) if error.is_no_space() => {
+                    return Err(LogError::NoSpace { path: error.path });
+                }
+                Err(error) => return Err(error.into()),
+            }
+            Ok(())
+        })
+    }
+
     fn resume(
         disk: Box<dyn Disk + Send>,
-        checksum: Checksum,
+        identity: DataIdentity,
+        version: FrameworkVersion,
         options: LogOptions,
         found: Found,
     ) -> Result<(Log, Recovered), LogError> {
@@ -244,7 +266,9 @@ impl Log {
         let mut log = Log {
             disk,
             options,
-            checksum,
+            checksum: Checksum::new(identity.cluster, identity.node),
+            identity,
+            version,
             state: Recovered::default(),
             first: found.first,
             segment: found.tail.segment,

@@ -320,10 +320,12 @@ fn disk15_another_format_version_is_refused() {
         });
         machine.open().err().unwrap()
     };
-    let newer = other("\"format\": 8", "\"format\": 9");
-    assert!(matches!(newer, OpenError::NewerFormat { found: 9, known: 8, .. }), "{newer}");
-    let older = other("\"format\": 9", "\"format\": 1");
-    assert!(matches!(older, OpenError::OlderFormat { found: 1, known: 8, .. }), "{older}");
+    let flipped = other("\"format\": 8", "\"format\": 9");
+    assert!(matches!(flipped, OpenError::DamagedIdentity { .. }), "{flipped}");
+    let newer = other("\"format\": 9", "\"format\": 10");
+    assert!(matches!(newer, OpenError::NewerFormat { found: 10, known: 9, .. }), "{newer}");
+    let older = other("\"format\": 10", "\"format\": 1");
+    assert!(matches!(older, OpenError::OlderFormat { found: 1, known: 9, .. }), "{older}");
 }
 
 #[test]

@@ -122,15 +122,16 @@ impl<'a, B: Payload<'a>> Commands<B> {
 }
 
 /// A chosen value that this program cannot apply, because it belongs to a newer version of the
-/// service.
+/// service or the framework.
 ///
 /// Other replicas may have applied the slot, so a replica that skipped it would diverge from them.
 /// The node must stop. It continues from this slot once it runs a program that supports the
 /// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "this program cannot apply slot {slot}, which belongs to another version of the service. Start \
-     this node with the program that the other nodes run; it continues from there"
+    "this program cannot apply slot {slot}, which belongs to another version of the service or \
+     the framework. Start this node with the program that the other nodes run; it continues from \
+     there"
 )]
 pub struct Undecodable {
     /// The slot. Nothing of it is applied.

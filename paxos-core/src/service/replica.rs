@@ -1,10 +1,16 @@
 //! Applies chosen values to the client sessions and the state machine.
 
+mod snapshot;
+
+pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
+
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
+use self::snapshot::Snapshot;
+use crate::extension::ExtendedEntry;
 use crate::ids::{Ballot, IdempotencyKey, Origin, SessionId, Slot, Time};
 use crate::local::{LocalMessage, Restored};
 use crate::membership::{Configurations, Reconfigure};
@@ -16,6 +22,7 @@ use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::state_machine::{Context, RestoreError, StateMachine};
 use crate::value::{Batch, Value};
+use crate::version::FrameworkVersion;
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///
@@ -26,6 +33,7 @@ pub struct Replica<S> {
     sessions: Sessions,
     keyed_replies: KeyedReplies,
     configurations: Configurations,
+    framework: FrameworkVersion,
     /// The first slot that is not applied.
     next: Slot,
     time: Time,
@@ -64,24 +72,6 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// The encoded form of a replica. It borrows the state of the state machine, which may be large.
-#[derive(Serialize, Deserialize)]
-struct Snapshot<'a> {
-    next: Slot,
-    time: Time,
-    leader: Ballot,
-    sessions: Cow<'a, Sessions>,
-    keyed_replies: Cow<'a, KeyedReplies>,
-    configurations: Configurations,
-    #[serde(borrow, serialize_with = "as_bytes")]
-    machine: &'a [u8],
-}
-
-/// Serializes a slice in one piece instead of byte by byte. The encoding is the same.
-fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
 impl<S: StateMachine> Replica<S> {
     /// A replica that has applied nothing, for a cluster that starts with this membership.
     pub fn new(genesis: Configurations) -> Self {
@@ -90,6 +80,7 @@ impl<S: StateMachine> Replica<S> {
             sessions: Sessions::default(),
             keyed_replies: KeyedReplies::default(),
             configurations: genesis,
+            framework: FrameworkVersion::V1,
             next: Slot::FIRST,
             time: Time(0),
             leader: Ballot::ZERO,
@@ -100,6 +91,11 @@ impl<S: StateMachine> Replica<S> {
     /// The first slot that is not applied.
     pub fn next(&self) -> Slot {
         self.next
+    }
+
+    /// The version of the framework that the cluster runs in the next slot.
+    pub fn framework_version(&self) -> FrameworkVersion {
+        self.framework
     }
 
     /// Replicated time: the latest timestamp of an applied batch.
@@ -179,7 +175,10 @@ impl<S: StateMachine> Replica<S> {
         let applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
-            Value::Commands(batch) => self.run_batch(slot, batch)?,
+            Value::Commands(batch) => match ExtendedEntry::decode(&batch.bytes) {
+                Some(entry) => self.run_entry(slot, batch, entry)?,
+                None => self.run_batch(slot, batch)?,
+            },
         };
         self.next = slot.next();
         Ok(applied)
@@ -196,6 +195,22 @@ impl<S: StateMachine> Replica<S> {
         };
         let configurations = changed.as_ref().unwrap_or(&self.configurations);
         configurations.at(slot.next()).service_version <= S::VERSION
+    }
+
+    fn run_entry(
+        &mut self,
+        slot: Slot,
+        batch: &Batch,
+        entry: ExtendedEntry,
+    ) -> Result<Applied, Undecodable> {
+        match entry {
+            ExtendedEntry::Upgrade(version) => {
+                let mut events = Vec::new();
+                self.advance_time(slot, batch, &mut events);
+                self.framework = self.framework.max(version);
+                Ok(Applied { events, ..Applied::default() })
+            }
+        }
     }
 
     fn run_batch(&mut self, slot: Slot, batch: &Batch) -> Result<Applied, Undecodable> {
@@ -356,7 +371,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn encode_with(&self, machine: &[u8]) -> Bytes {
-        encode(&Snapshot {
+        let snapshot = Snapshot {
             next: self.next,
             time: self.time,
             leader: self.leader,
@@ -364,8 +379,8 @@ impl<S: StateMachine> Replica<S> {
             keyed_replies: Cow::Borrowed(&self.keyed_replies),
             configurations: self.configurations.clone(),
             machine,
-        })
-        .into()
+        };
+        snapshot.encode(self.framework)
     }
 
     /// Makes the next snapshot: applies `values` to the previous one, or to an empty state without
@@ -411,7 +426,7 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// [`RestoreError`] if the bytes are not a valid snapshot.
     pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let snapshot = decode_snapshot(bytes)?;
+        let (framework, snapshot) = Snapshot::decode(bytes)?;
         let membership = snapshot.configurations.at(snapshot.next);
         if !membership.runs(S::NAME) || membership.service_version > S::VERSION {
             let (service, version) = (&membership.service, membership.service_version);
@@ -427,6 +442,7 @@ impl<S: StateMachine> Replica<S> {
             sessions: snapshot.sessions.into_owned(),
             keyed_replies: snapshot.keyed_replies.into_owned(),
             configurations: snapshot.configurations,
+            framework,
             next: snapshot.next,
             time: snapshot.time,
             leader: snapshot.leader,
@@ -440,7 +456,7 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// [`RestoreError`] if the service cannot decode its state, or decodes only a part of it.
     pub fn verify_snapshot(bytes: &[u8]) -> Result<(), RestoreError> {
-        let snapshot = decode_snapshot(bytes)?;
+        let (_, snapshot) = Snapshot::decode(bytes)?;
         let version = snapshot.configurations.at(snapshot.next).service_version;
         let state = snapshot.machine;
         // Only the lengths are compared: the order of a `HashMap` changes the bytes.
@@ -455,35 +471,6 @@ impl<S: StateMachine> Replica<S> {
             _ => Ok(()),
         }
     }
-}
-
-fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot<'_>, RestoreError> {
-    postcard::from_bytes(bytes).map_err(|error| RestoreError(error.to_string()))
-}
-
-/// The name of the service that has written a snapshot, and the version in whose form the state is
-/// encoded.
-///
-/// # Errors
-/// [`RestoreError`] if the bytes are not a valid snapshot.
-pub fn service_of_snapshot(bytes: &[u8]) -> Result<(String, u32), RestoreError> {
-    let snapshot = decode_snapshot(bytes)?;
-    let membership = snapshot.configurations.at(snapshot.next);
-    Ok((membership.service.clone(), membership.service_version))
-}
-
-/// Converts a snapshot into the initial state of another cluster, which starts with the membership
-/// `genesis`. Also returns the first slot after the snapshot.
-///
-/// # Errors
-/// [`RestoreError`] if the bytes are not a valid snapshot.
-pub fn snapshot_for_new_cluster(
-    bytes: &[u8],
-    genesis: Configurations,
-) -> Result<(Slot, Bytes), RestoreError> {
-    let snapshot = decode_snapshot(bytes)?;
-    let next = snapshot.next;
-    Ok((next, encode(&Snapshot { configurations: genesis, ..snapshot }).into()))
 }
 
 #[cfg(test)]

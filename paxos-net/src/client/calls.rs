@@ -18,10 +18,11 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::wire::{NoResponse, Wire};
 use super::{Client, ClientError, rejected, unexpected};
 use crate::dial::DialError;
+use crate::extension::{ExtendedCall, ExtendedResponse};
 use crate::protocol::{Call, Refused, Response, Unavailable};
 
 /// Time limit for a call to all nodes.
-const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
 /// The minimum delay after a node was busy, for each byte of the call. Without it, clients would
@@ -41,7 +42,7 @@ const RETRY_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
 /// would take 10 s for each program.
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A call that failed.
 pub(super) struct FailedCall {
@@ -285,6 +286,19 @@ pub(super) async fn ask_over(
             response => Ok(response),
         },
         Ok(Err(error)) => Err(unreachable(node, error.to_string())),
+        Err(_) => Err(unreachable(node, "no answer in time".to_owned())),
+    }
+}
+
+/// Sends an extended call over this connection, without retries.
+pub(super) async fn ask_extended_over(
+    wire: &Wire,
+    call: ExtendedCall,
+    deadline: Instant,
+) -> Result<ExtendedResponse, ClientError> {
+    let node = wire.welcome().node;
+    match timeout_at(deadline, wire.call_extended(call)).await {
+        Ok(answer) => answer.map_err(|error| unreachable(node, error.to_string())),
         Err(_) => Err(unreachable(node, "no answer in time".to_owned())),
     }
 }

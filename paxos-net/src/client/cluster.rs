@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Manifest, Membership, NodeId, Outcome, Slot};
+use paxos_core::{FrameworkVersion, Manifest, Membership, NodeId, Outcome, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::calls::FailedCall;
+use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over};
 use super::{Client, ClientError, rejected, unexpected};
+use crate::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
 use crate::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
 
 /// How long [`Client::members`] waits for further answers after the first one.
@@ -169,6 +170,35 @@ impl Client {
             _ => Err(unexpected()),
         };
         self.ask_all_nodes(&Call::Changes, changes).await
+    }
+
+    /// The versions of all nodes, and which peers refuse them. Each node has at most 2 s to answer.
+    pub async fn details(&self) -> BTreeMap<NodeId, Result<NodeDetails, ClientError>> {
+        let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
+        let mut calls = JoinSet::new();
+        for node in self.inner.nodes.addresses().into_keys() {
+            let client = self.clone();
+            calls.spawn(async move { (node, client.details_of(node, deadline).await) });
+        }
+        calls.join_all().await.into_iter().collect()
+    }
+
+    fn details_of(
+        &self,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Boxed<'_, Result<NodeDetails, ClientError>> {
+        Box::pin(async move {
+            let wire = self.dial(node, deadline).await?;
+            match ask_extended_over(&wire, ExtendedCall::Details, deadline).await? {
+                ExtendedResponse::Details(details) => Ok(details),
+                _ if wire.welcome().version == FrameworkVersion::V1.protocol() => {
+                    let report = node_report(ask_over(&wire, Call::Status, deadline).await?)?;
+                    Ok(NodeDetails::new(Versions::of_v1(report.service_version)))
+                }
+                ExtendedResponse::Refused(refused) => Err(refused.into()),
+            }
+        })
     }
 }
 

@@ -120,6 +120,7 @@ impl ClientError {
                 69
             }
             ClientError::Refused(Refused::NoSpace) => 74,
+            ClientError::Refused(Refused::Unsupported) => 78,
             ClientError::TooLarge { .. }
             | ClientError::Refused(Refused::NoState { .. } | Refused::NotLeader { .. }) => 64,
             ClientError::Refused(Refused::NotAllowed { .. }) | ClientError::Certificate(_) => 77,
@@ -155,6 +156,7 @@ impl ClientError {
                 | ClientError::Configuration(_)
                 | ClientError::Undecodable(_)
                 | ClientError::TooLarge { .. }
+                | ClientError::Refused(Refused::Unsupported)
                 | ClientError::Closed
         )
     }
@@ -169,6 +171,7 @@ impl From<Refused> for ClientError {
             Refused::Rejected(rejection) => ClientError::Rejected(rejection),
             refused @ (Refused::NoSnapshot
             | Refused::TooManyTopics
+            | Refused::Unsupported
             | Refused::NoSpace
             | Refused::NoState { .. }
             | Refused::NotLeader { .. }

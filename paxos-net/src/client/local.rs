@@ -11,6 +11,7 @@ use super::wire::{Calls, NoResponse};
 use crate::counts::EndpointReport;
 use crate::dial::DialError;
 use crate::endpoint::{Endpoint, Shared};
+use crate::extension::{ExtendedCall, ExtendedResponse};
 use crate::protocol::{ClientRequest, ClientWelcome, VERSION};
 use crate::service::{Caller, Replies};
 
@@ -117,10 +118,17 @@ impl LocalConnection {
 
     /// Passes a request to the node.
     pub(super) fn send(&self, request: ClientRequest) -> Result<(), NoResponse> {
-        let stopped = || NoResponse::NotSent(STOPPED.to_owned());
-        let endpoint = self.node.endpoint().ok_or_else(stopped)?;
-        endpoint.service.requests(self.caller.clone(), vec![request]);
+        self.endpoint()?.service.requests(self.caller.clone(), vec![request]);
         Ok(())
+    }
+
+    /// Has the node answer an extended call.
+    pub(super) fn call_extended(&self, call: ExtendedCall) -> Result<ExtendedResponse, NoResponse> {
+        Ok(self.endpoint()?.service.extended_call(&self.caller, call))
+    }
+
+    fn endpoint(&self) -> Result<Arc<Shared>, NoResponse> {
+        self.node.endpoint().ok_or_else(|| NoResponse::NotSent(STOPPED.to_owned()))
     }
 }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use paxos_core::{ClusterId, NodeId, Slot};
+use parking_lot::{Mutex, MutexGuard};
+use paxos_core::{ClusterId, NodeId, Slot, Versioned};
 use quinn::{Connection, SendStream};
+use serde::Serialize;
 use thiserror::Error;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinSet;
@@ -17,11 +18,12 @@ use super::local::{LocalConnection, LocalNode};
 use crate::close::{self, Close};
 use crate::codec::Codec;
 use crate::dial::{self, DialError};
+use crate::extension::{ExtendedCall, ExtendedFrame, ExtendedResponse};
 use crate::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox};
 use crate::network::Network;
 use crate::protocol::{
-    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Response,
-    VERSION,
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
+    Response, VERSION,
 };
 
 /// Maximum number of bytes of requests that wait to be sent.
@@ -84,6 +86,7 @@ const LARGE_MAX: usize = (2 << 20) / LARGE_UNIT;
 #[derive(Default)]
 struct Waiting {
     calls: BTreeMap<u64, WaitingCall>,
+    extended: BTreeMap<u64, oneshot::Sender<ExtendedFrame>>,
     /// The node has sent no packets for some time.
     silent: bool,
     closed: Option<String>,
@@ -256,23 +259,37 @@ impl Wire {
         let id = calls.next_id.fetch_add(1, Ordering::Relaxed);
         let (response, receiver) = oneshot::channel();
         let is_watch = matches!(call, Call::Watch { .. });
-        {
-            let mut waiting = calls.waiting.lock();
-            if let Some(reason) = &waiting.closed {
-                return Err(NoResponse::NotSent(reason.clone()));
-            }
-            waiting.calls.insert(id, WaitingCall { response, can_move, is_watch });
-        }
+        calls.open()?.calls.insert(id, WaitingCall { response, can_move, is_watch });
         let _pending = PendingCall { calls, id };
         let request = ClientRequest { id, timeout_ms, call };
         match &self.transport {
             Transport::Quic(quic) => quic.send(request)?,
             Transport::Local(local) => local.send(request)?,
         }
-        receiver.await.map_err(|_| {
-            let closed = calls.waiting.lock().closed.clone();
-            NoResponse::Lost(closed.unwrap_or_else(|| "the node sends no packets".to_owned()))
-        })
+        receiver.await.map_err(|_| calls.lost())
+    }
+
+    /// Sends an extended call and waits for the response. A node that is too old for the call does
+    /// not receive it.
+    pub(crate) async fn call_extended(
+        &self,
+        call: ExtendedCall,
+    ) -> Result<ExtendedResponse, NoResponse> {
+        if self.welcome.version < call.since().protocol() {
+            return Ok(ExtendedResponse::Refused(Refused::Unsupported));
+        }
+        let quic = match &self.transport {
+            Transport::Quic(quic) => quic,
+            Transport::Local(local) => return local.call_extended(call),
+        };
+        let calls = &self.calls;
+        let id = calls.next_id.fetch_add(1, Ordering::Relaxed);
+        let (response, receiver) = oneshot::channel();
+        calls.open()?.extended.insert(id, response);
+        let _pending = PendingCall { calls, id };
+        quic.send(ExtendedFrame::wrap(id, &call))?;
+        let frame = receiver.await.map_err(|_| calls.lost())?;
+        frame.content().ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
     }
 }
 
@@ -292,12 +309,14 @@ struct PendingCall<'a> {
 
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
-        self.calls.waiting.lock().calls.remove(&self.id);
+        let mut waiting = self.calls.waiting.lock();
+        waiting.calls.remove(&self.id);
+        waiting.extended.remove(&self.id);
     }
 }
 
 impl QuicConnection {
-    fn send(&self, request: ClientRequest) -> Result<(), NoResponse> {
+    fn send(&self, request: impl Serialize) -> Result<(), NoResponse> {
         let queued = self.outbox.push(self.codec, &[request], CLIENT_FRAME_MAX);
         queued.map_err(|error| match error {
             NotQueued::Full => NoResponse::NotSent("the send queue is full".to_owned()),
@@ -316,7 +335,10 @@ impl QuicConnection {
                 for frame in frames {
                     match self.codec.decode::<ClientResponse>(&frame) {
                         Ok(response) => self.calls.complete(response),
-                        Err(error) => return error.to_string(),
+                        Err(error) => match self.codec.decode::<Versioned<ExtendedFrame>>(&frame) {
+                            Ok(envelope) => self.calls.complete_extended(envelope.body),
+                            Err(_) => return error.to_string(),
+                        },
                     }
                 }
             }
@@ -335,6 +357,7 @@ impl QuicConnection {
         let mut waiting = self.calls.waiting.lock();
         waiting.closed = Some(reason);
         waiting.calls.clear();
+        waiting.extended.clear();
     }
 
     /// Returns when the node has sent no packets for some time although calls are pending. This
@@ -407,5 +430,26 @@ impl Calls {
         if let Some(call) = self.waiting.lock().calls.remove(&response.id) {
             call.response.send(response).ok();
         }
+    }
+
+    fn complete_extended(&self, frame: ExtendedFrame) {
+        if let Some(call) = self.waiting.lock().extended.remove(&frame.id) {
+            call.send(frame).ok();
+        }
+    }
+
+    /// The waiting calls, unless the connection is closed.
+    fn open(&self) -> Result<MutexGuard<'_, Waiting>, NoResponse> {
+        let waiting = self.waiting.lock();
+        match &waiting.closed {
+            Some(reason) => Err(NoResponse::NotSent(reason.clone())),
+            None => Ok(waiting),
+        }
+    }
+
+    /// The error for a call that was sent and given up.
+    fn lost(&self) -> NoResponse {
+        let closed = self.waiting.lock().closed.clone();
+        NoResponse::Lost(closed.unwrap_or_else(|| "the node sends no packets".to_owned()))
     }
 }

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use crate::exit::Exit;
 use crate::options::{Common, with_client};
 use crate::output::Output;
+use crate::versions::ClusterVersions;
 use findings::{Answer, Check, Problem, problems_of_cluster};
 
 /// How long a node has to answer.
@@ -35,6 +36,7 @@ struct Answers {
     by_node: BTreeMap<NodeId, Answer>,
     /// The newest membership, if a node has sent it.
     membership: Option<Membership>,
+    versions: ClusterVersions,
 }
 
 impl DoctorCommand {
@@ -46,7 +48,7 @@ impl DoctorCommand {
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         let cluster = ClusterFile::load(&self.common.cluster_path())?;
         let problems = match cluster.service == S::NAME {
-            true => self.problems(&cluster),
+            true => self.problems(&cluster, output),
             false => {
                 let (runs, wanted) = (cluster.service, S::NAME.to_owned());
                 vec![Problem::new(Check::Service, None, ClientError::OtherService { runs, wanted })]
@@ -62,14 +64,18 @@ impl DoctorCommand {
         Ok(Exit::CheckFailed)
     }
 
-    fn problems(&self, cluster: &ClusterFile) -> Vec<Problem> {
+    fn problems(&self, cluster: &ClusterFile, output: &Output) -> Vec<Problem> {
         let mut problems = Vec::new();
         let answers = self.ask_nodes(&mut problems).unwrap_or_else(|error| {
             let text = format!("the nodes cannot be asked: {error:#}");
             problems.push(Problem::new(Check::Certificate, None, text));
             Answers::default()
         });
-        let Answers { by_node, membership } = &answers;
+        let Answers { by_node, membership, versions } = &answers;
+        versions.lines().into_iter().for_each(|line| output.message(line));
+        for (node, text) in versions.outdated() {
+            problems.push(Problem::new(Check::Version, Some(node), text));
+        }
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         for (node, answer) in by_node {
             if let Err(error) = &answer.report {
@@ -117,8 +123,9 @@ impl DoctorCommand {
             if let Some(membership) = &membership {
                 nodes = membership.members.keys().copied().collect();
             }
-            let by_node = ask_all(client, nodes).await;
-            Ok(Answers { by_node, membership })
+            let (by_node, versions) =
+                tokio::join!(ask_all(client, nodes), ClusterVersions::ask(client));
+            Ok(Answers { by_node, membership, versions })
         })
     }
 }

@@ -1,0 +1,92 @@
+//! The versions of a program and of the nodes of a cluster, for `--version`, `status` and `doctor`.
+
+use std::collections::BTreeMap;
+
+use paxos_core::{NodeId, StateMachine};
+use paxos_net::{Client, NodeDetails, Versions};
+
+/// The text for clap's `long_version`: the version of the app, then those of the framework and the
+/// service `S`. clap needs a static text, so each call leaks it.
+pub fn long_version<S: StateMachine>(app: &str) -> &'static str {
+    format!("{app}\n{}", Versions::of_this_program(S::VERSION)).leak()
+}
+
+/// The details of the nodes that have answered.
+#[derive(Default)]
+pub(crate) struct ClusterVersions(BTreeMap<NodeId, NodeDetails>);
+
+impl ClusterVersions {
+    pub(crate) async fn ask(client: &Client) -> Self {
+        let answers = client.details().await.into_iter();
+        Self(answers.filter_map(|(node, details)| Some((node, details.ok()?))).collect())
+    }
+
+    pub(crate) fn of(&self, node: NodeId) -> Option<&Versions> {
+        self.0.get(&node).map(|details| &details.versions)
+    }
+
+    /// One line for each group of nodes with equal versions.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let mut groups = BTreeMap::<String, Vec<String>>::new();
+        for (node, details) in &self.0 {
+            groups.entry(details.versions.to_string()).or_default().push(node.0.to_string());
+        }
+        let line = |(versions, nodes): (String, Vec<String>)| {
+            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+            format!("{noun} {}: {versions}", nodes.join(", "))
+        };
+        groups.into_iter().map(line).collect()
+    }
+
+    /// The running peers that refuse a node, with their reasons.
+    pub(crate) fn refusals(&self, node: NodeId) -> BTreeMap<NodeId, String> {
+        let Some(own) = self.0.get(&node) else { return BTreeMap::new() };
+        let reason = |(peer, details): (&NodeId, &NodeDetails)| {
+            // A node of release 056cc99 does not report its refusals.
+            let required = details.versions.cluster_framework.protocol();
+            let too_old = (own.versions.protocol < required).then(|| {
+                format!("the cluster has switched to protocol {required}: upgrade the program")
+            });
+            Some((*peer, too_old.or_else(|| own.refused_by.get(peer).cloned())?))
+        };
+        self.0.iter().filter_map(reason).collect()
+    }
+
+    /// The nodes with a lower protocol than another node, each with advice.
+    pub(crate) fn outdated(&self) -> impl Iterator<Item = (NodeId, String)> {
+        let protocols = self.0.iter().map(|(node, details)| (*node, details.versions.protocol));
+        let newest = protocols.clone().map(|(_, protocol)| protocol).max().unwrap_or(0);
+        protocols.filter(move |(_, protocol)| *protocol < newest).map(move |(node, protocol)| {
+            (node, format!("its program has protocol {protocol}, others have {newest}: upgrade it"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::FrameworkVersion;
+
+    use super::*;
+
+    /// Node 1 runs release 056cc99, node 2 this program.
+    fn mixed(cluster_framework: FrameworkVersion) -> ClusterVersions {
+        let mut old = Versions::of_this_program(1);
+        old.protocol = 13;
+        old.cluster_framework = FrameworkVersion::V1;
+        let mut new = Versions::of_this_program(1);
+        new.cluster_framework = cluster_framework;
+        ClusterVersions((1..).map(NodeId).zip([old, new].map(NodeDetails::new)).collect())
+    }
+
+    #[test]
+    fn an_old_node_is_outdated_before_the_switch_and_refused_after_it() {
+        let before = mixed(FrameworkVersion::V1);
+        assert!(before.refusals(NodeId(1)).is_empty());
+        assert!(before.outdated().map(|(node, _)| node).eq([NodeId(1)]));
+        assert_eq!(before.lines().len(), 2);
+
+        let after = mixed(FrameworkVersion::V2);
+        assert!(after.refusals(NodeId(1))[&NodeId(2)].contains("protocol 14"));
+        assert!(after.refusals(NodeId(2)).is_empty());
+    }
+}

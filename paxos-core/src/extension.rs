@@ -1,0 +1,71 @@
+//! The messages and log entries that were added after [`FrameworkVersion::V1`].
+//!
+//! [`Message`](crate::Message) and [`Value`](crate::Value) are frozen. These enums grow instead. A
+//! new variant goes to the end and names its version in `since`. A released variant never changes.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::version::{FrameworkVersion, Versioned};
+
+/// A message between nodes. A link drops it if the peer does not support it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ExtendedMessage {
+    /// Asks for the versions of the receiver. If it is lost, the next round asks again.
+    AskVersions {
+        /// The incarnation of the sender, and the number of the round in it.
+        round: (u64, u64),
+    },
+    /// The answer to `AskVersions`.
+    Versions {
+        /// The round of the question.
+        round: (u64, u64),
+        /// The highest version to which the sender agrees to switch.
+        offered: FrameworkVersion,
+        /// The version that the cluster requires of its members, as far as the sender knows.
+        required: FrameworkVersion,
+    },
+}
+
+impl ExtendedMessage {
+    /// The first version that has this message.
+    pub fn since(&self) -> FrameworkVersion {
+        match self {
+            Self::AskVersions { .. } | Self::Versions { .. } => FrameworkVersion::V2,
+        }
+    }
+}
+
+/// An entry of the log. It takes the place of the commands in a [`Batch`](crate::Batch), so the
+/// roles and the log on disk treat it like any other value. A replica that does not support it
+/// stops before its slot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ExtendedEntry {
+    /// From the next slot on, the cluster runs at least this version.
+    Upgrade(FrameworkVersion),
+}
+
+impl ExtendedEntry {
+    /// The first version that can apply this entry.
+    pub fn since(&self) -> FrameworkVersion {
+        match self {
+            Self::Upgrade(version) => *version,
+        }
+    }
+
+    /// The bytes for a batch.
+    pub fn encode(&self) -> Bytes {
+        let bytes = postcard::to_stdvec(&Versioned::new(self.since(), self));
+        bytes.expect("plain data always encodes").into()
+    }
+
+    /// Decodes the bytes of a batch; `None` if they are no entry that this program supports.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let Versioned { version, body } = Versioned::split(bytes)?;
+        let (entry, rest) = postcard::take_from_bytes::<Self>(body).ok()?;
+        let is_supported = version <= FrameworkVersion::LATEST && version == entry.since();
+        (is_supported && rest.is_empty()).then_some(entry)
+    }
+}

@@ -1,0 +1,129 @@
+//! The calls of clients that were added after [`FrameworkVersion::V1`].
+//!
+//! [`Call`](crate::protocol::Call) and its responses are frozen. These types grow instead. They are
+//! JSON with either codec, so an answer can gain a field with `#[serde(default)]` at any time.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use paxos_core::{FrameworkVersion, NodeId, Versioned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::Refused;
+
+/// A call that the called node answers itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ExtendedCall {
+    /// Return the [`NodeDetails`].
+    Details,
+}
+
+impl ExtendedCall {
+    /// The first version that has this call.
+    pub fn since(&self) -> FrameworkVersion {
+        match self {
+            ExtendedCall::Details => FrameworkVersion::V2,
+        }
+    }
+}
+
+/// The result of an [`ExtendedCall`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ExtendedResponse {
+    /// The call had no effect.
+    Refused(Refused),
+    /// The answer to [`ExtendedCall::Details`].
+    Details(NodeDetails),
+}
+
+/// What a node reports in addition to its [`NodeReport`](crate::protocol::NodeReport).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeDetails {
+    /// Its versions.
+    pub versions: Versions,
+    /// The peers that refused its last attempt to connect, with their reasons.
+    pub refused_by: BTreeMap<NodeId, String>,
+}
+
+impl NodeDetails {
+    /// The details of a node that no peer refuses.
+    pub fn new(versions: Versions) -> Self {
+        NodeDetails { versions, refused_by: BTreeMap::new() }
+    }
+}
+
+/// The versions of a program, or of a node that runs it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Versions {
+    /// The release of the framework's crates in the program.
+    pub program: String,
+    /// The highest network protocol that the program supports.
+    pub protocol: u32,
+    /// The format of the node's data directory.
+    pub data_format: u32,
+    /// The highest version of the service that the program supports.
+    pub service: u32,
+    /// The highest version of the framework that the program supports.
+    pub framework: FrameworkVersion,
+    /// The version of the framework that the cluster requires, as far as the node knows.
+    pub cluster_framework: FrameworkVersion,
+}
+
+impl Versions {
+    /// The versions of this program in a new cluster, with this version of its service.
+    pub fn of_this_program(service: u32) -> Self {
+        Self::of_release(env!("CARGO_PKG_VERSION"), FrameworkVersion::LATEST, service)
+    }
+
+    /// The versions of release 056cc99, which cannot report them.
+    pub(crate) fn of_v1(service: u32) -> Self {
+        Self::of_release("0.1.0", FrameworkVersion::V1, service)
+    }
+
+    fn of_release(program: &str, framework: FrameworkVersion, service: u32) -> Self {
+        Versions {
+            program: program.to_owned(),
+            protocol: framework.protocol(),
+            data_format: framework.data_format(),
+            service,
+            framework,
+            cluster_framework: framework,
+        }
+    }
+}
+
+impl fmt::Display for Versions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Versions { program, protocol, data_format, service, .. } = self;
+        write!(
+            f,
+            "program {}, protocol {protocol}, data format {data_format}, service version {service}",
+            program.escape_debug()
+        )
+    }
+}
+
+/// An extended call or its response on a connection. A node that does not know the call can still
+/// read the id, and answer.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ExtendedFrame {
+    pub(crate) id: u64,
+    json: String,
+}
+
+impl ExtendedFrame {
+    pub(crate) fn wrap(id: u64, content: &impl Serialize) -> Versioned<Self> {
+        let json = serde_json::to_string(content).expect("plain data always encodes");
+        Versioned::new(FrameworkVersion::V2, ExtendedFrame { id, json })
+    }
+
+    /// `None` if this program does not know the content.
+    pub(crate) fn content<T: DeserializeOwned>(&self) -> Option<T> {
+        serde_json::from_str(&self.json).ok()
+    }
+}
