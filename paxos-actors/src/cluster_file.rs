@@ -13,10 +13,11 @@ use paxos_net::{ClientConfig, Codec, Credentials, Limits};
 use serde::Deserialize;
 use thiserror::Error;
 use toml::Spanned;
+use toml::de::{DeTable, Deserializer};
 
 use crate::gateway::GatewayOptions;
 use crate::log::{LogOptions, SnapshotOptions};
-use crate::setting_ranges;
+use crate::{legacy, setting_ranges};
 
 /// The version of the cluster file format that this crate reads and writes.
 pub const FORMAT_VERSION: u32 = 1;
@@ -33,7 +34,8 @@ pub const NODES_MAX: usize = 64;
 pub struct ClusterFile {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The name of the service that the cluster runs.
+    /// The name of the service that the cluster runs. Empty if the file names none: the cluster then
+    /// runs the service of the program that reads the file.
     pub service: String,
     /// The version of the service when the cluster was created. Default: 1.
     pub service_version: u32,
@@ -117,10 +119,19 @@ impl ClusterFile {
             line: line_of(text, span.start),
             what,
         };
-        let raw: RawClusterFile = toml::from_str(text).map_err(|error| {
+        let malformed = |error: toml::de::Error| {
             wrong((error.span().unwrap_or(0..0), error.message().trim().replace('\n', ", ")))
-        })?;
-        setting_ranges::check(text).map_err(wrong)?;
+        };
+        let mut document = DeTable::parse(text).map_err(malformed)?;
+        let table = document.get_mut();
+        check_version(table).map_err(wrong)?;
+        legacy::cluster_file::rename_keys(table).map_err(wrong)?;
+        // Release 24bdc03 wrote no service, and accepted numbers of any size.
+        if !table.contains_key("service") {
+            setting_ranges::clamp(table);
+        }
+        setting_ranges::check(table).map_err(wrong)?;
+        let raw = RawClusterFile::deserialize(Deserializer::from(document)).map_err(malformed)?;
         raw.check().map_err(wrong)
     }
 
@@ -139,6 +150,15 @@ impl ClusterFile {
             ));
         }
         Ok(address.to_owned())
+    }
+
+    /// The same file, with this service if it names none.
+    #[must_use]
+    pub fn with_default_service(mut self, service: &str) -> Self {
+        if self.service.is_empty() {
+            service.clone_into(&mut self.service);
+        }
+        self
     }
 
     /// The address of a node.
@@ -259,8 +279,10 @@ values_lane_bytes = {}
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawClusterFile {
-    version: Spanned<u32>,
+    #[serde(rename = "version")]
+    _version: u32,
     cluster: ClusterId,
+    #[serde(default)]
     service: String,
     service_version: Option<u32>,
     #[serde(default)]
@@ -288,18 +310,12 @@ struct RawNode {
 
 impl RawClusterFile {
     fn check(self) -> Result<ClusterFile, (Range<usize>, String)> {
-        if *self.version.get_ref() != FORMAT_VERSION {
-            let what = format!(
-                "version {} is not supported: this program reads version {FORMAT_VERSION}; use a \
-                 program that fits the file",
-                self.version.get_ref()
-            );
-            return Err((self.version.span(), what));
-        }
         let http =
             self.node.iter().filter_map(|node| Some((NodeId(*node.id.get_ref()), node.http?)));
         let http = http.collect();
-        let nodes = check_nodes(self.node)?;
+        // Release 24bdc03 wrote no service, and let a node list itself at 0.0.0.0.
+        let allows_unspecified = self.service.is_empty();
+        let nodes = check_nodes(self.node, allows_unspecified)?;
         let (span, election) = split_span(self.election);
         election.check().map_err(|what| (span, what.to_owned()))?;
         Ok(ClusterFile {
@@ -318,6 +334,20 @@ impl RawClusterFile {
     }
 }
 
+/// Runs before all other checks, because a file of a later version may have any keys.
+fn check_version(file: &DeTable<'_>) -> Result<(), (Range<usize>, String)> {
+    let Some(value) = file.get("version") else { return Ok(()) };
+    let what = match setting_ranges::number(value.get_ref()) {
+        Some(version) if version == u64::from(FORMAT_VERSION) => return Ok(()),
+        Some(version) if version > u64::from(FORMAT_VERSION) => format!(
+            "version {version} is not supported: the file is from a newer release, and this \
+             program reads version {FORMAT_VERSION}; upgrade the program"
+        ),
+        _ => format!("version must be the number {FORMAT_VERSION}"),
+    };
+    Err((value.span(), what))
+}
+
 /// The line with the parameters of the policy `phi`, if they differ from the defaults.
 fn phi_line(phi: &PhiOptions) -> String {
     if *phi == PhiOptions::default() {
@@ -334,7 +364,10 @@ fn split_span<T: Default>(section: Option<Spanned<T>>) -> (Range<usize>, T) {
     section.map_or_else(Default::default, |section| (section.span(), section.into_inner()))
 }
 
-fn check_nodes(raw: Vec<RawNode>) -> Result<BTreeMap<NodeId, String>, (Range<usize>, String)> {
+fn check_nodes(
+    raw: Vec<RawNode>,
+    allows_unspecified: bool,
+) -> Result<BTreeMap<NodeId, String>, (Range<usize>, String)> {
     if raw.is_empty() {
         return Err((0..0, "there are no nodes: add at least one [[node]] section".to_owned()));
     }
@@ -348,7 +381,9 @@ fn check_nodes(raw: Vec<RawNode>) -> Result<BTreeMap<NodeId, String>, (Range<usi
         if id == 0 {
             return Err((id_span, "node ids begin at 1".to_owned()));
         }
-        if let Err(what) = ClusterFile::check_address(&address) {
+        if let Err(what) = ClusterFile::check_address(&address)
+            && !(allows_unspecified && has_port(&address))
+        {
             return Err((address_span, what));
         }
         if !addresses.insert(address.clone()) {
@@ -478,6 +513,13 @@ mod tests {
         }
         let error = ClusterFile::parse("version = 2\n", "cluster.toml").unwrap_err().to_string();
         assert!(error.starts_with("cluster.toml:1: "), "{error}");
+    }
+
+    #[test]
+    fn a_later_version_is_named_despite_unknown_keys() {
+        let error = ClusterFile::parse("color = 1\nversion = 2\nnet = 5", "x").unwrap_err();
+        let expected = "x:2: version 2 is not supported: the file is from a newer release";
+        assert!(error.to_string().starts_with(expected), "{error}");
     }
 
     #[test]

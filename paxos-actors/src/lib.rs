@@ -80,6 +80,7 @@ pub mod gateway;
 mod graph;
 pub mod http;
 mod ingress;
+mod legacy;
 mod load;
 pub mod log;
 mod log_actor;

@@ -20,6 +20,7 @@ impl ClusterFile {
         address: &str,
         outdated: &[NodeId],
     ) -> Result<(), ClusterFileError> {
+        check_new_address(path, address)?;
         edit(path, |nodes| {
             outdated.iter().for_each(|node| remove(nodes, *node));
             add(nodes, node, address);
@@ -32,6 +33,7 @@ impl ClusterFile {
     /// # Errors
     /// See [`ClusterFileError`]. The file is unchanged then.
     pub fn set_address(path: &Path, node: NodeId, address: &str) -> Result<(), ClusterFileError> {
+        check_new_address(path, address)?;
         edit(path, |nodes| set_address(nodes, node, address))
     }
 
@@ -51,6 +53,13 @@ impl ClusterFile {
     pub fn restore(path: &Path, text: &str) -> io::Result<()> {
         replace(path, text)
     }
+}
+
+/// Parsing the changed file is not enough: files of release 24bdc03 may contain 0.0.0.0.
+fn check_new_address(path: &Path, address: &str) -> Result<(), ClusterFileError> {
+    let file = path.display().to_string();
+    let invalid = |what| ClusterFileError::Invalid { file, line: 1, what };
+    ClusterFile::check_address(address).map(drop).map_err(invalid)
 }
 
 fn edit(path: &Path, change: impl FnOnce(&mut ArrayOfTables)) -> Result<(), ClusterFileError> {

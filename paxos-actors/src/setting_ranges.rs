@@ -1,9 +1,12 @@
 //! The ranges of the numbers in a cluster file.
 
 use std::ops::{Range, RangeInclusive};
+use std::sync::LazyLock;
 
 use paxos_core::service::batch::COMMAND_MAX;
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use tracing::warn;
 
 use crate::log::SEGMENT_BYTES_MAX;
 
@@ -24,18 +27,20 @@ const RANGES: [(&str, &str, RangeInclusive<u64>); 10] = [
     ("limits", "values_lane_bytes", 1024..=1 << 30),
 ];
 
+/// The bounds of each range as text, because a parsed value borrows its text.
+static BOUNDS: LazyLock<[[String; 2]; RANGES.len()]> =
+    LazyLock::new(|| RANGES.map(|(_, _, range)| [range.start(), range.end()].map(u64::to_string)));
+
 /// Checks the numbers in a cluster file. The error has the place of the wrong one in the text.
 ///
 /// # Errors
 /// The first number that is out of range.
-pub fn check(text: &str) -> Result<(), (Range<usize>, String)> {
-    let Ok(file) = DeTable::parse(text) else { return Ok(()) };
+pub fn check(file: &DeTable<'_>) -> Result<(), (Range<usize>, String)> {
     for (section, name, range) in RANGES {
-        let section = file.get_ref().get(section).map(|section| section.get_ref());
+        let section = file.get(section).map(Spanned::get_ref);
         let Some(value) = section.and_then(|section| section.get(name)) else { continue };
-        let DeValue::Integer(number) = value.get_ref() else { continue };
-        let number = u64::from_str_radix(number.as_str(), number.radix());
-        if !number.is_ok_and(|number| range.contains(&number)) {
+        let is_in_range = number(value.get_ref()).is_some_and(|number| range.contains(&number));
+        if value.get_ref().is_integer() && !is_in_range {
             let (smallest, largest) = range.into_inner();
             let what = format!("{name} must be from {smallest} to {largest}");
             return Err((value.span(), what));
@@ -44,9 +49,34 @@ pub fn check(text: &str) -> Result<(), (Range<usize>, String)> {
     Ok(())
 }
 
+/// Replaces each positive number outside its range by the nearest valid one, with a warning.
+pub fn clamp(file: &mut DeTable<'_>) {
+    for ((section, name, range), [smallest, largest]) in RANGES.into_iter().zip(&*BOUNDS) {
+        let Some(DeValue::Table(section)) = file.get_mut(section).map(Spanned::get_mut) else {
+            continue;
+        };
+        let Some(value) = section.get_mut(name).map(Spanned::get_mut) else { continue };
+        if let Some(given) = number(value).filter(|given| *given > 0 && !range.contains(given)) {
+            let nearest = if given < *range.start() { smallest } else { largest };
+            warn!("{name} = {given} in the cluster file is out of range: using {nearest}");
+            *value = DeValue::parse(nearest).expect("a number is valid TOML").into_inner();
+        }
+    }
+}
+
+/// The value, if it is an integer and not negative.
+pub fn number(value: &DeValue<'_>) -> Option<u64> {
+    let integer = value.as_integer()?;
+    u64::from_str_radix(integer.as_str(), integer.radix()).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check(text: &str) -> Result<(), (Range<usize>, String)> {
+        super::check(DeTable::parse(text).unwrap().get_ref())
+    }
 
     #[test]
     fn every_number_has_a_smallest_and_a_largest_value() {
