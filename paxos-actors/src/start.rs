@@ -54,6 +54,7 @@ pub(crate) fn start<S: StateMachine>(
     let NodeConfig { cluster, node: me, folder, bind, .. } = config;
     let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
         environment;
+    let cluster = cluster.with_default_service(S::NAME);
     check_service::<S>(&cluster.service, cluster.service_version)?;
     let (log, recovered, identity) = Log::open(disk, cluster.cluster, me, cluster.log.clone())?;
     check_service::<S>(&identity.genesis.service, identity.genesis.service_version)?;

@@ -10,6 +10,7 @@ use paxos_actors::Preset;
 use paxos_actors::gateway::GatewayOptions;
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
+use paxos_app::options::declare_service;
 use paxos_app::output::Output;
 use paxos_app::versions::long_version;
 use paxos_app::{app, logging};
@@ -62,6 +63,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    declare_service::<Chat>();
     app::run(|line: CommandLine| line.run())
 }
 

@@ -3,13 +3,14 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use paxos_actors::http::WithSource;
 use paxos_actors::{CLUSTER_FILE, ClusterFile, NodeConfig, StartError};
-use paxos_core::{NodeId, ReadLevel, Slot, parse_duration};
+use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError, ReadSource};
 use paxos_net::credentials::Credentials;
 use paxos_net::protocol::Refused;
@@ -24,6 +25,15 @@ pub const CLIENT_FOLDER: &str = "client";
 
 /// The folder of the admin's certificate beside the cluster file.
 const ADMIN_FOLDER: &str = "admin";
+
+/// The service of this program.
+static SERVICE: OnceLock<&str> = OnceLock::new();
+
+/// Declares the service of this program; only the first call counts. Its clients then refuse nodes
+/// of other services, even if the cluster file names no service.
+pub fn declare_service<S: StateMachine>() {
+    SERVICE.get_or_init(|| S::NAME);
+}
 
 /// The option `--cluster`.
 #[derive(Args, Clone, Debug, Default)]
@@ -142,7 +152,8 @@ impl Common {
     /// If one of them is missing or invalid.
     pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
         let path = self.cluster_path();
-        let cluster = ClusterFile::load(&path)?;
+        let service = SERVICE.get().copied().unwrap_or_default();
+        let cluster = ClusterFile::load(&path)?.with_default_service(service);
         let mut config = cluster.client(Credentials::load(&self.identity_folder())?);
         config.via = self.via.as_deref().map(|via| address_of(via, &cluster)).transpose()?;
         config.timeout = self.timeout;

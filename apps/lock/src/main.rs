@@ -9,6 +9,7 @@ use clap::{Parser, Subcommand};
 use paxos_actors::Preset;
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
+use paxos_app::options::declare_service;
 use paxos_app::output::Output;
 use paxos_app::versions::long_version;
 use paxos_app::{app, logging};
@@ -86,6 +87,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    declare_service::<LockService>();
     app::run(|line: Line| line.run())
 }
 

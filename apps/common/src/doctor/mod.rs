@@ -46,7 +46,7 @@ impl DoctorCommand {
     /// # Errors
     /// If the cluster file is missing or invalid.
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let cluster = ClusterFile::load(&self.common.cluster_path())?;
+        let cluster = ClusterFile::load(&self.common.cluster_path())?.with_default_service(S::NAME);
         let problems = match cluster.service == S::NAME {
             true => self.problems(&cluster, output),
             false => {
