@@ -19,6 +19,7 @@ use thiserror::Error;
 
 use crate::cluster_file::{ClusterFile, ClusterFileError};
 use crate::gateway::GatewayOptions;
+use crate::legacy;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,
     SNAPSHOTS, SnapshotError, SnapshotOptions, Snapshots,
@@ -268,6 +269,7 @@ pub fn init_from<S: StateMachine>(
     options: &InitOptions,
     state: &[u8],
 ) -> Result<ClusterFile, InitError> {
+    let state = &*legacy::current_state::<S>(state)?;
     // The cluster begins with the version in which the state is encoded.
     let (runs, version) = service_of_snapshot(state)?;
     if runs != S::NAME {

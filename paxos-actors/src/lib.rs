@@ -107,8 +107,10 @@ pub use bootstrap::{
 pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use environment::{Environment, NodeStep, Observer};
 pub use failure::{Failure, StartError};
+pub use legacy::{Migration, MigrationError, MigrationReport};
 pub use log_actor::Writes;
 pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
+pub use paxos_core::migrated;
 pub use paxos_core::{
     Context, HostedRoles, IdempotencyKey, NodeId, Position, ReadLevel, SessionId, Slot,
     StateMachine, Time, TopicFilter,

@@ -143,7 +143,8 @@ pub(crate) fn start<S: StateMachine>(
     };
     let seed = random(&network.entropy)?;
     let election = Election::new(me, incarnation, election, genesis.clone(), seed, now)
-        .with_service_version(S::VERSION);
+        .with_service_version(S::VERSION)
+        .beside_proposer(hosted.leads);
     let election = (environment.election)(election);
     let threads = matches!(writes, Writes::Thread);
     let log = LogActor::new(log, lock, writes, router.clone()).map_err(thread_error)?;

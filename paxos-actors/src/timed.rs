@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::time::{Duration, Instant};
 
+use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, RestoreError, SessionId, StateMachine, Time};
 use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
@@ -54,6 +55,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
         measured(|| self.0.on_leader_change(context), || call::<S>("on_leader_change"));
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        S::migrate(part, bytes)
     }
 
     fn snapshot(&self, version: u32) -> Vec<u8> {

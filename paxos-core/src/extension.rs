@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::migrated::MigratedBatch;
 use crate::version::{FrameworkVersion, Versioned};
 
 /// A message between nodes. A link drops it if the peer does not support it.
@@ -45,6 +46,8 @@ impl ExtendedMessage {
 pub enum ExtendedEntry {
     /// From the next slot on, the cluster runs at least this version.
     Upgrade(FrameworkVersion),
+    /// A batch from a log of release 24bdc03. Only a migration creates this entry.
+    Migrated(MigratedBatch),
 }
 
 impl ExtendedEntry {
@@ -52,6 +55,7 @@ impl ExtendedEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
+            Self::Migrated(_) => FrameworkVersion::V2,
         }
     }
 

@@ -100,6 +100,7 @@ pub mod ids;
 pub mod local;
 pub mod membership;
 pub mod message;
+pub mod migrated;
 pub mod payload;
 pub mod quorums;
 pub mod random;

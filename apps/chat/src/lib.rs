@@ -16,6 +16,7 @@ pub mod client;
 pub mod comparison;
 pub mod cursor;
 pub mod follower;
+mod legacy;
 pub mod load;
 pub mod machine;
 pub mod message;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -200,6 +201,10 @@ impl StateMachine for Chat {
                 self.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
             }
         }
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        crate::legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {

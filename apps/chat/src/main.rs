@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use paxos_actors::Preset;
 use paxos_actors::gateway::GatewayOptions;
-use paxos_app::commands::ClusterCommand;
+use paxos_app::commands::{ClusterCommand, ExtendedCommand};
 use paxos_app::exit::Exit;
 use paxos_app::options::declare_service;
 use paxos_app::output::Output;
@@ -52,6 +52,8 @@ enum Command {
     Verify(VerifyRoom),
     #[command(flatten)]
     Cluster(ClusterCommand),
+    #[command(flatten)]
+    Extended(ExtendedCommand),
     /// Show that readers receive every message once although the leader is killed
     ///
     /// Starts three nodes and a read replica in a temporary folder. Four clients write to one room,
@@ -84,6 +86,7 @@ impl CommandLine {
             Command::Cluster(command) => {
                 command.run::<Chat, CommandLine>(preset(), routes::ROUTES, output)
             }
+            Command::Extended(command) => command.run::<Chat>(output),
             Command::Demo => demo::run(output),
         }
     }

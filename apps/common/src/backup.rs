@@ -91,7 +91,9 @@ struct Manifest {
     /// The size of the state file.
     bytes: u64,
     /// Whether a quorum confirmed that the backup contains every command acknowledged before it
-    /// began. Otherwise commands acknowledged after `slot` may be missing.
+    /// began. Otherwise commands acknowledged after `slot` may be missing. Release 24bdc03 asked
+    /// no quorum, and its backups lack the field.
+    #[serde(default)]
     complete: bool,
 }
 
@@ -324,11 +326,20 @@ fn read(folder: &Path) -> anyhow::Result<(Manifest, Vec<u8>)> {
         let text = format!("{} is damaged: {why}; use another backup", path.display());
         Fault::new(Exit::Disk, text)
     };
+    let other_release = |path: PathBuf, why: &str| {
+        Fault::new(Exit::Disk, format!("{} cannot be used: {why}", path.display()))
+    };
     let path = folder.join(MANIFEST);
     let text = fs::read(&path).map_err(|error| {
         let exit = if error.kind() == ErrorKind::NotFound { Exit::Usage } else { Exit::Disk };
         Fault::new(exit, format!("{} is not a backup: {error}", folder.display()))
     })?;
+    // A newer release may have other fields, so the version comes first.
+    let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+    if let Some(version) = json["version"].as_u64().filter(|version| *version > VERSION.into()) {
+        let why = format!("it has version {version} of a newer release: use a newer program");
+        return Err(other_release(path, &why).into());
+    }
     let manifest: Manifest =
         serde_json::from_slice(&text).map_err(|error| damaged(path.clone(), &error.to_string()))?;
     if manifest.version != VERSION {
@@ -338,8 +349,12 @@ fn read(folder: &Path) -> anyhow::Result<(Manifest, Vec<u8>)> {
     }
     let path = folder.join(STATE);
     let bytes = fs::read(&path).map_err(|error| damaged(path.clone(), &error.to_string()))?;
-    let (end, state) =
-        Snapshots::state_of(manifest.cluster, bytes).map_err(|why| damaged(path.clone(), why))?;
+    let (end, state) = Snapshots::state_of(manifest.cluster, bytes).map_err(|why| {
+        match Snapshots::is_damage(why) {
+            true => damaged(path.clone(), why),
+            false => other_release(path.clone(), why),
+        }
+    })?;
     if end != Slot(manifest.slot).next() {
         return Err(damaged(path, "its last slot differs from the one in backup.json").into());
     }

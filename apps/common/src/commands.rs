@@ -17,6 +17,7 @@ use crate::init::InitCommand;
 use crate::leader::LeaderCommand;
 use crate::log::LogCommand;
 use crate::members::MembersCommand;
+use crate::migrate::MigrateCommand;
 use crate::output::Output;
 use crate::serve::ServeCommand;
 use crate::snapshot::SnapshotCommand;
@@ -93,6 +94,12 @@ Examples:
   {app} log verify --node 1 --cluster D/cluster.toml
   {app} log dump --node 1 --from 1000
   {app} log dump --node 2 -o json";
+
+const MIGRATE_EXAMPLES: &str = "\
+Examples:
+  {app} migrate --cluster D/cluster.toml --node 1
+  {app} migrate --node 2 --identity /var/lib/{app}/node-2
+  {app} migrate --node 3 -o json";
 
 const COMPLETIONS_EXAMPLES: &str = "\
 Examples:
@@ -201,6 +208,32 @@ impl ClusterCommand {
                 io::stdout().write_all(&script)?;
                 Ok(Exit::Done)
             }
+        }
+    }
+}
+
+/// Further commands for any service. An app flattens them beside [`ClusterCommand`], which cannot
+/// grow because programs match on all its variants.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum ExtendedCommand {
+    /// Convert the data directory of a stopped node of release 24bdc03
+    ///
+    /// Stop all nodes, run this for each of them, and start them with this program. The old files
+    /// are kept. If the command is interrupted or the disk is full, run it again. Data of later
+    /// releases needs no migration.
+    #[command(after_help = MIGRATE_EXAMPLES)]
+    Migrate(MigrateCommand),
+}
+
+impl ExtendedCommand {
+    /// Runs the command for the service `S`.
+    ///
+    /// # Errors
+    /// The errors of the command.
+    pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+        match self {
+            ExtendedCommand::Migrate(migrate) => migrate.run::<S>(output),
         }
     }
 }

@@ -9,7 +9,7 @@
 //! | [`output`], [`timeline`], [`timestamp`] | results on stdout |
 //! | [`logging`], [`stderr`] | logs and messages on stderr |
 //! | [`exit`] | exit codes, and the mapping from errors to them |
-//! | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`] |
+//! | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
 //! | [`versions`] | the text of `--version` |
 //! | [`children`], [`ports`] | a cluster of child processes |
 //! | [`dash`] | a live picture of a cluster in the terminal |
@@ -31,6 +31,7 @@ pub mod leader;
 pub mod log;
 pub mod logging;
 pub mod members;
+pub mod migrate;
 pub mod options;
 pub mod output;
 pub mod policy;

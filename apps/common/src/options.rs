@@ -82,6 +82,20 @@ impl NodeOptions {
     pub fn config(&self) -> Result<NodeConfig, StartError> {
         NodeConfig::load(&self.at.path(), NodeId(self.node), self.identity.clone())
     }
+
+    /// The path of the cluster file.
+    pub(crate) fn cluster_path(&self) -> PathBuf {
+        self.at.path()
+    }
+
+    /// These options as a part of a command line.
+    pub(crate) fn words(&self) -> String {
+        let words = format!("--cluster {} --node {}", self.at.path().display(), self.node);
+        match &self.identity {
+            Some(folder) => format!("{words} --identity {}", folder.display()),
+            None => words,
+        }
+    }
 }
 
 /// The options of every command that connects to a cluster.

@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use crate::demo::controls;
 use crate::demo::cut_off::CutOff;
 use crate::exit::Exit;
+use crate::migrate;
 use crate::options::NodeOptions;
 use crate::signals::{Signals, stdin_closed};
 use crate::stderr;
@@ -86,7 +87,8 @@ impl ServeCommand {
 
     async fn serve<S: StateMachine + Unpin>(&self, config: NodeConfig) -> anyhow::Result<Exit> {
         let mut signals = Signals::catch()?;
-        let mut node = Node::<S>::start(config).await?;
+        let started = Node::<S>::start(config).await;
+        let mut node = started.map_err(|error| migrate::with_command(error, &self.node))?;
         announce(ready(node.graph(), self.node.node, node.address()));
         let mut promoted = None;
         tokio::select! {

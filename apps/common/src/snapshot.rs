@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use paxos_actors::log::SnapshotReport;
+use paxos_actors::log::{SnapshotReport, Snapshots};
 use paxos_core::{NodeId, RoleKind, Slot};
 use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
@@ -205,7 +205,9 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
     output.result(text, &BTreeMap::from([("snapshots", &lines)]))?;
     match lines.iter().find_map(|line| Some((line.file.display(), line.trouble?))) {
         Some((file, trouble)) => {
-            Err(Fault::new(Exit::Disk, format!("{file} is damaged: {trouble}")).into())
+            let verdict =
+                if Snapshots::is_damage(trouble) { "is damaged" } else { "cannot be used" };
+            Err(Fault::new(Exit::Disk, format!("{file} {verdict}: {trouble}")).into())
         }
         None => Ok(Exit::Done),
     }
@@ -223,6 +225,10 @@ impl fmt::Display for ListedLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ListedLine { file, saved, bytes, trouble } = self;
         write!(f, "{}  up to slot {saved}, {bytes} bytes", file.display())?;
-        trouble.map_or(Ok(()), |trouble| write!(f, "  DAMAGED: {trouble}"))
+        match trouble {
+            Some(trouble) if Snapshots::is_damage(trouble) => write!(f, "  DAMAGED: {trouble}"),
+            Some(trouble) => write!(f, "  {trouble}"),
+            None => Ok(()),
+        }
     }
 }

@@ -6,6 +6,7 @@
 //! | [`machine`] | the state machine: commands, queries and replies |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod legacy;
 mod load_test;
 pub mod machine;
 

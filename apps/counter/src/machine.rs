@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -144,6 +145,10 @@ impl StateMachine for Counters {
                 self.store(context, name, value)
             }
         }
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        crate::legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {

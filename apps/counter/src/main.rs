@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use paxos_actors::Preset;
 use paxos_actors::http::Routes;
-use paxos_app::commands::ClusterCommand;
+use paxos_app::commands::{ClusterCommand, ExtendedCommand};
 use paxos_app::exit::Exit;
 use paxos_app::options::declare_service;
 use paxos_app::output::Output;
@@ -55,6 +55,8 @@ enum Command {
     Watch(WatchCounter),
     #[command(flatten)]
     Cluster(ClusterCommand),
+    #[command(flatten)]
+    Extended(ExtendedCommand),
     Bench(Bench),
     Torture(Torture),
     Demo(CounterDemo),
@@ -87,6 +89,7 @@ impl CommandLine {
             }
             Command::Bench(bench) => bench.run::<Counters>(output),
             Command::Torture(torture) => torture.run::<Counters>(output),
+            Command::Extended(command) => command.run::<Counters>(output),
             Command::Demo(demo) => demo.run(output),
         }
     }

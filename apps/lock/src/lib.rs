@@ -17,6 +17,7 @@ pub mod client;
 pub mod client_info;
 pub mod error;
 pub mod event;
+mod legacy;
 pub mod locks;
 pub mod machine;
 pub mod session_times;

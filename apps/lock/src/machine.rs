@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
@@ -230,7 +231,12 @@ impl StateMachine for LockService {
                 Ok(Done::Released)
             }
             Command::Close { session } => {
-                if !self.sessions.may_close(&[session], context.identity) {
+                // In release 24bdc03, an admin could not close the sessions of other clients.
+                let may_close = match context.is_migrated() {
+                    true => self.sessions.are_owned_by(&[session], context.identity),
+                    false => self.sessions.may_close(&[session], context.identity),
+                };
+                if !may_close {
                     return Err(LockServiceError::NotYours { session });
                 }
                 match self.close_sessions(context, &[session]) {
@@ -239,6 +245,10 @@ impl StateMachine for LockService {
                 }
             }
         }
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        crate::legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {
@@ -281,7 +291,10 @@ impl StateMachine for LockService {
     /// time may lag the new leader's time by the length of the leaderless period.
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
         self.sessions.renew_all(context.time);
-        self.starts.on_leader_change(context.time);
+        // A converted snapshot does not have the time of this change either.
+        if !context.is_migrated() {
+            self.starts.on_leader_change(context.time);
+        }
     }
 }
 

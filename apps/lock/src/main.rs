@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use paxos_actors::Preset;
-use paxos_app::commands::ClusterCommand;
+use paxos_app::commands::{ClusterCommand, ExtendedCommand};
 use paxos_app::exit::Exit;
 use paxos_app::options::declare_service;
 use paxos_app::output::Output;
@@ -75,6 +75,8 @@ enum Command {
     Fence(Fence),
     #[command(flatten)]
     Cluster(ClusterCommand),
+    #[command(flatten)]
+    Extended(ExtendedCommand),
     /// Demonstrate that a lock has one holder at a time, even when the leader is killed
     ///
     /// Starts three nodes in a temporary folder and lets several clients compete for one lock. Then
@@ -114,6 +116,7 @@ impl Line {
             Command::Cluster(command) => {
                 command.run::<LockService, Line>(preset(), routes::ROUTES, output)
             }
+            Command::Extended(command) => command.run::<LockService>(output),
             Command::Demo => demo::run(output),
         };
         exit.map(ExitCode::from)

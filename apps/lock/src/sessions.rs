@@ -99,8 +99,13 @@ impl SessionTable {
     /// Whether this client may close all these sessions. An admin may close every session, others
     /// only their own.
     pub(crate) fn may_close(&self, ids: &[LockSession], identity: &str) -> bool {
+        is_admin(identity) || self.are_owned_by(ids, identity)
+    }
+
+    /// Whether this identity opened all of these sessions that are still open.
+    pub(crate) fn are_owned_by(&self, ids: &[LockSession], identity: &str) -> bool {
         let is_foreign = |id| self.open.get(id).is_some_and(|session| session.identity != identity);
-        is_admin(identity) || !ids.iter().any(is_foreign)
+        !ids.iter().any(is_foreign)
     }
 
     /// Removes a session.

@@ -194,6 +194,16 @@ pub enum OpenError {
     /// The log was read, but could not be made durable.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// Release 24bdc03 wrote the data, and no migration has finished.
+    #[error(
+        "{} belongs to a data directory of release 24bdc03. Stop all nodes, then convert each with \
+         `migrate --cluster FILE --node N`, or in your own program with `paxos_actors::Migration`",
+        path.display()
+    )]
+    NeedsMigration {
+        /// The identity file.
+        path: PathBuf,
+    },
 }
 
 fn next_valid_record(follows: Option<u64>) -> String {

@@ -14,7 +14,8 @@ use super::lock::LOCK;
 use super::segment;
 use super::snapshots::SNAPSHOTS;
 
-const NAME: &str = "identity.json";
+/// The name of the identity file.
+pub(crate) const IDENTITY: &str = "identity.json";
 const TEMPORARY: &str = "identity.tmp";
 
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a
@@ -34,6 +35,25 @@ pub struct DataIdentity {
     /// The other roles are permanent: a witness cannot recover the slots that it has trimmed from
     /// its log.
     pub role: MemberRole,
+}
+
+impl DataIdentity {
+    /// Checks that the directory at `path`, which has this identity, is that of the expected node.
+    pub(crate) fn check_owner(
+        &self,
+        path: PathBuf,
+        cluster: ClusterId,
+        node: NodeId,
+    ) -> Result<(), OpenError> {
+        if self.cluster != cluster {
+            let found = self.cluster;
+            return Err(OpenError::OtherCluster { path, found, expected: cluster });
+        }
+        if self.node != node {
+            return Err(OpenError::OtherNode { path, found: self.node, expected: node });
+        }
+        Ok(())
+    }
 }
 
 /// Turns an empty directory into the data directory of a node, durably.
@@ -56,7 +76,7 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
     let text = encode(identity, FrameworkVersion::V1);
     disk.prepare(TEMPORARY, text.len() as u64);
-    publish(disk, TEMPORARY, NAME, &text)?;
+    publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
 }
 
@@ -73,11 +93,11 @@ pub(crate) fn set_format(
 pub(crate) fn replace_identity(disk: &mut dyn Disk, text: &[u8]) -> Result<(), DiskError> {
     // A disk prepares one file at a time, and an open log may be preparing a segment.
     disk.create(TEMPORARY, text.len() as u64)?;
-    write_and_rename(disk, TEMPORARY, NAME, text)
+    write_and_rename(disk, TEMPORARY, IDENTITY, text)
 }
 
 /// Reads the identity and the version of its format. Checks the cluster and the node.
-pub(super) fn read(
+pub(crate) fn read(
     disk: &mut dyn Disk,
     cluster: ClusterId,
     node: NodeId,
@@ -90,18 +110,12 @@ pub(super) fn read(
     if names.iter().all(|name| name == LOCK || name == SNAPSHOTS) {
         return Err(OpenError::MissingData { path });
     }
-    if !names.iter().any(|name| name == NAME) {
-        return Err(OpenError::NoIdentity { path: path.join(NAME) });
+    if !names.iter().any(|name| name == IDENTITY) {
+        return Err(OpenError::NoIdentity { path: path.join(IDENTITY) });
     }
-    let text = disk.read(NAME)?;
-    let (identity, version) = parse(path.join(NAME), &text)?;
-    if identity.cluster != cluster {
-        let found = identity.cluster;
-        return Err(OpenError::OtherCluster { path, found, expected: cluster });
-    }
-    if identity.node != node {
-        return Err(OpenError::OtherNode { path, found: identity.node, expected: node });
-    }
+    let text = disk.read(IDENTITY)?;
+    let (identity, version) = parse(path.join(IDENTITY), &text)?;
+    identity.check_owner(path, cluster, node)?;
     Ok((identity, version))
 }
 
@@ -115,17 +129,23 @@ struct IdentityFile {
     crc32c: u32,
 }
 
-/// The field that the identity file has in every format version.
-#[derive(Deserialize)]
-struct Version {
-    format: u64,
+/// The fields of the identity file that say how to read the directory.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FormatHeader {
+    pub(crate) format: u64,
+    /// A migration is exchanging the files of the directory. The file then has no other fields.
+    #[serde(default)]
+    pub(crate) migrating: bool,
 }
 
 fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, FrameworkVersion), OpenError> {
     let damaged = |reason: String| OpenError::DamagedIdentity { path: path.clone(), reason };
-    let Version { format } =
+    let FormatHeader { format, migrating } =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
     let has_format = |version: &FrameworkVersion| u64::from(version.data_format()) == format;
+    if migrating || has_format(&FrameworkVersion::V0) {
+        return Err(OpenError::NeedsMigration { path });
+    }
     let Some(version) = FrameworkVersion::supported().find(has_format) else {
         let known = FrameworkVersion::LATEST.data_format().into();
         return Err(match format {

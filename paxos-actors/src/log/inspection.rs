@@ -10,7 +10,7 @@ use super::frame::Checksum;
 use super::identity::{self, DataIdentity};
 use super::lock::DirectoryLock;
 use super::read_times::ReadTimes;
-use super::recovery::{self, Reader};
+use super::recovery::{self, DecodeRecords, Reader};
 use super::segment;
 
 /// The log of a stopped node, read segment by segment by the rules of
@@ -74,6 +74,18 @@ impl Inspection {
         let (identity, _) = identity::read(disk.as_mut(), cluster, node)?;
         let reader = Reader::new(disk.as_mut(), Checksum::new(cluster, node), true)?;
         Ok(Inspection { disk, identity, reader, _lock: lock })
+    }
+
+    /// Starts to read a log whose identity file and records have another layout.
+    pub(crate) fn with_layout(
+        mut disk: Box<dyn Disk + Send>,
+        identity: DataIdentity,
+        decode: DecodeRecords,
+    ) -> Result<Self, OpenError> {
+        let checksum = Checksum::new(identity.cluster, identity.node);
+        let mut reader = Reader::new(disk.as_mut(), checksum, true)?;
+        reader.decode = decode;
+        Ok(Inspection { disk, identity, reader, _lock: None })
     }
 
     /// Reads the next segment; `None` after the last one.

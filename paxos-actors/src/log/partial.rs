@@ -9,7 +9,8 @@
 use paxos_core::Manifest;
 
 use super::disk::{Disk, DiskError};
-use super::snapshots::{CHUNK, HEADER, manifest_of};
+use super::snapshot_file::{HEADER, manifest_of};
+use super::snapshots::CHUNK;
 
 /// The file with the received part of a snapshot.
 pub(super) const SNAPSHOT: &str = "fetched.tmp";

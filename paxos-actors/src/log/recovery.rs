@@ -102,6 +102,9 @@ fn first_segment(
     Ok(written)
 }
 
+/// Decodes the records in the body of a frame.
+pub(super) type DecodeRecords = fn(&[u8]) -> Result<Vec<Record>, FrameError>;
+
 /// Reads a log segment by segment and accumulates its state.
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -124,6 +127,8 @@ pub(super) struct Reader {
     unmarked: VecDeque<(u64, usize)>,
     extents: BTreeMap<u32, Extent>,
     unsealed: Vec<u32>,
+    /// Decodes the body of a frame.
+    pub(super) decode: DecodeRecords,
     /// Whether reports include the records.
     keep: bool,
     /// The report of a damaged segment, up to the damage.
@@ -163,6 +168,7 @@ impl Reader {
             unmarked: VecDeque::new(),
             extents: BTreeMap::new(),
             unsealed: Vec::new(),
+            decode: frame::decode,
             keep,
             damaged: None,
             read_times,
@@ -275,7 +281,7 @@ impl Reader {
             return Err(FrameError::Order { found: header.group, expected });
         }
         let started = Instant::now();
-        let records = frame::decode(body)?;
+        let records = (self.decode)(body)?;
         self.group = header.group;
         self.mark = self.mark.max(header.mark);
         self.unmarked.push_back((header.group, offset));

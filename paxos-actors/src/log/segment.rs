@@ -46,6 +46,11 @@ pub(super) fn is_spare(name: &str) -> bool {
     name == NEXT || (name.starts_with("spare-") && name.ends_with(".tmp"))
 }
 
+/// Whether the file with this name is a segment or a spare file.
+pub(crate) fn is_log_file(name: &str) -> bool {
+    number(name).is_some() || is_spare(name)
+}
+
 /// Encodes the seal of a segment. It records that the group `mark` is synced in a later segment.
 pub(super) fn seal(checksum: Checksum, segment: u32, mark: u64, first: u32) -> Vec<u8> {
     let mut seal = Vec::new();

@@ -2,24 +2,25 @@
 
 use std::path::PathBuf;
 
-use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
+use paxos_core::{
+    ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions, Versioned,
+};
 use serde::Deserialize;
 use thiserror::Error;
 
 use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
 use super::read_times::{ReadTimes, timed};
+use super::snapshot_file::{
+    HEADER, MAGIC_V0, NEWER_RELEASE, OLDER_RELEASE, check, check_content, check_version, crc_of,
+    end_of, header, manifest_of, manifest_with, name_of, other_release,
+};
 
 /// The name of the snapshot directory in a data directory.
 pub const SNAPSHOTS: &str = "snapshots";
 
 /// The file of a snapshot that this node is writing.
 const UNFINISHED: &str = "new.tmp";
-
-/// The size of the header in bytes: magic number and version, slot, length of the state, checksum.
-pub(super) const HEADER: usize = 32;
-const MAGIC: [u8; 8] = *b"paxsnap\x04";
-const CRC: std::ops::Range<usize> = 24..28;
 
 /// The size of a chunk in bytes. Snapshots are written and synced chunk by chunk.
 pub(super) const CHUNK: usize = 1 << 20;
@@ -78,6 +79,14 @@ pub enum SnapshotError {
     /// The disk failed.
     #[error("{0}; check the disk and its free space")]
     Disk(#[from] DiskError),
+    /// A snapshot has the format of another release.
+    #[error("the snapshot {} cannot be used: {reason}", path.display())]
+    OtherRelease {
+        /// The file.
+        path: PathBuf,
+        /// Which release it is, and what to do.
+        reason: &'static str,
+    },
 }
 
 impl SnapshotError {
@@ -155,6 +164,9 @@ impl Snapshots {
                 let header = disk.read_at(name, 0, HEADER)?;
                 let manifest = manifest_of(&header).filter(|manifest| manifest.end == end);
                 let path = disk.path().join(name);
+                if let Some(reason) = other_release(&header) {
+                    return Err(SnapshotError::OtherRelease { path, reason });
+                }
                 let reason = "its header is not that of this snapshot";
                 stored.push(manifest.ok_or(SnapshotError::Damaged { path, reason })?);
             } else if name == UNFINISHED {
@@ -199,11 +211,13 @@ impl Snapshots {
             let header = disk.read_at(&name, 0, HEADER)?;
             let manifest = manifest_of(&header).filter(|manifest| manifest.end == end);
             let trouble = match &manifest {
-                None => Some("its header is not that of this snapshot"),
+                None => other_release(&header).or(Some("its header is not that of this snapshot")),
                 Some(manifest) if whole => {
                     let bytes = disk.read(&name)?;
                     let (header, state) = bytes.split_at(bytes.len().min(HEADER));
-                    check(cluster, manifest, header, state).err()
+                    check(cluster, manifest, header, state)
+                        .and_then(|()| check_version(state))
+                        .err()
                 }
                 Some(_) => None,
             };
@@ -214,7 +228,8 @@ impl Snapshots {
     }
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the
-    /// state.
+    /// state. A state of release 24bdc03 comes in a [`Versioned`] envelope, and
+    /// [`init_from`](crate::init_from) converts it.
     ///
     /// # Errors
     /// What is wrong with the bytes.
@@ -222,11 +237,22 @@ impl Snapshots {
         cluster: ClusterId,
         mut bytes: Vec<u8>,
     ) -> Result<(Slot, Vec<u8>), &'static str> {
-        let header = bytes.get(..HEADER).and_then(manifest_of);
-        let manifest = header.ok_or("it does not begin like a snapshot")?;
-        check(cluster, &manifest, &bytes[..HEADER], &bytes[HEADER..])?;
+        let (header, state) = bytes.split_at(bytes.len().min(HEADER));
+        if let Some(manifest) = manifest_with(MAGIC_V0, header) {
+            check_content(cluster, &manifest, header, state)?;
+            return Ok((manifest.end, Versioned::new(FrameworkVersion::V0, state).join()));
+        }
+        let trouble = other_release(header).unwrap_or("it does not begin like a snapshot");
+        let manifest = manifest_of(header).ok_or(trouble)?;
+        check_content(cluster, &manifest, header, state)?;
         bytes.drain(..HEADER);
         Ok((manifest.end, bytes))
+    }
+
+    /// Whether an error of [`Snapshots::state_of`] or a [`SnapshotReport::trouble`] is damage. If
+    /// not, the snapshot belongs to another release.
+    pub fn is_damage(trouble: &str) -> bool {
+        ![OLDER_RELEASE, NEWER_RELEASE].contains(&trouble)
     }
 
     /// The stored snapshots, oldest first.
@@ -292,7 +318,7 @@ impl Snapshots {
     /// # Errors
     /// See [`SnapshotError`].
     pub fn save(&mut self, end: Slot, state: &[u8]) -> Result<(), SnapshotError> {
-        let header = self.header(end, state);
+        let header = header(self.cluster, end, state);
         let bytes = (HEADER + state.len()) as u64;
         if let Err(error) = self.write(bytes, &header, state) {
             if error.is_no_space() && self.disk.list()?.iter().any(|name| name == UNFINISHED) {
@@ -419,16 +445,6 @@ impl Snapshots {
         }
     }
 
-    fn header(&self, end: Slot, state: &[u8]) -> [u8; HEADER] {
-        let mut header = [0; HEADER];
-        header[0..8].copy_from_slice(&MAGIC);
-        header[8..16].copy_from_slice(&end.0.to_le_bytes());
-        header[16..24].copy_from_slice(&(state.len() as u64).to_le_bytes());
-        let crc = crc(self.cluster, &header, state);
-        header[CRC].copy_from_slice(&crc.to_le_bytes());
-        header
-    }
-
     /// Reads the state from the file of a snapshot, or says what is wrong with the file.
     fn state_in(
         &mut self,
@@ -446,54 +462,4 @@ impl Snapshots {
         self.read_times = read_times;
         Ok(checked.map(|()| state))
     }
-}
-
-/// The checksum covers the cluster, the slot and the state, not the node: all nodes of a cluster
-/// may store the same snapshot.
-fn crc(cluster: ClusterId, header: &[u8], state: &[u8]) -> u32 {
-    let crc = crc32c::crc32c(&cluster.0.to_le_bytes());
-    crc32c::crc32c_append(crc32c::crc32c_append(crc, &header[..CRC.start]), state)
-}
-
-fn check(
-    cluster: ClusterId,
-    manifest: &Manifest,
-    header: &[u8],
-    state: &[u8],
-) -> Result<(), &'static str> {
-    if manifest_of(header).as_ref() != Some(manifest) {
-        return Err("its header is not that of this snapshot");
-    }
-    if (HEADER + state.len()) as u64 != manifest.bytes {
-        return Err("its length is wrong");
-    }
-    if crc(cluster, header, state) != manifest.crc32c {
-        return Err("its checksum is wrong, or it is that of another cluster");
-    }
-    Ok(())
-}
-
-fn name_of(end: Slot) -> String {
-    format!("snapshot-{:020}.snap", end.0)
-}
-
-fn end_of(name: &str) -> Option<Slot> {
-    let digits = name.strip_prefix("snapshot-")?.strip_suffix(".snap")?;
-    let valid = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| valid).map(Slot)
-}
-
-fn crc_of(header: &[u8]) -> u32 {
-    u32::from_le_bytes(std::array::from_fn(|byte| header[CRC.start + byte]))
-}
-
-/// Parses a header; `None` if it is invalid.
-pub(super) fn manifest_of(header: &[u8]) -> Option<Manifest> {
-    let number = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
-    let valid = header.len() == HEADER && header[..8] == MAGIC && header[CRC.end..] == [0; 4];
-    valid.then(|| Manifest {
-        end: Slot(number(8)),
-        bytes: number(16).saturating_add(HEADER as u64),
-        crc32c: crc_of(header),
-    })
 }

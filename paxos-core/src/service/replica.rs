@@ -1,5 +1,6 @@
 //! Applies chosen values to the client sessions and the state machine.
 
+mod migrated;
 mod snapshot;
 
 pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
@@ -204,9 +205,10 @@ impl<S: StateMachine> Replica<S> {
         entry: ExtendedEntry,
     ) -> Result<Applied, Undecodable> {
         match entry {
+            ExtendedEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
             ExtendedEntry::Upgrade(version) => {
                 let mut events = Vec::new();
-                self.advance_time(slot, batch, &mut events);
+                self.advance_time(self.context(slot, "", &mut events), batch);
                 self.framework = self.framework.max(version);
                 Ok(Applied { events, ..Applied::default() })
             }
@@ -217,7 +219,7 @@ impl<S: StateMachine> Replica<S> {
         let mut events = Vec::new();
         if batch.bytes.is_empty() {
             // The leader proposed this batch only to advance replicated time.
-            self.advance_time(slot, batch, &mut events);
+            self.advance_time(self.context(slot, "", &mut events), batch);
             return Ok(Applied { events, ..Applied::default() });
         }
         let undecodable = Undecodable { slot };
@@ -228,15 +230,26 @@ impl<S: StateMachine> Replica<S> {
             Some((entry.identity, operation))
         });
         let operations = decoded.collect::<Option<Vec<_>>>().ok_or(undecodable)?;
-        self.advance_time(slot, batch, &mut events);
+        self.advance_time(self.context(slot, "", &mut events), batch);
         let mut outcomes = Vec::with_capacity(operations.len());
         for (index, (identity, operation)) in operations.into_iter().enumerate() {
             let identity = &identities[identity as usize];
-            let mut context = Context::new(slot, self.time, SessionId(0), identity, &mut events);
-            (context.index, context.version) = (index as u32, self.version_in(slot));
+            let mut context = self.context(slot, identity, &mut events);
+            context.index = index as u32;
             outcomes.push(self.run_operation(&mut context, operation));
         }
         Ok(Applied { origin: Some(origin), outcomes, events })
+    }
+
+    fn context<'a>(
+        &self,
+        slot: Slot,
+        identity: &'a str,
+        events: &'a mut Vec<Event>,
+    ) -> Context<'a> {
+        let mut context = Context::new(slot, self.time, SessionId(0), identity, events);
+        context.version = self.version_in(slot);
+        context
     }
 
     /// Advances replicated time to the timestamp of a batch, ends expired sessions and calls the
@@ -246,16 +259,15 @@ impl<S: StateMachine> Replica<S> {
     /// point on every node. Between two calls of [`StateMachine::on_leader_change`], the clock of
     /// one leader advances the time. A late batch of an earlier leader therefore counts as two
     /// changes: the clock of that leader may be ahead by the time that the cluster had no leader.
-    fn advance_time(&mut self, slot: Slot, batch: &Batch, events: &mut Vec<Event>) {
+    fn advance_time(&mut self, mut context: Context<'_>, batch: &Batch) {
         self.time = self.time.max(batch.stamp);
-        let mut context = Context::new(slot, self.time, SessionId(0), "", events);
-        context.version = self.version_in(slot);
+        context.time = self.time;
         if batch.by != self.leader {
             self.leader = batch.by;
             self.machine.on_leader_change(&mut context);
         }
         self.keyed_replies.expire(self.time);
-        let idle = self.configurations.at(slot).sessions.idle;
+        let idle = self.configurations.at(context.slot).sessions.idle;
         for session in self.sessions.expire(self.time, idle) {
             self.machine.on_session_end(&mut context, session);
         }

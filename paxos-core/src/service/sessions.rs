@@ -11,6 +11,7 @@ use slab::Slab;
 use twox_hash::XxHash3_64;
 
 use crate::ids::{SessionId, Time};
+use crate::migrated;
 use crate::payload;
 use crate::service::rejection::Rejection;
 
@@ -133,9 +134,22 @@ impl Sessions {
     /// If one identity has more sessions than the average, it is the longest unused session of the
     /// identity with the most. So no identity can end the sessions of all others.
     pub fn make_room(&mut self, max: u64) -> Vec<SessionId> {
+        self.make_room_by(max, Self::next_to_end)
+    }
+
+    /// Like [`Sessions::make_room`], but always ends the longest unused session.
+    pub(crate) fn make_room_by_age(&mut self, max: u64) -> Vec<SessionId> {
+        self.make_room_by(max, |sessions| sessions.all.oldest)
+    }
+
+    fn make_room_by(
+        &mut self,
+        max: u64,
+        next_to_end: fn(&Self) -> Option<usize>,
+    ) -> Vec<SessionId> {
         let mut ended = Vec::new();
         while self.table.len() as u64 >= max.max(1) {
-            ended.extend(self.next_to_end().map(|next| self.end(next)));
+            ended.extend(next_to_end(self).map(|next| self.end(next)));
         }
         ended
     }
@@ -216,6 +230,21 @@ impl Sessions {
         sequence: u64,
         command: &[u8],
     ) -> Result<Admission, Rejection> {
+        // A migrated session has the old kind of hash until its next command.
+        let is_same =
+            |hash| hash == XxHash3_64::oneshot(command) || hash == migrated::command_hash(command);
+        self.admit_by_hash(now, id, identity, sequence, is_same)
+    }
+
+    /// Like [`Sessions::admit`]. `is_same` gets the hash of the last command of the session.
+    pub(crate) fn admit_by_hash(
+        &mut self,
+        now: Time,
+        id: SessionId,
+        identity: &str,
+        sequence: u64,
+        is_same: impl FnOnce(u64) -> bool,
+    ) -> Result<Admission, Rejection> {
         let key = self.key_of(id, identity)?;
         let session = &self.table[key];
         let expected = session.sequence + 1;
@@ -226,7 +255,7 @@ impl Sessions {
         if sequence == 0 || sequence != session.sequence {
             return Err(Rejection::BadSequence { session: id, expected, found: sequence });
         }
-        if session.hash != XxHash3_64::oneshot(command) {
+        if !is_same(session.hash) {
             return Err(Rejection::SequenceReused { session: id, sequence });
         }
         let reply = Bytes::copy_from_slice(&session.reply);
@@ -236,9 +265,14 @@ impl Sessions {
 
     /// Stores the reply of the command that the session with this key admitted last.
     pub fn keep(&mut self, key: usize, sequence: u64, command: &[u8], reply: &[u8]) {
+        self.keep_by_hash(key, sequence, XxHash3_64::oneshot(command), reply);
+    }
+
+    /// Like [`Sessions::keep`], with the hash of the command.
+    pub(crate) fn keep_by_hash(&mut self, key: usize, sequence: u64, hash: u64, reply: &[u8]) {
         let session = &mut self.table[key];
         session.sequence = sequence;
-        session.hash = XxHash3_64::oneshot(command);
+        session.hash = hash;
         // Most replies of a session have the same size, so the allocation can be reused.
         match session.reply.len() == reply.len() {
             true => session.reply.copy_from_slice(reply),

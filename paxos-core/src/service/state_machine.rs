@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use crate::ids::SessionId;
 use crate::ids::{Slot, Time};
+use crate::migrated::StoredPart;
 use crate::service::batch::encode;
 use crate::service::events::{Event, Position};
 
@@ -159,6 +160,14 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         let _ = context;
     }
 
+    /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
+    /// if they cannot be decoded. Only a service whose types have changed since then needs this:
+    /// see [`migrated::convert`](crate::migrated::convert). Default: keeps the bytes.
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        let _ = part;
+        Some(bytes.to_vec())
+    }
+
     /// Encodes the whole state in the form of this version of the service. Equal states must give
     /// equal bytes, also in programs of different versions.
     fn snapshot(&self, version: u32) -> Vec<u8> {
@@ -192,6 +201,7 @@ pub struct Context<'a> {
     /// The name of the client from its certificate; empty in calls without a command.
     pub identity: &'a str,
     events: &'a mut Vec<Event>,
+    pub(crate) migrated: bool,
 }
 
 impl<'a> Context<'a> {
@@ -204,7 +214,13 @@ impl<'a> Context<'a> {
         identity: &'a str,
         events: &'a mut Vec<Event>,
     ) -> Self {
-        Context { slot, index: 0, time, version: 1, session, identity, events }
+        Context { slot, index: 0, time, version: 1, session, identity, events, migrated: false }
+    }
+
+    /// Whether release 24bdc03 proposed this slot. The service must then behave as it did under
+    /// that release, because other nodes have the result in their snapshots.
+    pub fn is_migrated(&self) -> bool {
+        self.migrated
     }
 
     /// Publishes an event to the watchers of a topic.

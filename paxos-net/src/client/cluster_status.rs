@@ -181,7 +181,8 @@ fn role(report: &NodeReport) -> &'static str {
     match report.role {
         _ if !stores_state(report) => "witness",
         Some(MemberRole::Voter) => "voter",
-        Some(MemberRole::Learner) => "learner",
+        // In a membership of release 24bdc03, a read replica is a learner without a proposer.
+        Some(MemberRole::Learner) if report.hosts.contains(&RoleKind::Proposer) => "learner",
         Some(_) => "read-replica",
         None => "none",
     }

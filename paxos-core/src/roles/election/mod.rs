@@ -150,6 +150,14 @@ impl Election {
         self
     }
 
+    /// The same role, with or without a proposer on the same node. Without one it never campaigns,
+    /// even if the membership would allow it. Default: with.
+    #[must_use]
+    pub fn beside_proposer(mut self, beside_proposer: bool) -> Self {
+        self.peers.has_proposer = beside_proposer;
+        self
+    }
+
     /// The ballot of the current leader, as far as this node knows.
     pub fn leader(&self) -> Option<Ballot> {
         self.leader

@@ -38,6 +38,8 @@ pub struct PeerTable {
     /// A peer has trimmed all slots before this one. If some of them are missing here, that peer
     /// provides them only as a snapshot.
     trimmed: Slot,
+    /// Whether the process of this node hosts a proposer.
+    pub(super) has_proposer: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -57,7 +59,16 @@ impl PeerTable {
     /// The table of node `me`. A heartbeat counts as recent for `fresh_for`.
     pub fn new(me: NodeId, configurations: Configurations, fresh_for: Duration) -> Self {
         let (next, settled, peers) = (Slot::FIRST, Slot::FIRST, BTreeMap::new());
-        PeerTable { me, configurations, next, settled, fresh_for, peers, trimmed: Slot(0) }
+        PeerTable {
+            me,
+            configurations,
+            next,
+            settled,
+            fresh_for,
+            peers,
+            trimmed: Slot(0),
+            has_proposer: true,
+        }
     }
 
     /// Records a heartbeat. Returns `false` if it is not newer than the last one, since heartbeats
@@ -182,7 +193,8 @@ impl PeerTable {
 
     /// Whether this node can lead under the current membership.
     pub fn can_lead(&self) -> bool {
-        self.membership().members.get(&self.me).is_some_and(|member| member.role.leads())
+        let member = self.membership().members.get(&self.me);
+        self.has_proposer && member.is_some_and(|member| member.role.leads())
     }
 
     /// Whether a phase 1 quorum has no leader, as far as recent heartbeats say. This node is

@@ -1,0 +1,197 @@
+//! Converts the data directory of one node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use paxos_core::{FrameworkVersion, NodeId, Slot, StateMachine};
+use serde::Serialize;
+
+use super::error::MigrationError;
+use super::exchange::{Exchange, failed};
+use super::records::{self, ValueConverter};
+use super::service::MigratedService;
+use super::{cluster_file, identity, snapshot};
+use crate::bootstrap::DATA;
+use crate::failure::StartError;
+use crate::log::{
+    self, DataIdentity, Directory, DirectoryLock, Disk, DiskOperation, FormatHeader, IDENTITY,
+    Inspection, Log, LogOptions, OpenError, SNAPSHOTS, SnapshotError, SnapshotReport, Snapshots,
+};
+use crate::node::NodeConfig;
+
+/// The records of this many bytes of an old segment are appended and synced together.
+const GROUP_BYTES: u64 = 1 << 20;
+
+/// Converts the data directory of a node of release 24bdc03. All nodes of its cluster must be
+/// stopped, because that release cannot connect to this one.
+///
+/// A migration that is interrupted loses nothing, and the next one finishes it. A directory that
+/// needs no migration stays unchanged, so a program can run this before every start:
+///
+/// ```no_run
+/// # use paxos_actors::{Migration, Node, NodeId, StateMachine};
+/// # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
+/// Migration::new("my-cluster/cluster.toml", NodeId(1)).run::<S>()?;
+/// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).start().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Migration {
+    cluster_file: PathBuf,
+    node: NodeId,
+    folder: Option<PathBuf>,
+    allow_foreign_commands: bool,
+}
+
+/// The result of a [`Migration`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MigrationReport {
+    /// The data directory.
+    pub data: PathBuf,
+    /// The folder with the old files; `None` if the directory needed no migration.
+    pub kept: Option<PathBuf>,
+}
+
+impl Migration {
+    /// The migration of a node whose folder is `node-N` beside the cluster file.
+    pub fn new(cluster_file: impl AsRef<Path>, node: NodeId) -> Self {
+        let cluster_file = cluster_file.as_ref().to_owned();
+        Migration { cluster_file, node, folder: None, allow_foreign_commands: false }
+    }
+
+    /// Uses another folder with the data directory of the node.
+    pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
+        Migration { folder: Some(folder.into()), ..self }
+    }
+
+    /// Treats commands that the service cannot decode as rejected, as release 24bdc03 did. By
+    /// default they stop the migration, because the likelier cause is the wrong program.
+    pub fn allow_foreign_commands(self, allow_foreign_commands: bool) -> Self {
+        Migration { allow_foreign_commands, ..self }
+    }
+
+    /// Converts the data of the service `S`. It blocks until all files are synced.
+    ///
+    /// # Errors
+    /// See [`MigrationError`].
+    pub fn run<S: StateMachine>(&self) -> Result<MigrationReport, MigrationError> {
+        self.migrate(&MigratedService::of::<S>())
+    }
+
+    fn migrate(&self, service: &MigratedService) -> Result<MigrationReport, MigrationError> {
+        let config = NodeConfig::load(&self.cluster_file, self.node, self.folder.clone())?;
+        config.address()?;
+        let file = config.cluster.with_default_service(service.name);
+        if file.service != service.name {
+            return Err(
+                StartError::OtherService { runs: file.service, program: service.name }.into()
+            );
+        }
+        let data = config.folder.join(DATA);
+        let _lock = DirectoryLock::acquire(&data).map_err(StartError::from)?;
+        let mut disk = Directory::new(&data);
+        match log::read_identity(&mut disk, file.cluster, self.node) {
+            Ok(_) => return Ok(MigrationReport { data, kept: None }),
+            Err(OpenError::NeedsMigration { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let exchange = Exchange::of(&data);
+        let text = disk.read(IDENTITY)?;
+        if !matches!(serde_json::from_slice(&text), Ok(FormatHeader { migrating: true, .. })) {
+            let identity =
+                identity::convert(&text, service.name, self.leads()?).map_err(|reason| {
+                    OpenError::DamagedIdentity { path: data.join(IDENTITY), reason }
+                })?;
+            identity.check_owner(data.clone(), file.cluster, self.node)?;
+            exchange.prepare()?;
+            let conversion = Conversion { from: &data, to: &exchange.converted, identity, service };
+            if let Err(error) = conversion.run(file.log, self.allow_foreign_commands) {
+                // This frees a full disk. If it fails too, the next attempt removes the files.
+                exchange.discard().ok();
+                return Err(error);
+            }
+            exchange.commit(&text)?;
+        }
+        exchange.finish()?;
+        Ok(MigrationReport { data, kept: Some(exchange.kept) })
+    }
+
+    /// Whether the cluster file allows this node to lead.
+    fn leads(&self) -> Result<bool, MigrationError> {
+        let path = &self.cluster_file;
+        let text = fs::read_to_string(path).map_err(failed(DiskOperation::Read, path))?;
+        Ok(!cluster_file::read_replicas(&text).contains(&self.node))
+    }
+}
+
+/// Writes a new data directory with the content of an old one, which it only reads.
+struct Conversion<'a> {
+    from: &'a Path,
+    to: &'a Path,
+    identity: DataIdentity,
+    service: &'a MigratedService,
+}
+
+impl Conversion<'_> {
+    fn run(&self, options: LogOptions, allow_foreign_commands: bool) -> Result<(), MigrationError> {
+        let mut disk = Directory::create(self.to)?;
+        log::format(&mut disk, &self.identity)?;
+        log::set_format(&mut disk, &self.identity, FrameworkVersion::LATEST)?;
+        let covered = self.snapshots()?;
+        let mut values = ValueConverter::new(self.service);
+        let trimmed = self.log(options, &mut values)?;
+        if self.identity.role.learns() && covered < trimmed {
+            return Err(SnapshotError::Missing { path: self.from.join(SNAPSHOTS), trimmed }.into());
+        }
+        match values.foreign.first() {
+            Some(first) if !allow_foreign_commands => Err(MigrationError::ForeignCommands {
+                service: self.service.name,
+                count: values.foreign.len(),
+                first: *first,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Converts all snapshots, and returns the first slot that the newest one does not cover.
+    fn snapshots(&self) -> Result<Slot, MigrationError> {
+        let cluster = self.identity.cluster;
+        let folder_in = |data: &Path| Box::new(Directory::new(data.join(SNAPSHOTS)));
+        let mut converted = Snapshots::open(folder_in(self.to), cluster, usize::MAX)?;
+        for SnapshotReport { path, .. } in Snapshots::inspect(folder_in(self.from), cluster, false)?
+        {
+            let bytes = fs::read(&path).map_err(failed(DiskOperation::Read, &path))?;
+            let (end, state) = Snapshots::state_of(cluster, bytes)
+                .map_err(|reason| SnapshotError::Damaged { path: path.clone(), reason })?;
+            let state = snapshot::convert(&state, self.service)
+                .map_err(|reason| MigrationError::State { path, reason })?;
+            converted.save(end, &state)?;
+        }
+        Ok(converted.stored().last().map_or(Slot::FIRST, |newest| newest.end))
+    }
+
+    /// Converts all records, one segment at a time. Returns the first slot that is not trimmed.
+    fn log(
+        &self,
+        options: LogOptions,
+        values: &mut ValueConverter<'_>,
+    ) -> Result<Slot, MigrationError> {
+        let DataIdentity { cluster, node, .. } = self.identity;
+        let disk = |data: &Path| Box::new(Directory::new(data));
+        let mut old =
+            Inspection::with_layout(disk(self.from), self.identity.clone(), records::decode)?;
+        let (mut new, ..) = Log::open(disk(self.to), cluster, node, options)?;
+        while let Some(segment) = old.next_segment()? {
+            let groups =
+                segment.found.chunk_by(|a, b| a.offset / GROUP_BYTES == b.offset / GROUP_BYTES);
+            for group in groups {
+                let records = group.iter().map(|found| values.convert(found.record.clone()));
+                new.append(&records.collect::<Vec<_>>())?;
+            }
+        }
+        new.idle()?;
+        Ok(old.recovered().trimmed)
+    }
+}
