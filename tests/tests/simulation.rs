@@ -70,6 +70,15 @@ fn two_hundred_seeds_pass_all_checks() {
 }
 
 #[test]
+fn clusters_with_mixed_frameworks_go_back_and_then_switch() {
+    let run = |seed| run_with(seed, Plan::with_mixed_frameworks).unwrap();
+    let reports: Vec<_> = (0..20).map(run).collect();
+    let both = reports.iter().filter(|report| report.rollbacks > 0 && report.switched).count();
+    assert!(both >= 5, "only {both} clusters went back and switched");
+    assert_eq!(run(0), reports[0]);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in [1, 7, 42] {
         assert_eq!(run(seed), run(seed), "seed {seed}");

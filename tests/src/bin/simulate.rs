@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use paxos_simulator::checkers::locks::LockCounts;
-use paxos_simulator::simulation::{Report, Service, run_traced, run_with};
+use paxos_simulator::simulation::{Plan, Report, Service, run_traced, run_with};
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,10 @@ struct Arguments {
     /// The service that the clients use
     #[arg(long, value_enum, default_value = "counter")]
     service: Kind,
+
+    /// Upgrade the framework node by node, with nodes that go back to the old release
+    #[arg(long, conflicts_with = "service")]
+    mixed_frameworks: bool,
 
     #[command(flatten)]
     seeds: SeedArguments,
@@ -32,21 +36,23 @@ enum Kind {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, service } = Arguments::parse();
+    let Arguments { seeds, service, mixed_frameworks } = Arguments::parse();
     match (service, seeds.seed) {
+        (_, None) if mixed_frameworks => run_range::<UpgradeResults>(seeds),
+        (_, Some(seed)) if mixed_frameworks => run_one(seed, Plan::with_mixed_frameworks),
         (Kind::Counter, None) => run_range::<CounterResults>(seeds),
         (Kind::Chat, None) => run_range::<ChatResults>(seeds),
         (Kind::Lock, None) => run_range::<LockResults>(seeds),
-        (Kind::Counter, Some(seed)) => run_one(seed, Service::Counter),
-        (Kind::Chat, Some(seed)) => run_one(seed, Service::Chat),
-        (Kind::Lock, Some(seed)) => run_one(seed, Service::Lock),
+        (Kind::Counter, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Counter)),
+        (Kind::Chat, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Chat)),
+        (Kind::Lock, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Lock)),
     }
 }
 
 /// Runs a seed and prints every event.
-fn run_one(seed: u64, service: Service) -> ExitCode {
+fn run_one(seed: u64, change: fn(Plan) -> Plan) -> ExitCode {
     let mut out = std::io::stdout().lock();
-    let (hash, ran) = run_traced(seed, |plan| plan.with_service(service), &mut |line| {
+    let (hash, ran) = run_traced(seed, change, &mut |line| {
         // Ignore errors: the reader may close the pipe.
         writeln!(out, "{line}").ok();
     });
@@ -69,6 +75,8 @@ struct Sums {
     heard: u64,
     moved: u64,
     lagged: u64,
+    rollbacks: u64,
+    switches: u64,
     locks: LockCounts,
     /// Faults that happened, by kind.
     faults: BTreeMap<String, u64>,
@@ -77,8 +85,8 @@ struct Sums {
 }
 
 impl Sums {
-    fn of(seed: u64, service: Service) -> Result<Self, String> {
-        let report = run_with(seed, |plan| plan.with_service(service))?;
+    fn of(seed: u64, change: fn(Plan) -> Plan) -> Result<Self, String> {
+        let report = run_with(seed, change)?;
         let Report {
             nodes, slots, answered, faults, duration, snapshots, restored, resumed, ..
         } = report;
@@ -91,6 +99,8 @@ impl Sums {
             heard: report.received_messages as u64,
             moved: report.moved,
             lagged: report.lagged,
+            rollbacks: report.rollbacks,
+            switches: report.switched.into(),
             locks: report.locks,
             faults: faults.by_kind().collect(),
             millis: if nodes >= 3 { duration.as_millis() as u64 } else { 0 },
@@ -106,6 +116,8 @@ impl Sums {
         self.heard += other.heard;
         self.moved += other.moved;
         self.lagged += other.lagged;
+        self.rollbacks += other.rollbacks;
+        self.switches += other.switches;
         self.locks.add(other.locks);
         self.millis += other.millis;
         for (kind, count) in other.faults {
@@ -135,7 +147,7 @@ impl SeedResults for CounterResults {
     const PROGRAM: &str = "simulate";
 
     fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, Service::Counter).map(CounterResults)
+        Sums::of(seed, |plan| plan.with_service(Service::Counter)).map(CounterResults)
     }
 
     fn add(&mut self, other: Self) {
@@ -156,7 +168,7 @@ impl SeedResults for ChatResults {
     const ARGUMENTS: &[&str] = &["--service", "chat"];
 
     fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, Service::Chat).map(ChatResults)
+        Sums::of(seed, |plan| plan.with_service(Service::Chat)).map(ChatResults)
     }
 
     fn add(&mut self, other: Self) {
@@ -182,7 +194,7 @@ impl SeedResults for LockResults {
     const ARGUMENTS: &[&str] = &["--service", "lock"];
 
     fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, Service::Lock).map(LockResults)
+        Sums::of(seed, |plan| plan.with_service(Service::Lock)).map(LockResults)
     }
 
     fn add(&mut self, other: Self) {
@@ -197,6 +209,31 @@ impl SeedResults for LockResults {
              that others held in shared mode, {expired} ended by session expiry, {renewed} \
              renewals, {left} waits without a grant, {late} late requests, {fenced} tokens \
              rejected by the protected resource; {}",
+            self.0.summary(rate)
+        )
+    }
+}
+
+/// The results of clusters with mixed releases of the framework.
+#[derive(Default, Serialize, Deserialize)]
+struct UpgradeResults(Sums);
+
+impl SeedResults for UpgradeResults {
+    const PROGRAM: &str = "simulate";
+    const ARGUMENTS: &[&str] = &["--mixed-frameworks"];
+
+    fn run(seed: u64) -> Result<Self, String> {
+        Sums::of(seed, Plan::with_mixed_frameworks).map(UpgradeResults)
+    }
+
+    fn add(&mut self, other: Self) {
+        self.0.add(other.0);
+    }
+
+    fn summary(&self, rate: Rate) -> String {
+        let Sums { switches, rollbacks, .. } = self.0;
+        format!(
+            "{switches} clusters switched, {rollbacks} nodes went back; {}",
             self.0.summary(rate)
         )
     }

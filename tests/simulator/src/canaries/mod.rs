@@ -6,6 +6,7 @@
 
 mod acceptors;
 mod disks;
+mod frameworks;
 mod leaderships;
 mod learners;
 mod leases;
@@ -82,6 +83,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         locks::CANARIES,
         snapshots::CANARIES,
         memberships::CANARIES,
+        frameworks::CANARIES,
         leaderships::CANARIES,
         watches::CANARIES,
     ]

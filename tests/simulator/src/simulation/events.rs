@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
+use super::frameworks::ExtendedEnvelope;
 use super::plan::FaultKind;
 
 /// A simulated event.
@@ -12,6 +13,10 @@ use super::plan::FaultKind;
 pub(super) enum Event {
     /// A message arrives. A local message is only for the incarnation that sent it.
     Deliver(Box<Envelope>, u64),
+    /// An extended message arrives.
+    DeliverExtended(Box<ExtendedEnvelope>),
+    /// The nodes call their upgraders.
+    UpgraderTick,
     /// The timer of a role may have expired.
     Timer(NodeId, RoleKind),
     /// The disk has synced the writes of an incarnation.

@@ -337,6 +337,7 @@ impl World<'_> {
         self.apply_chosen_membership();
         self.replication.started(node, running.replica.next());
         self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
+        self.install_framework(node, running.incarnation());
         self.start_roles(node, running)
     }
 
@@ -374,6 +375,7 @@ impl World<'_> {
         self.healed = Some(self.now);
         self.stop_removed_nodes();
         self.finish_upgrades();
+        self.finish_framework_upgrade();
         self.partitions.clear();
         for host in self.hosts.values_mut() {
             let mut disk = host.disk.lock();

@@ -8,6 +8,7 @@ pub mod cluster;
 mod events;
 mod faults;
 mod followers;
+mod frameworks;
 mod full_disks;
 mod leases;
 mod lock_clients;

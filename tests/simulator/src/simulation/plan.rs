@@ -47,6 +47,8 @@ pub struct Plan {
     pub roles_change: bool,
     /// Whether nodes restart with a new program, which supports a higher version of the service.
     pub upgrades: bool,
+    /// Whether nodes restart with different releases of the framework.
+    pub mixed_frameworks: bool,
     /// Whether any replica that can reach the leader may answer a read that the leader has
     /// confirmed.
     pub follower_reads: bool,
@@ -266,6 +268,7 @@ impl Plan {
             follower_reads: true,
             service_timers: operations.is_multiple_of(2),
             upgrades: separate_random(random).below(4) == 0,
+            mixed_frameworks: false,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,

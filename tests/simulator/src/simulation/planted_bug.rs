@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, EventBuffer, Input, Learner, Membership, NodeId, Page,
-    Position, Proposer, Recovered, Replica, Role, RoleKind, Slot, SnapshotSync, Status, Time,
-    TopicFilter, Undecodable, Value,
+    Acceptor, Applied, Effect, Election, EventBuffer, Input, Learner, Membership, MembershipStatus,
+    NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind, Slot, SnapshotSync,
+    Status, Time, TopicFilter, Undecodable, Value,
 };
 
 use super::services::Services;
@@ -29,6 +29,9 @@ pub trait PlantedBug {
 
     /// Can change the state of a fetched snapshot before the node restores it.
     fn snapshot(&mut self, _: NodeId, _: &mut Vec<u8>) {}
+
+    /// Can change the members whose versions the upgrader of a node waits for.
+    fn members_for_upgrade(&mut self, _: NodeId, _: &mut MembershipStatus) {}
 
     /// Passes an input to a role of a node.
     fn handle(

@@ -45,6 +45,10 @@ pub struct Report {
     pub restored: u64,
     /// Fetches that nodes resumed after a restart.
     pub resumed: u64,
+    /// How often a node went back to the old release of the framework.
+    pub rollbacks: u64,
+    /// Whether the cluster switched to the latest version of the framework.
+    pub switched: bool,
     /// The virtual duration of the run.
     pub duration: Duration,
 }
@@ -73,6 +77,7 @@ impl World<'_> {
         self.clients.iter().all(|client| client.operations_left == 0)
             && self.hosts.values().all(is_up)
             && self.is_upgraded()
+            && self.has_latest_framework()
             && self.followers_are_done()
             && next_slots.all(|next| next == next_slot)
             && self.running.values().all(|running| !running.busy)
@@ -140,6 +145,8 @@ impl World<'_> {
             slots: self.agreement.chosen(),
             answered: history.len() + chat_calls + lock_replies,
             received_messages: self.follower_checker.message_count(),
+            rollbacks: self.frameworks.rollbacks,
+            switched: self.frameworks.switched,
             moved: self.moved,
             lagged: self.lagged,
             locks,

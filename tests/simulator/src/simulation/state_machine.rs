@@ -83,10 +83,12 @@ impl World<'_> {
         running.snapshot_schedule.add(slot, value, running.replica.configurations());
         self.watches.applied(slot, &events)?;
         running.recent_events.add(slot, &events);
+        let framework = running.replica.framework_version();
         let is_due = running.is_snapshot_due();
         if is_due || slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
             self.replication.state(node, slot, &running.replica.snapshot())?;
         }
+        self.check_framework(slot, framework)?;
         if is_due {
             self.schedule_snapshot(node);
         }

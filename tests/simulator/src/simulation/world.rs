@@ -17,6 +17,7 @@ use super::cluster::Conditions;
 use super::events::{Event, Events};
 use super::faults::StopKind;
 use super::followers::Follower;
+use super::frameworks::Frameworks;
 use super::full_disks::SPACE_RETRY;
 use super::leases;
 use super::network::CutLinks;
@@ -98,6 +99,7 @@ pub(super) struct World<'a> {
     effects: Vec<Effect>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
     pub(super) running: BTreeMap<NodeId, Running>,
+    pub(super) frameworks: Frameworks,
     pub(super) partitions: BTreeMap<u64, CutLinks>,
     pub(super) clients: Vec<Client>,
     pub(super) replica_nodes: Vec<NodeId>,
@@ -172,6 +174,7 @@ impl<'a> World<'a> {
             effects: Vec::new(),
             hosts,
             running: BTreeMap::new(),
+            frameworks: Frameworks::default(),
             partitions: BTreeMap::new(),
             clients,
             replica_nodes: plan.replica_nodes(),
@@ -214,6 +217,7 @@ impl<'a> World<'a> {
         (0..self.clients.len())
             .for_each(|id| self.schedule(Duration::ZERO, Event::StartOperation(id)));
         self.start_followers();
+        self.start_frameworks();
         self.schedule(self.plan.fault_period, Event::EndFaults);
         let faults: Vec<_> = self.plan.faults.keys().copied().collect();
         faults.into_iter().for_each(|fault| self.schedule_fault(fault));
@@ -284,6 +288,7 @@ impl<'a> World<'a> {
     fn postpone_if_paused(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             Event::Deliver(envelope, _) => envelope.to,
+            Event::DeliverExtended(envelope) => envelope.to,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
             _ => return Some(event),
         };
@@ -299,6 +304,11 @@ impl<'a> World<'a> {
     fn process_event(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Deliver(envelope, incarnation) => self.deliver(*envelope, incarnation),
+            Event::DeliverExtended(envelope) => {
+                self.deliver_extended(*envelope);
+                Ok(())
+            }
+            Event::UpgraderTick => self.tick_upgraders(),
             Event::Timer(node, kind) => self.on_timer_event(node, kind),
             Event::Synced(node, incarnation) => self.synced(node, incarnation),
             Event::Snapshot(node, incarnation) => self.take_snapshot(node, incarnation),
@@ -468,6 +478,7 @@ impl<'a> World<'a> {
                     None => format!("no leader: {}", change.why),
                 });
                 self.leaders.extend(change.leader);
+                self.report_leader_to_upgrader(node, &change);
                 Ok(())
             }
             Effect::MembershipChanged(membership_status) => {
@@ -486,7 +497,7 @@ impl<'a> World<'a> {
         self.leadership.sent(self.now, &envelope)?;
         self.record_lease_request(&envelope);
         if let Message::Local(LocalMessage::Propose { proposal, .. }) = &envelope.message {
-            // The leader proposes a higher version of the service.
+            // The leader proposes a higher version of the service or the framework.
             self.replication.submitted(proposal);
         }
         if envelope.from == envelope.to {
