@@ -25,12 +25,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub fn run<C: Parser + CommandFactory, E: Into<ExitCode>>(
     run: impl FnOnce(C) -> anyhow::Result<E>,
 ) -> ExitCode {
+    run_with(env::args_os().collect(), run)
+}
+
+/// Like [`run`], with these words as the command line. The first one is the name of the program.
+pub fn run_with<C: Parser + CommandFactory, E: Into<ExitCode>>(
+    words: Vec<OsString>,
+    run: impl FnOnce(C) -> anyhow::Result<E>,
+) -> ExitCode {
     // The default hook would block if stderr is a full pipe.
     panic::set_hook(Box::new(|panic| {
         stderr::write(format!("{panic}\n{}\n", Backtrace::capture()));
         stderr::flush();
     }));
-    let line = match parse::<C>(env::args_os().collect()) {
+    let line = match parse::<C>(words) {
         Ok(line) => line,
         Err(error) => {
             error.print().ok();
