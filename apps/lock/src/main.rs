@@ -1,11 +1,13 @@
 //! The command line of the lock service.
 
 mod commands;
+mod output_flag;
 mod routes;
 
+use std::env;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use paxos_actors::Preset;
 use paxos_app::commands::{ClusterCommand, ExtendedCommand};
 use paxos_app::exit::Exit;
@@ -90,7 +92,8 @@ enum Command {
 
 fn main() -> ExitCode {
     declare_service::<LockService>();
-    app::run(|line: Line| line.run())
+    let words = output_flag::disambiguate(Line::command(), env::args_os().collect());
+    app::run_with(words, |line: Line| line.run())
 }
 
 impl Line {
@@ -139,7 +142,6 @@ fn preset() -> Preset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn command_line_is_valid() {

@@ -8,6 +8,7 @@ pub mod demo;
 pub mod demo_clients;
 pub mod fence;
 pub mod list;
+pub mod lock_json;
 pub mod once;
 pub mod process_group;
 pub mod processes;
