@@ -32,7 +32,7 @@ pub struct InitCommand {
 
     /// Addresses of learners: they store the state and can lead, but do not vote
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
-    #[arg(value_parser = ClusterFile::check_address)]
+    #[arg(value_parser = ClusterFile::check_address, alias = "front-ends")]
     learners: Vec<String>,
 
     /// Addresses of read replicas: they store the state, but neither vote nor lead

@@ -18,9 +18,17 @@ use crate::scenario::Scenario;
 use crate::trial::{Settings, Trial};
 use crate::{figures, report, summary};
 
-/// The files that a comparison writes.
-const FILES: [&str; 6] =
-    ["table.txt", "runs.csv", "cells.csv", "outages.svg", "outage-parts.svg", "false-changes.svg"];
+/// The files that a comparison writes. The last one is `outages.svg` under its name in release
+/// 24bdc03.
+const FILES: [&str; 7] = [
+    "table.txt",
+    "runs.csv",
+    "cells.csv",
+    "outages.svg",
+    "outage-parts.svg",
+    "false-changes.svg",
+    "out-of-service.svg",
+];
 
 const COMPARE_EXAMPLES: &str = "\
 Examples:
@@ -30,7 +38,7 @@ Examples:
 
 /// Compare all policies in all scenarios
 ///
-/// Prints a table and writes six files: table.txt, runs.csv (one line per run), cells.csv (one line
+/// Prints a table and writes its files: table.txt, runs.csv (one line per run), cells.csv (one line
 /// per policy, parameter and scenario), and three figures: outages.svg, outage-parts.svg and
 /// false-changes.svg. The same call always writes the same files. Every run checks agreement,
 /// durability, leases and the history of the clients. If a run violates one of these guarantees,
@@ -66,7 +74,7 @@ impl Compare {
             let emptied = std::fs::write(&path, "").and_then(|()| std::fs::remove_file(&path));
             emptied.with_context(|| format!("cannot write {}", path.display()))?;
         }
-        let [table_file, runs, cells_file, outages, parts, changes] =
+        let [table_file, runs, cells_file, outages, parts, changes, outages_copy] =
             FILES.map(|name| self.out.join(name));
         let seeds = u64::from(self.seeds.get());
         let cores = || std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
@@ -80,6 +88,7 @@ impl Compare {
         report::write_runs(&runs, &cells)?;
         report::write_cells(&cells_file, &summaries)?;
         figures::outages(&outages, &summaries)?;
+        figures::outages(&outages_copy, &summaries)?;
         figures::outage_parts(&parts, &summaries)?;
         figures::false_changes(&changes, &summaries)?;
         std::fs::write(&table_file, &table)
@@ -122,6 +131,7 @@ pub struct RunTrial {
     /// The silence after which a leader is suspected, in milliseconds: 63 to 450
     #[arg(long, value_name = "MS", default_value_t = MATCHED.as_millis() as u64,
         value_parser = clap::value_parser!(u64).range(TOLERABLE_MS))]
+    #[arg(alias = "bears-ms")]
     suspect_after_ms: u64,
     #[command(flatten)]
     settings: Settings,
@@ -146,6 +156,42 @@ impl RunTrial {
                 writeln!(std::io::stdout(), "violation: {how}")?;
                 Ok(Exit::CheckFailed)
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::path::Path;
+
+    use crate::experiment::Cell;
+    use crate::trial::TrialOutcome;
+
+    fn sample(release: &str, name: &str) -> String {
+        let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases");
+        fs::read_to_string(releases.join(release).join("leadership").join(name)).unwrap()
+    }
+
+    #[test]
+    fn a_comparison_has_the_files_and_columns_of_every_release() {
+        let folder = tempfile::tempdir().unwrap();
+        let tuned = TunedPolicy::matched(ElectionPolicy::Phi);
+        let runs = vec![(0, TrialOutcome::default())];
+        let cells = [Cell { tuned, scenario: Scenario::L1, runs }];
+        report::write_runs(&folder.path().join("runs.csv"), &cells).unwrap();
+        report::write_cells(&folder.path().join("cells.csv"), &summary::summaries(&cells)).unwrap();
+        for name in ["runs.csv", "cells.csv"] {
+            let text = fs::read_to_string(folder.path().join(name)).unwrap();
+            assert!(text.starts_with(sample("056cc99", name).trim_end()), "columns have moved");
+            let columns: Vec<_> = text.lines().next().unwrap().split(',').collect();
+            for column in sample("24bdc03", name).trim_end().split(',') {
+                assert!(columns.contains(&column), "{name} lacks {column}");
+            }
+        }
+        for release in ["24bdc03", "056cc99"] {
+            assert!(sample(release, "files.txt").lines().all(|name| FILES.contains(&name)));
         }
     }
 }

@@ -32,6 +32,12 @@ pub struct CellSummary {
     pub parts: [Option<Estimate>; 5],
     /// The number of these runs.
     pub replaced_runs: usize,
+    /// The median time from the fault to the first suspicion, in the runs with one.
+    pub detected: Option<Estimate>,
+    /// The number of these runs.
+    pub detected_runs: usize,
+    /// The median time from the fault to the election of another node, in the runs with one.
+    pub replaced: Option<Estimate>,
     /// False suspicions of a healthy leader.
     pub false_suspicions: Estimate,
     /// Elections while the previous leader was healthy.
@@ -70,6 +76,9 @@ impl CellSummary {
                 (!times.is_empty()).then(|| bootstrap(&times, mean))
             }),
             replaced_runs: outcomes().filter_map(|outcome| outcome.outage).count(),
+            detected: median_time(outcomes().filter_map(|outcome| outcome.detected)),
+            detected_runs: outcomes().filter_map(|outcome| outcome.detected).count(),
+            replaced: median_time(outcomes().filter_map(|outcome| outcome.replaced)),
             false_suspicions: bursts(&false_suspicions, hours),
             false_changes: rate(outcomes().map(|outcome| outcome.false_changes).sum(), hours),
             messages: bootstrap(&messages, mean),
@@ -91,6 +100,11 @@ fn paired(cell: &Cell, all: &[Cell]) -> Option<Estimate> {
         .map(|((_, one), (_, other))| millis(one.longest_outage) - millis(other.longest_outage))
         .collect();
     (!differences.is_empty()).then(|| bootstrap(&differences, median))
+}
+
+fn median_time(times: impl Iterator<Item = Duration>) -> Option<Estimate> {
+    let times: Vec<_> = times.map(millis).collect();
+    (!times.is_empty()).then(|| bootstrap(&times, median))
 }
 
 fn median(values: &[f64]) -> f64 {

@@ -123,6 +123,10 @@ pub struct TrialOutcome {
     pub censored: bool,
     /// The parts of the outage; `None` if the leader did not fail, or was not replaced.
     pub outage: Option<Outage>,
+    /// From the fault until another node suspected the leader.
+    pub detected: Option<Duration>,
+    /// From the fault until another node was elected.
+    pub replaced: Option<Duration>,
     /// False suspicions: a healthy node suspected a healthy leader.
     pub false_suspicions: u64,
     /// Elections.
@@ -200,12 +204,15 @@ impl Trial {
         let calls = finish(cluster, clients).await?;
         let answers = answers(&calls);
         let service = Service::of(&answers, since, until);
+        let since_fault = |at: Duration| Some(at.saturating_sub(observed.failed?.1));
         Ok(TrialOutcome {
             hash: 0,
             led_first: leader.node,
             longest_outage: service.longest_gap,
             censored: service.censored,
             outage: Outage::of(&observed, self.settings, &answers),
+            detected: observed.suspected.and_then(since_fault),
+            replaced: observed.replaced.and_then(since_fault),
             false_suspicions: observed.false_suspicions,
             changes: observed.changes,
             false_changes: observed.false_changes,
