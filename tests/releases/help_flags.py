@@ -11,7 +11,7 @@ from pathlib import Path
 from deployment import Failed, require
 
 # Tried in this order for an argument whose help lists no values.
-SAMPLE_VALUES = ("1", "1s", "100", "1:1", "127.0.0.1:1", "1a" * 16)
+SAMPLE_VALUES = ("1", "1s", "100", "1:1", "1a" * 16)
 ARGUMENT = re.compile(r"(?m)^(?= {2}[-<\[]| {6}--)")
 
 
@@ -57,6 +57,8 @@ def spellings(program: Path, command: str, head: str, entry: str) -> list[str]:
 
 def values_of(program: Path, before: str, entry: str) -> list[str]:
     """The values that the program lists when it refuses another one, or else a sample value."""
+    if "<HOST:PORT" in entry:
+        return ["127.0.0.1:1"]
     refusal = run(program, f"{before} ? --help").stderr
     if listed := re.search(r"\[possible values: ([^]]*)]", refusal):
         return listed[1].split(", ")
