@@ -1,0 +1,155 @@
+"""Upgrades a counter cluster node by node, while clients of the old release increment."""
+
+import re
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from answers import ask, ask_restored, require_same
+from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, until
+from relay import Relay
+
+NODES = (1, 2, 3)
+# The framework version of 056cc99.
+OLD_FRAMEWORK = 1
+
+
+def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
+    with ExitStack() as relays, Deployment(old, folder / "cluster") as cluster:
+        lease_ms = max(100, 4 * rtt_ms)
+        created = cluster.json(f"init --nodes ADDRESS,ADDRESS,ADDRESS --lease {lease_ms}ms")
+        if rtt_ms:
+            cluster.configure(suspect_after=f"{250 + 4 * rtt_ms}ms")
+            for node in created["nodes"]:
+                target = cluster.ports[node["node"]] = free_port()
+                port = int(node["addr"].split(":")[1])
+                relays.enter_context(Relay(port, target, rtt_ms / 2000))
+        cluster.start(*NODES)
+        cluster.await_caught_up()
+        with long_lived_client(cluster), one_client_per_increment(cluster):
+            for node, program in ((1, new), (2, new), (1, old), (2, old), (1, new), (2, new)):
+                restart(cluster, node, program, new)
+                versions = {one["cluster_framework"] for one in reported_versions(cluster, new)}
+                require(versions <= {OLD_FRAMEWORK}, "the version rose while an old node runs")
+            restart(cluster, 3, new, new)
+            await_new_framework(cluster, new)
+            await_increments(cluster)
+        operate_with_old_program(cluster, new, folder / "restored")
+        require_old_node_refuses(cluster, new)
+
+
+def restart(cluster: Deployment, node: int, program: Path, new: Path) -> None:
+    """Restarts a node with another program. It then leads, and all nodes take a snapshot."""
+    print(f"  node {node} gets the {'new' if program == new else 'old'} program", flush=True)
+    cluster.stop(node)
+    await_increments(cluster)
+    cluster.start(node, program=program)
+
+    def leads() -> bool:
+        cluster.attempt(f"leader transfer {node} {ADMIN}")
+        return bool(cluster.json("status")["leader"] == node)
+
+    until(f"node {node} leads", leads)
+    await_increments(cluster)
+    cluster.run(f"snapshot now {ADMIN}")
+    await_health(cluster, new)
+
+
+def await_health(cluster: Deployment, new: Path) -> None:
+    clients = (cluster.program, new)
+    until(
+        "the old and the new `status --check` exit with 0",
+        lambda: all(cluster.attempt("status --check", one).returncode == 0 for one in clients),
+    )
+
+
+def await_increments(cluster: Deployment) -> None:
+    before = int(cluster.run(f"get hits {PATIENT}"))
+    until("increments continue", lambda: int(cluster.run(f"get hits {PATIENT}")) >= before + 3)
+
+
+def reported_versions(cluster: Deployment, new: Path) -> list[dict[str, int]]:
+    versions = [node.get("versions") for node in cluster.json("status", new)["nodes"]]
+    return [one for one in versions if one and one.get("cluster_framework")]
+
+
+def await_new_framework(cluster: Deployment, new: Path) -> None:
+    def has_risen() -> bool:
+        versions = reported_versions(cluster, new)
+        risen = [one["cluster_framework"] == one["framework"] > OLD_FRAMEWORK for one in versions]
+        return sum(risen) == len(cluster.nodes)
+
+    until("all nodes use the new framework version", has_risen)
+
+
+@contextmanager
+def long_lived_client(cluster: Deployment) -> Iterator[None]:
+    """One process keeps its session and its connections through all restarts."""
+    line = "torture --cluster cluster.toml --clients 1 --until-stdin-closes"
+    client = cluster.spawn("torture", line)
+    yield
+    client.communicate(timeout=TIMEOUT)
+    log = cluster.log("torture")
+    require(client.returncode == 0, log)
+    verdicts = re.findall(r"(?m)^acknowledged ([1-9]\d*), counter \1, lost 0, doubled 0$", log)
+    require(verdicts, log)
+    print(f"  {verdicts[0]} increments of one client: none lost or doubled")
+
+
+@contextmanager
+def one_client_per_increment(cluster: Deployment) -> Iterator[None]:
+    """Each `incr` must return the next number, within the default timeout and without a repeat."""
+    stopping = threading.Event()
+
+    def increment() -> int:
+        count = 0
+        while not stopping.is_set():
+            count += 1
+            value = int(cluster.run("incr hits"))
+            require(value == count, f"increment {count} returned {value}")
+        return count
+
+    cluster.run(f"set hits 0 {PATIENT}")
+    with ThreadPoolExecutor() as pool:
+        counting = pool.submit(increment)
+        try:
+            yield
+        finally:
+            stopping.set()
+            total = counting.result()
+    require(int(cluster.run(f"get hits {PATIENT}")) == total, f"the counter is not {total}")
+    print(f"  {total} runs of incr: none failed, lost or doubled")
+
+
+def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> None:
+    watch = cluster.spawn("watch", f"watch hits --count 2 {PATIENT}")
+    until("the watch has begun", lambda: cluster.log("watch"))
+    value = cluster.run(f"incr hits {PATIENT}")
+    require(watch.wait(TIMEOUT) == 0 and value in cluster.log("watch").split(), "watch failed")
+
+    def members() -> list[int]:
+        return [member["node"] for member in cluster.json(f"members list {PATIENT}")["members"]]
+
+    cluster.run(f"members add ADDRESS {ADMIN}")
+    cluster.start(4, program=new)
+    require(members() == [*NODES, 4], "node 4 is not a member")
+    require(cluster.run(f"get hits --via 4 {PATIENT}") == value, "node 4 has another value")
+    cluster.run(f"members remove 4 {ADMIN}")
+    cluster.stop(4)
+    require(members() == [*NODES], "node 4 is still a member")
+    await_new_framework(cluster, new)
+
+    cluster.run(f"backup backup {ADMIN}")
+    answers = ask_restored(new, cluster.folder / "backup", restored, ["list"])
+    require_same(ask(cluster, ["list"]), answers)
+
+
+def require_old_node_refuses(cluster: Deployment, new: Path) -> None:
+    cluster.stop(1)
+    refusal = cluster.attempt(cluster.serve_line(1))
+    require(refusal.returncode and "ready" not in refusal.stdout, "an old node opens new data")
+    print(f"  the old program refuses the upgraded data: {refusal.stderr.strip()}")
+    cluster.start(1, program=new)
+    await_health(cluster, new)
