@@ -37,6 +37,14 @@ pub fn app(name: &str) -> PathBuf {
     PROGRAMS.get_or_init(|| build(APPS.map(|app| ["--bin", app]).as_flattened()))[name].clone()
 }
 
+/// Builds another program of the workspace in the same way, and returns its path.
+///
+/// # Panics
+/// If the build fails.
+pub fn program(name: &str) -> PathBuf {
+    build(&["--bin", name])[name].clone()
+}
+
 /// Builds an example in the same way, and returns its path.
 ///
 /// # Panics

@@ -1,0 +1,98 @@
+//! Repeats recorded commands, and compares their exit codes and JSON outputs.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use paxos_tests::processes::until;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::sample_cluster::SampleCluster;
+
+/// Fields whose values depend on the moment of the call.
+const VOLATILE: [&str; 4] = ["slot", "held_ms", "left_ms", "waited_ms"];
+
+/// Fields that are present or not, depending on the course of elections.
+const OPTIONAL: [&str; 4] = ["behind_ms", "detect_ms", "elect_ms", "ready_ms"];
+
+#[derive(Deserialize)]
+struct Recorded {
+    line: String,
+    code: i32,
+    output: Value,
+}
+
+/// Asserts that each command in a file prints the recorded fields with the recorded values.
+pub fn assert_same_values(cluster: &SampleCluster, file: &Path) {
+    for recorded in read(file) {
+        let (new, Recorded { line, output: old, .. }) = (repeat(cluster, &recorded), recorded);
+        assert!(is_kept(&old, &new), "{}: {line}\n{old}\n{new}", file.display());
+    }
+}
+
+/// Asserts that each command in a file prints the recorded fields.
+pub fn assert_same_fields(cluster: &SampleCluster, file: &Path) {
+    for recorded in read(file) {
+        let missing = &fields(&recorded.output) - &fields(&repeat(cluster, &recorded));
+        assert!(missing.is_empty(), "{}: {} lacks {missing:?}", file.display(), recorded.line);
+    }
+}
+
+fn read(file: &Path) -> Vec<Recorded> {
+    let text = fs::read_to_string(file).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn repeat(cluster: &SampleCluster, Recorded { line, code, .. }: &Recorded) -> Value {
+    // On a busy machine, a leadership transfer may ask for another attempt.
+    let output = until(line, || {
+        Some(cluster.run(&format!("-o json {line}"))).filter(|output| output.code != Some(75))
+    });
+    assert_eq!(output.code, Some(*code), "{line}: {output:?}");
+    output.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect()
+}
+
+/// Whether `new` has all fields and values of `old`.
+fn is_kept(old: &Value, new: &Value) -> bool {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => required(old).all(|(key, old)| {
+            new.get(key).is_some_and(|new| VOLATILE.contains(&key.as_str()) || is_kept(old, new))
+        }),
+        (Value::Array(old), Value::Array(new)) => {
+            old.len() == new.len() && old.iter().zip(new).all(|(old, new)| is_kept(old, new))
+        }
+        _ => old == new,
+    }
+}
+
+fn required(object: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+    object.iter().filter(|(key, _)| !OPTIONAL.contains(&key.as_str()))
+}
+
+/// The paths of all fields, such as `.nodes[].role`.
+fn fields(value: &Value) -> BTreeSet<String> {
+    let children: Vec<_> = match value {
+        Value::Array(items) => items.iter().map(|item| ("[]".to_owned(), item)).collect(),
+        Value::Object(object) => {
+            required(object).map(|(key, child)| (format!(".{key}"), child)).collect()
+        }
+        _ => Vec::new(),
+    };
+    let mut paths = BTreeSet::new();
+    for (step, child) in children {
+        paths.extend(fields(child).iter().map(|rest| format!("{step}{rest}")));
+        paths.extend(value.is_object().then_some(step));
+    }
+    paths
+}
+
+#[test]
+fn only_new_fields_and_volatile_values_may_differ() {
+    let old = json!([{ "slot": 1, "holder": { "token": 2 } }]);
+    assert!(is_kept(&old, &json!([{ "slot": 9, "holder": { "token": 2, "more": 0 } }])));
+    assert!(!is_kept(&old, &json!([{ "slot": 1, "holder": { "token": 3 } }])));
+    assert!(!is_kept(&old, &json!([{ "holder": { "token": 2 } }])));
+    assert!(!is_kept(&old, &json!([])));
+    assert_eq!(Vec::from_iter(fields(&old)), ["[].holder", "[].holder.token", "[].slot"]);
+}

@@ -1,0 +1,44 @@
+//! Every flag and value of a release is still accepted.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use paxos_tests::processes::binary::{app, program};
+use paxos_tests::processes::output::run_command;
+
+use crate::sample_cluster::SampleCluster;
+use crate::samples::{releases, sample};
+
+#[test]
+fn all_recorded_flags_and_values_are_accepted() {
+    let leadership = program("leadership");
+    let is_accepted = |line: &str| {
+        let (name, arguments) = line.split_once(' ').unwrap();
+        let path = if name == "leadership" { leadership.clone() } else { app(name) };
+        let mut command = Command::new(path);
+        command.args(arguments.split(' ')).env_remove("PAXOS_CLUSTER");
+        run_command(command).code == Some(0)
+    };
+    // The lines contain --help, which must not hide an error before it.
+    assert!(!is_accepted("counter get --color --help"));
+    assert!(!is_accepted("counter get --read soon --help"));
+    assert!(!is_accepted("leadership run l1 raft 1 --help"));
+
+    let read = |release| fs::read_to_string(sample(release, "command-lines.txt")).unwrap();
+    let text: String = releases().map(read).collect();
+    let mut refused: BTreeSet<_> = text.lines().collect();
+    refused.retain(|line| !is_accepted(line));
+    assert!(refused.is_empty(), "{refused:#?}");
+}
+
+#[test]
+fn lock_run_understands_both_meanings_of_the_flag_o() {
+    let cluster = SampleCluster::restore("056cc99", "lock");
+    for (arguments, name) in
+        [("-o json x --", "x"), ("x -o json --", "x"), ("-o json --", "json"), ("-o json", "json")]
+    {
+        let line = format!("run --timeout 60s {arguments} printenv PAXOS_LOCK_NAME");
+        assert_eq!(cluster.run(&line).assert_ok(), name, "{line}");
+    }
+}

@@ -1,0 +1,107 @@
+//! Data directories and backups open with all their contents.
+
+use lock::{Command, LockService, LockServiceError, LockSession};
+use paxos_core::{SessionId, StateMachine};
+use paxos_net::Client;
+use paxos_tests::processes::binary::APPS;
+use paxos_tests::processes::until;
+use serde_json::Value;
+
+use crate::answers::{assert_same_fields, assert_same_values};
+use crate::sample_cluster::SampleCluster;
+use crate::samples::{FIRST, releases, sample};
+
+#[test]
+fn counters_and_request_ids_are_kept() {
+    for release in releases() {
+        let cluster = assert_opens(release, "counter", "list");
+        assert_same_fields(&cluster, &sample(release, "counter/reports.jsonl"));
+    }
+}
+
+#[test]
+fn locks_queues_and_tokens_are_kept() {
+    for release in releases() {
+        assert_opens(release, "lock", "list");
+    }
+}
+
+#[test]
+fn chat_rooms_are_kept() {
+    for release in releases() {
+        let cluster = assert_opens(release, "chat", "rooms");
+        assert_same_fields(&cluster, &sample(release, "chat/reports.jsonl"));
+    }
+}
+
+#[test]
+fn backups_are_restored() {
+    for release in releases() {
+        for app in APPS {
+            let cluster = SampleCluster::restore(release, app);
+            assert_same_values(&cluster, &sample(release, app).join("restored.jsonl"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn stored_error_replies_of_the_lock_service_are_kept() {
+    let cluster = SampleCluster::open(FIRST, "lock");
+    // Two pairs of recorded requests: the first is in the snapshot, the second in the log.
+    for (identity, client_session, session) in
+        [("client", 6, 1), ("admin", 7, 3), ("client", 15, 7), ("admin", 16, 9)]
+    {
+        let session = LockSession(session);
+        let client = Client::new(cluster.client_config(identity)).unwrap();
+        let renew = postcard::to_stdvec(&Command::Renew { session }).unwrap();
+        let reply = client.execute_in(SessionId(client_session), 1, renew.into()).await.unwrap();
+        let reply: <LockService as StateMachine>::Reply = postcard::from_bytes(&reply).unwrap();
+        let expected = match identity {
+            "admin" => LockServiceError::NotYours { session },
+            _ => LockServiceError::SessionExpired { session },
+        };
+        assert_eq!(reply, Err(expected));
+        client.close().await;
+    }
+}
+
+/// Checks the contents, and that all replicas print the same `listing`, also from new snapshots.
+fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluster {
+    let mut cluster = SampleCluster::open(release, app);
+    // After this, stale reads return all contents too.
+    list_at_every_replica(&cluster, listing);
+    assert_same_values(&cluster, &sample(release, app).join("contents.jsonl"));
+    let listed = list_at_every_replica(&cluster, listing);
+    cluster.run("snapshot now --identity admin --timeout 60s").assert_ok();
+    await_health(&cluster);
+    cluster.restart();
+    assert_eq!(list_at_every_replica(&cluster, listing), listed, "{release}");
+    assert_eq!(
+        members(&cluster),
+        ["1 voter", "2 voter", "4 witness", "5 read-replica", "6 voter", "7 read-replica"]
+    );
+    await_health(&cluster);
+    cluster
+}
+
+fn list_at_every_replica(cluster: &SampleCluster, listing: &str) -> String {
+    let [first, others @ ..] = [1, 2, 5, 6, 7].map(|node| {
+        let line = format!("{listing} --read linearizable --via {node} --timeout 60s");
+        cluster.run(&line).assert_ok().to_owned()
+    });
+    assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
+    first
+}
+
+fn await_health(cluster: &SampleCluster) {
+    until("all nodes are up and have no alarms", || {
+        (cluster.run("status --check").code == Some(0)).then_some(())
+    });
+}
+
+fn members(cluster: &SampleCluster) -> Vec<String> {
+    let output = cluster.run("members list -o json --timeout 60s");
+    let listed: Value = serde_json::from_str(output.assert_ok()).unwrap();
+    let members = listed["members"].as_array().unwrap().iter();
+    members.map(|it| format!("{} {}", it["node"], it["role"].as_str().unwrap())).collect()
+}

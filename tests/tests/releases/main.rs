@@ -1,0 +1,11 @@
+//! The data and the scripts of every release work with the programs of this tree.
+//! `tests/releases/README.md` describes the samples.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod answers;
+mod cluster_files;
+mod command_lines;
+mod data;
+mod sample_cluster;
+mod samples;

@@ -1,0 +1,112 @@
+//! Nodes of this tree that run on a copy of the data of a release.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use paxos_actors::ClusterFile;
+use paxos_app::ports::free_addresses;
+use paxos_net::{Authority, ClientConfig, Credentials};
+use paxos_tests::processes::output::run_command;
+use paxos_tests::processes::process::app_command;
+use paxos_tests::processes::wait::TIMEOUT;
+use paxos_tests::processes::{CommandOutput, Process};
+use tempfile::TempDir;
+
+use crate::samples::{FIRST, sample};
+
+/// A cluster in a temporary folder, in which all its commands run.
+pub struct SampleCluster {
+    app: &'static str,
+    processes: Vec<Process>,
+    folder: TempDir,
+}
+
+impl SampleCluster {
+    /// Starts the recorded data directories, with free addresses and new certificates.
+    pub fn open(release: &str, app: &'static str) -> Self {
+        let mut cluster = Self::empty(app);
+        let recorded = sample(release, app);
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(recorded.join("data.tar.gz")).current_dir(cluster.folder.path());
+        run_command(tar).assert_ok();
+        fs::copy(recorded.join("cluster.toml"), cluster.path("cluster.toml")).unwrap();
+
+        let file = cluster.file();
+        Authority::create(file.cluster).unwrap().save(&cluster.path("ca")).unwrap();
+        cluster.run("certs new client client").assert_ok();
+        cluster.run("certs new admin admin").assert_ok();
+        for node in file.nodes.into_keys() {
+            cluster.run(&format!("certs new node {}", node.0)).assert_ok();
+            ClusterFile::set_address(&cluster.path("cluster.toml"), node, &free_address()).unwrap();
+            if release == FIRST {
+                cluster.migrate(node.0);
+            }
+        }
+        cluster.restart();
+        cluster
+    }
+
+    /// Starts one node with the recorded backup.
+    pub fn restore(release: &str, app: &'static str) -> Self {
+        let mut cluster = Self::empty(app);
+        let mut restore = cluster.command("restore --nodes ADDRESS");
+        restore.arg(sample(release, app).join("backup"));
+        run_command(restore).assert_ok();
+        cluster.restart();
+        cluster
+    }
+
+    /// Kills the running nodes, and starts all nodes of the cluster file.
+    pub fn restart(&mut self) {
+        self.processes.clear();
+        for node in self.file().nodes.keys() {
+            let serve = self.command(&format!("serve --node {} --until-stdin-closes", node.0));
+            self.processes.push(Process::start(serve));
+        }
+        for process in &mut self.processes {
+            process.wait_for_line(" ready ");
+        }
+    }
+
+    /// Runs a command. The word `ADDRESS` becomes a free address.
+    pub fn run(&self, line: &str) -> CommandOutput {
+        run_command(self.command(line))
+    }
+
+    pub fn client_config(&self, identity: &str) -> ClientConfig {
+        let credentials = Credentials::load(&self.path(identity)).unwrap();
+        ClientConfig { timeout: TIMEOUT, ..self.file().client(credentials) }
+    }
+
+    fn empty(app: &'static str) -> Self {
+        SampleCluster { app, processes: Vec::new(), folder: tempfile::tempdir().unwrap() }
+    }
+
+    fn migrate(&self, node: u64) {
+        let options = format!("--cluster cluster.toml --node {node}");
+        self.run(&format!("serve {options} --until-stdin-closes")).assert_error(78, &["migrate"]);
+        for _ in 0..2 {
+            self.run(&format!("migrate {options}")).assert_ok();
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let word = |word: &str| if word == "ADDRESS" { free_address() } else { word.to_owned() };
+        let mut command = app_command(self.app, line.split(' ').map(word));
+        command.current_dir(self.folder.path());
+        command
+    }
+
+    fn file(&self) -> ClusterFile {
+        ClusterFile::load(&self.path("cluster.toml")).unwrap()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+}
+
+fn free_address() -> String {
+    free_addresses(1).unwrap().remove(0)
+}

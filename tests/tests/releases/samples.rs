@@ -1,0 +1,37 @@
+//! The releases, and the files that they have written.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ring::digest::{SHA256, digest};
+
+/// The release whose data directories need `migrate`.
+pub const FIRST: &str = "24bdc03";
+
+/// Each release, and the checksum of its file `SHA256SUMS`.
+const RELEASES: &[(&str, &str)] = &[
+    (FIRST, "a45e8d0a3ec805e2b8c5e3ff168668efec0a664570ddbc8d94eb9e0b6d99a934"),
+    ("056cc99", "87f4d92566d2bc56170e33b06661379e927a7b85863049a163e626caaa5cac0c"),
+];
+
+/// The newest release comes first: its failures are the easiest to explain.
+pub fn releases() -> impl Iterator<Item = &'static str> {
+    RELEASES.iter().rev().map(|(release, _)| *release)
+}
+
+pub fn sample(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(release).join(name)
+}
+
+#[test]
+fn samples_never_change() {
+    for (release, checksum) in RELEASES {
+        let list = fs::read_to_string(sample(release, "SHA256SUMS")).unwrap();
+        let listed = list.lines().map(|line| line.split_once("  ").unwrap());
+        for (expected, name) in listed.chain([(*checksum, "SHA256SUMS")]) {
+            let hash = digest(&SHA256, &fs::read(sample(release, name)).unwrap());
+            let found: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+            assert_eq!(found, expected, "restore {release}/{name}, and make the code read it");
+        }
+    }
+}
