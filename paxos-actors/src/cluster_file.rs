@@ -34,8 +34,8 @@ pub const NODES_MAX: usize = 64;
 pub struct ClusterFile {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The name of the service that the cluster runs. Empty if the file names none: the cluster then
-    /// runs the service of the program that reads the file.
+    /// The name of the service that the cluster runs. Empty if the file names none: the cluster
+    /// then runs the service of the program that reads the file.
     pub service: String,
     /// The version of the service when the cluster was created. Default: 1.
     pub service_version: u32,
