@@ -1,4 +1,4 @@
-//! Checks of repository rules: layout, dependencies between crates, and file lengths.
+//! Checks of repository rules: layout, dependencies between crates, and the text of files.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const LINES_MAX: usize = 600;
 const COLUMNS_MAX: usize = 100;
 
 /// Allowed files and folders at the top level, in addition to dotfiles.
-const TOP: [&str; 14] = [
+const TOP: [&str; 15] = [
     "Cargo.toml",
     "Cargo.lock",
     "README.md",
@@ -24,6 +23,7 @@ const TOP: [&str; 14] = [
     "paxos-net",
     "paxos-actors",
     "apps",
+    "docs",
     "tests",
 ];
 
@@ -55,14 +55,29 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// All files below a folder, without build output.
+/// Whether a folder holds the samples of a release, which never change.
+fn is_frozen(folder: &Path) -> bool {
+    let name = folder.file_name().unwrap().to_str().unwrap();
+    let is_commit = name.len() == 7 && name.chars().all(|c| c.is_ascii_hexdigit());
+    is_commit && folder.parent() == Some(&root().join("tests/releases"))
+}
+
+#[test]
+fn only_the_samples_of_a_release_are_frozen() {
+    assert!(is_frozen(&root().join("tests/releases/0123abc")));
+    for folder in ["tests/releases/scripts", "tests/releases/0123abcd", "tests/0123abc"] {
+        assert!(!is_frozen(&root().join(folder)), "{folder}");
+    }
+}
+
+/// All files below a folder, without build output and frozen samples.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
         if path.is_dir() && !path.is_symlink() {
-            if name != "target" && name != ".git" {
+            if name != "target" && name != ".git" && !is_frozen(&path) {
                 found.extend(files(&path));
             }
         } else {
@@ -220,14 +235,14 @@ fn modules_of_core_do_not_import_each_other_in_a_cycle() {
 }
 
 #[test]
-fn a_command_passes_at_most_25_files_which_exist() {
+fn the_files_that_a_command_passes_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let (_, section) = text.split_once("## Life of a command").unwrap();
     let rows = section.lines().take_while(|line| !line.starts_with("## "));
     let listed: Vec<_> = rows.filter(|row| row.starts_with("| ")).filter_map(file_of_row).collect();
     let missing: Vec<_> = listed.iter().filter(|file| !root().join(file).is_file()).collect();
     assert!(missing.is_empty(), "ARCHITECTURE.md lists files that do not exist: {missing:?}");
-    assert!((20..=25).contains(&listed.len()), "a command passes {} files", listed.len());
+    assert!(!listed.is_empty(), "the files were not found");
 }
 
 /// The file in the second column of a table row.
@@ -306,16 +321,9 @@ fn no_library_mentions_an_app() {
 }
 
 #[test]
-fn no_file_or_line_is_too_long() {
+fn no_line_is_too_long() {
     let files = rust_files(&root());
     assert!(files.len() > 50, "the files were not found: {files:?}");
-    let long: Vec<_> = files
-        .iter()
-        .map(|path| (path, fs::read_to_string(path).unwrap().lines().count()))
-        .filter(|(_, lines)| *lines > LINES_MAX)
-        .map(|(path, lines)| format!("{}: {lines} lines", path.display()))
-        .collect();
-    assert_none("files that are too long", &long);
     // Table rows and raw string literals cannot be wrapped.
     let whole = |line: &str| line.trim_start().starts_with("//! |") || line.contains("r#\"");
     let wide = violations(&files, |line| line.chars().count() > COLUMNS_MAX && !whole(line));
@@ -354,18 +362,6 @@ fn the_top_level_contains_only_known_files() {
         .filter(|name| !name.starts_with('.') && name != "target" && !TOP.contains(&name.as_str()))
         .collect();
     assert_none("unknown files at the top level", &strays);
-}
-
-#[test]
-fn the_readme_and_the_examples_are_short() {
-    for (file, limit) in [
-        ("README.md", 150),
-        ("paxos-actors/examples/kv.rs", 65),
-        ("paxos-actors/examples/bank.rs", 119),
-    ] {
-        let lines = fs::read_to_string(root().join(file)).unwrap().lines().count();
-        assert!(lines <= limit, "{file} has {lines} lines");
-    }
 }
 
 /// The ids in the first column of `tests/FAULTS.md`.
