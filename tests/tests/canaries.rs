@@ -1,5 +1,5 @@
 //! Tests of the canaries: a plant that does nothing changes no run, each checker detects a canary,
-//! and the table in `tests/CANARIES.md` is complete. The program `canaries` runs all of them.
+//! and the table in `docs/canaries.md` is complete. The program `canaries` runs all of them.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 use std::collections::BTreeSet;
@@ -147,7 +147,7 @@ fn the_table_has_a_row_for_each_canary() {
     assert_eq!(rules.len(), all().count(), "two canaries break the same rule");
     let safety = all().filter(|canary| canary.property == Property::Safety).count();
     assert!(ids.len() >= 30 && safety >= 20, "{} canaries, {safety} of safety", ids.len());
-    let table = include_str!("../CANARIES.md");
+    let table = include_str!("../../docs/canaries.md");
     let rows: BTreeSet<&str> = table
         .lines()
         .filter_map(|line| line.strip_prefix("| `"))

@@ -10,7 +10,7 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
-#![doc = include_str!("FORMAT.md")]
+#![doc = include_str!("../../../docs/storage-format.md")]
 
 mod directory;
 mod disk;

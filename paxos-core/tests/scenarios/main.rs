@@ -1,5 +1,5 @@
 //! Regression tests for mistakes that implementations of this protocol have made. Each test name
-//! begins with the id of the mistake in `tests/FAULTS.md`.
+//! begins with the id of the mistake in `docs/faults.md`.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod agreement;

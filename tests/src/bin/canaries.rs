@@ -151,7 +151,7 @@ fn report(canaries: &[&Canary], starts: &[u64], jobs: usize) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A row of the table of `tests/CANARIES.md`.
+/// A row of the table of `docs/canaries.md`.
 fn row(canary: &Canary, outcomes: &[&Outcome]) -> String {
     let mut checkers: Vec<&str> = Vec::new();
     let mut seeds = Vec::new();

@@ -50,7 +50,7 @@ also       change: the membership changes through the log; shared: proposers and
            announce chosen values
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
-tests/MODEL.md describes what is checked and what is not.
+docs/model-check.md describes what is checked and what is not.
 
 Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 usage error.
 

@@ -9,14 +9,11 @@ use std::path::{Path, PathBuf};
 const COLUMNS_MAX: usize = 100;
 
 /// Allowed files and folders at the top level, in addition to dotfiles.
-const TOP: [&str; 15] = [
+const TOP: [&str; 12] = [
     "Cargo.toml",
     "Cargo.lock",
     "README.md",
-    "ARCHITECTURE.md",
     "CHANGELOG.md",
-    "CONTRIBUTING.md",
-    "SECURITY.md",
     "LICENSE-MIT",
     "LICENSE-APACHE",
     "paxos-core",
@@ -236,12 +233,12 @@ fn modules_of_core_do_not_import_each_other_in_a_cycle() {
 
 #[test]
 fn the_files_that_a_command_passes_exist() {
-    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
     let (_, section) = text.split_once("## Life of a command").unwrap();
     let rows = section.lines().take_while(|line| !line.starts_with("## "));
     let listed: Vec<_> = rows.filter(|row| row.starts_with("| ")).filter_map(file_of_row).collect();
     let missing: Vec<_> = listed.iter().filter(|file| !root().join(file).is_file()).collect();
-    assert!(missing.is_empty(), "ARCHITECTURE.md lists files that do not exist: {missing:?}");
+    assert!(missing.is_empty(), "docs/architecture.md lists files that do not exist: {missing:?}");
     assert!(!listed.is_empty(), "the files were not found");
 }
 
@@ -364,9 +361,9 @@ fn the_top_level_contains_only_known_files() {
     assert_none("unknown files at the top level", &strays);
 }
 
-/// The ids in the first column of `tests/FAULTS.md`.
+/// The ids in the first column of `docs/faults.md`.
 fn ids() -> Vec<String> {
-    let table = fs::read_to_string(root().join("tests/FAULTS.md")).unwrap();
+    let table = fs::read_to_string(root().join("docs/faults.md")).unwrap();
     let cells = table.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
     let ids = cells.flat_map(|cell| cell.split(", ").map(str::to_lowercase));
     ids.filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect()

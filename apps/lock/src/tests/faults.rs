@@ -1,4 +1,4 @@
-//! Known faults of other lock services, see `tests/FAULTS.md`.
+//! Known faults of other lock services, see `docs/faults.md`.
 
 use super::*;
 

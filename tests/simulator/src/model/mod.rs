@@ -2,7 +2,7 @@
 //! small cluster can happen, within stated bounds. It runs the production roles, one message at a
 //! time. Only their environment is modelled: the network and the disks.
 //!
-//! `tests/MODEL.md` describes what the search covers and what it does not. Reading order:
+//! `docs/model-check.md` describes what the search covers and what it does not. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
 //! Leader leases have a separate search, [`leases`].
 
