@@ -1,0 +1,50 @@
+//! The manual lists the exit codes, variables, metrics and alerts that the code has.
+
+use std::collections::BTreeSet;
+
+use paxos_app::exit::Exit;
+
+use crate::markdown;
+use crate::repository::{read, root, rust_files};
+
+/// The names in the first column of the tables with this title.
+fn documented(document: &str, title: &str) -> BTreeSet<String> {
+    let rows = markdown::rows(&read(document), title);
+    rows.iter().map(|row| row[0].trim_matches('`').to_owned()).collect()
+}
+
+/// The string literals below a folder that are one name with this prefix.
+fn literals(folder: &str, prefix: &str) -> BTreeSet<String> {
+    let is_name = |text: &&str| {
+        text.starts_with(prefix) && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let sources: String = rust_files(&root().join(folder)).iter().map(read).collect();
+    sources.split('"').filter(is_name).map(str::to_owned).collect()
+}
+
+#[test]
+fn the_exit_codes_are_those_of_the_help() {
+    let rows = markdown::rows(&read("docs/configuration.md"), "code");
+    let documented: Vec<_> = rows.iter().map(|row| row.join("  ")).collect();
+    assert_eq!(documented, Exit::table().lines().skip(1).map(str::trim).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_variables_are_those_of_the_apps() {
+    let mut documented = documented("docs/configuration.md", "variable");
+    documented.retain(|name| name.starts_with("PAXOS_"));
+    assert_eq!(documented, literals("apps", "PAXOS_"));
+}
+
+#[test]
+fn the_metrics_are_those_of_a_node() {
+    let metrics = literals("paxos-actors/src/http", "paxos_");
+    assert_eq!(documented("docs/monitoring.md", "metric"), metrics);
+}
+
+#[test]
+fn the_alerts_are_those_of_the_rules() {
+    let rules = read("apps/monitoring/alerts.yml");
+    let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    assert_eq!(documented("docs/monitoring.md", "alert"), alerts.map(str::to_owned).collect());
+}

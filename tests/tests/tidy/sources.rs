@@ -1,0 +1,90 @@
+//! Rules for the text of source files.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use crate::repository::{assert_none, files, root, rust_files, violations};
+
+const COLUMNS_MAX: usize = 100;
+
+/// Names that each service gives to its own types.
+const SERVICE_TYPES: [&str; 5] = ["Command", "Query", "Reply", "Answer", "Event"];
+
+/// The public type that a line declares, if any. `pub(crate)` types count too.
+fn declared_type(line: &str) -> Option<&str> {
+    let rest = line.trim_start().strip_prefix("pub")?;
+    let rest = rest.strip_prefix("(crate)").or(rest.strip_prefix("(super)")).unwrap_or(rest);
+    let (kind, rest) = rest.trim_start().split_once(' ')?;
+    let declares = ["struct", "enum", "trait", "type"].contains(&kind);
+    declares.then(|| rest.split(|c: char| !c.is_alphanumeric()).next()).flatten()
+}
+
+#[test]
+fn no_two_types_share_a_name() {
+    let mut files = Vec::new();
+    for folder in ["paxos-core/src", "paxos-net/src", "paxos-actors/src", "apps"] {
+        files.extend(rust_files(&root().join(folder)));
+    }
+    let mut declared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for path in files {
+        let path_text = path.strip_prefix(root()).unwrap().display().to_string();
+        if path_text.contains("tests") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).unwrap();
+        let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for name in product.lines().filter_map(declared_type) {
+            declared.entry(name.to_owned()).or_default().push(path_text.clone());
+        }
+    }
+    assert!(declared.len() > 300, "found only {} types", declared.len());
+    declared.retain(|name, files| files.len() > 1 && !SERVICE_TYPES.contains(&name.as_str()));
+    let found: Vec<_> = declared.iter().map(|(name, files)| format!("{name}: {files:?}")).collect();
+    assert_none("types with the same name", &found);
+}
+
+/// Without `biased`, tokio chooses a branch at random, and a seed would not repeat its trace.
+#[test]
+fn code_that_runs_in_virtual_time_selects_in_a_fixed_order() {
+    for folder in ["paxos-net/src", "paxos-actors/src", "tests/src/virtual_time"] {
+        for path in rust_files(&root().join(folder)) {
+            let text = fs::read_to_string(&path).unwrap();
+            let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");
+            assert!(text.split("select! {").skip(1).all(is_biased), "{}", path.display());
+        }
+    }
+}
+
+#[test]
+fn no_line_is_too_long() {
+    let files = rust_files(&root());
+    assert!(files.len() > 50, "the files were not found: {files:?}");
+    // Table rows and raw string literals cannot be wrapped.
+    let whole = |line: &str| line.trim_start().starts_with("//! |") || line.contains("r#\"");
+    let wide = violations(&files, |line| line.chars().count() > COLUMNS_MAX && !whole(line));
+    assert_none("lines that are too long", &wide);
+}
+
+#[test]
+fn no_unfinished_code_is_left() {
+    // Escaped, so that this file does not break its own rule.
+    let marks = ["to\u{64}o!(", "unimp\u{6c}emented!(", "FIX\u{4d}E", "XX\u{58}"];
+    let found =
+        violations(&rust_files(&root()), |line| marks.iter().any(|mark| line.contains(mark)));
+    assert_none("unfinished code", &found);
+}
+
+#[test]
+fn no_file_contains_a_local_path() {
+    let homes = ["home", "Users", "root", "work"].map(|folder| format!("/{folder}/"));
+    let scripts = files(&root()).into_iter().filter(|path| path.file_name().unwrap() != ".git");
+    let found = violations(&scripts.collect::<Vec<_>>(), |line| {
+        homes.iter().any(|home| {
+            line.match_indices(home).any(|(at, _)| {
+                let before = line[..at].chars().next_back();
+                !before.is_some_and(|c| c.is_alphanumeric() || "._-/{}*".contains(c))
+            })
+        })
+    });
+    assert_none("local paths", &found);
+}
