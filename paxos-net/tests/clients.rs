@@ -365,7 +365,7 @@ async fn raw_client(
     let dialed = support::raw::dial(address, &leaf.authority, Some(&leaf), alpn).await;
     let (client, connection) = dialed.unwrap();
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
-    send.write_all(&support::raw::frame(br#"{"version":1}"#)).await.unwrap();
+    send.write_all(&support::raw::frame(br#"{"version":13}"#)).await.unwrap();
     support::raw::read(&mut receive).await;
     (client, connection, send, receive)
 }

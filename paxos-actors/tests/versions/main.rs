@@ -1,6 +1,7 @@
 //! The data of a user's service survives restarts with other programs.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+mod framework;
 mod service;
 #[path = "../support/mod.rs"]
 mod support;

@@ -15,10 +15,10 @@ use crate::{answered, propose, query, start};
 
 /// The first version.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Old(u64);
+pub struct Old(u64);
 
 #[derive(Debug, Serialize, Deserialize)]
-enum OldCommand {
+pub enum OldCommand {
     Add(u64),
 }
 

@@ -76,10 +76,13 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     await_health(&cluster);
     cluster.restart();
     assert_eq!(list_at_every_replica(&cluster, listing), listed, "{release}");
-    assert_eq!(
-        members(&cluster),
-        ["1 voter", "2 voter", "4 witness", "5 read-replica", "6 voter", "7 read-replica"]
-    );
+    let roles = "1 voter, 2 voter, 4 witness, 5 read-replica, 6 voter, 7 read-replica";
+    // The memberships of the first release list read replicas as learners.
+    let listed = if release == FIRST { &roles.replace("read-replica", "learner") } else { roles };
+    assert_eq!(roles_in(&cluster, "members list", "members"), listed);
+    until("all nodes report their roles", || {
+        (roles_in(&cluster, "status", "nodes") == roles).then_some(())
+    });
     await_health(&cluster);
     cluster
 }
@@ -99,9 +102,9 @@ fn await_health(cluster: &SampleCluster) {
     });
 }
 
-fn members(cluster: &SampleCluster) -> Vec<String> {
-    let output = cluster.run("members list -o json --timeout 60s");
+fn roles_in(cluster: &SampleCluster, command: &str, field: &str) -> String {
+    let output = cluster.run(&format!("{command} -o json --timeout 60s"));
     let listed: Value = serde_json::from_str(output.assert_ok()).unwrap();
-    let members = listed["members"].as_array().unwrap().iter();
-    members.map(|it| format!("{} {}", it["node"], it["role"].as_str().unwrap())).collect()
+    let role = |it: &Value| format!("{} {}", it["node"], it["role"].as_str().unwrap_or("down"));
+    listed[field].as_array().unwrap().iter().map(role).collect::<Vec<_>>().join(", ")
 }

@@ -7,5 +7,8 @@ mod answers;
 mod cluster_files;
 mod command_lines;
 mod data;
+mod messages;
+mod migration;
 mod sample_cluster;
 mod samples;
+mod versions;

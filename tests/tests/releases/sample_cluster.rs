@@ -25,13 +25,7 @@ pub struct SampleCluster {
 impl SampleCluster {
     /// Starts the recorded data directories, with free addresses and new certificates.
     pub fn open(release: &str, app: &'static str) -> Self {
-        let mut cluster = Self::empty(app);
-        let recorded = sample(release, app);
-        let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(recorded.join("data.tar.gz")).current_dir(cluster.folder.path());
-        run_command(tar).assert_ok();
-        fs::copy(recorded.join("cluster.toml"), cluster.path("cluster.toml")).unwrap();
-
+        let mut cluster = Self::unpack(release, app);
         let file = cluster.file();
         Authority::create(file.cluster).unwrap().save(&cluster.path("ca")).unwrap();
         cluster.run("certs new client client").assert_ok();
@@ -44,6 +38,17 @@ impl SampleCluster {
             }
         }
         cluster.restart();
+        cluster
+    }
+
+    /// Copies the recorded data directories, and starts no node.
+    pub fn unpack(release: &str, app: &'static str) -> Self {
+        let cluster = Self::empty(app);
+        let recorded = sample(release, app);
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(recorded.join("data.tar.gz")).current_dir(cluster.folder.path());
+        run_command(tar).assert_ok();
+        fs::copy(recorded.join("cluster.toml"), cluster.path("cluster.toml")).unwrap();
         cluster
     }
 
@@ -79,7 +84,7 @@ impl SampleCluster {
         ClientConfig { timeout: TIMEOUT, ..self.file().client(credentials) }
     }
 
-    fn empty(app: &'static str) -> Self {
+    pub fn empty(app: &'static str) -> Self {
         SampleCluster { app, processes: Vec::new(), folder: tempfile::tempdir().unwrap() }
     }
 
@@ -98,11 +103,11 @@ impl SampleCluster {
         command
     }
 
-    fn file(&self) -> ClusterFile {
+    pub fn file(&self) -> ClusterFile {
         ClusterFile::load(&self.path("cluster.toml")).unwrap()
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 }

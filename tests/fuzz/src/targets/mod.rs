@@ -13,11 +13,12 @@ use chat::Chat;
 use counter::Counters;
 use lock::LockService;
 use parking_lot::Mutex;
-use paxos_actors::ClusterFile;
 use paxos_actors::log::{DataIdentity, Log, LogOptions, MemoryDisk, OpenError, Snapshots, format};
+use paxos_actors::{ClusterFile, InitError, InitOptions, init_from};
 use paxos_core::{
-    Ballot, Batch, ClusterId, Configurations, MemberRole, Membership, Message, NodeId, Record,
-    Recovered, Replica, Slot, StateMachine, Time, Value,
+    Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
+    Membership, Message, NodeId, Record, Recovered, Replica, Slot, StateMachine, Time, Value,
+    Versioned,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
@@ -40,12 +41,13 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 9] = [
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
     ("hellos", hellos),
     ("log", log),
+    ("old_state", old_state),
     ("peer_frames", peer_frames),
     ("snapshot_file", snapshot_file),
     ("state", state),
@@ -59,7 +61,9 @@ pub fn client_frames(input: &[u8]) -> bool {
 
 /// Frames between nodes.
 pub fn peer_frames(input: &[u8]) -> bool {
-    read_frames::<Message>(input, PEER_FRAME_MAX) | read_frames::<Relay>(input, PEER_FRAME_MAX)
+    read_frames::<Message>(input, PEER_FRAME_MAX)
+        | read_frames::<Relay>(input, PEER_FRAME_MAX)
+        | read_frames::<Versioned<ExtendedMessage>>(input, PEER_FRAME_MAX)
 }
 
 /// The first frames of a connection.
@@ -134,6 +138,17 @@ pub fn snapshot_file(input: &[u8]) -> bool {
 /// snapshot that can be restored too.
 pub fn state(input: &[u8]) -> bool {
     for_service(input, [restore::<Counters>, restore::<LockService>, restore::<Chat>])
+}
+
+/// The state in a snapshot of release 24bdc03. The first byte selects the service.
+pub fn old_state(input: &[u8]) -> bool {
+    for_service(input, [convert::<Counters>, convert::<LockService>, convert::<Chat>])
+}
+
+/// A cluster without nodes is refused after the conversion, and before any file is written.
+fn convert<S: StateMachine>(state: &[u8]) -> bool {
+    let state = Versioned::new(FrameworkVersion::V0, state).join();
+    matches!(init_from::<S>(&InitOptions::default(), &state), Err(InitError::Addresses(_)))
 }
 
 /// Passes the input after its first byte, which selects the service, to the target of that service.

@@ -9,11 +9,12 @@ use counter::Counters;
 use lock::{ClientInfo, LockService, SessionTimes};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::{MemoryDisk, Snapshots};
+use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, ElectionMessage, Heartbeat, LearnerMessage, Message, NodeId,
-    Operation, Origin, Outcome, ReadLevel, Reconfigure, Record, SessionId, Slot, StateMachine,
-    Synced, Time, Value,
+    AcceptorMessage, Ballot, Batch, ElectionMessage, ExtendedEntry, ExtendedMessage,
+    FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation, Origin, Outcome,
+    ReadLevel, Reconfigure, Record, SessionId, Slot, StateMachine, Synced, Time, Value, Versioned,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{self, PEER_FRAME_MAX};
@@ -36,7 +37,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
     match target {
         "client_frames" => client_frames(),
         "cluster_file" => vec![cluster_file()],
-        "commands" => select_services(batches()),
+        "commands" => [select_services(batches()), extended_entries()].concat(),
         "hellos" => hellos(),
         "log" => vec![log()],
         "peer_frames" => peer_frames(),
@@ -49,6 +50,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
                 state::<Chat>(&chat),
             ])
         }
+        "old_state" => select_services(old_states()),
         unknown => panic!("there is no target {unknown}"),
     }
 }
@@ -97,6 +99,10 @@ fn peer_frames() -> Vec<Vec<u8>> {
             value: Some(reconfigure),
         })),
         frames(&Message::Election(ElectionMessage::Heartbeat(Heartbeat::default()))),
+        frames(&Versioned::new(
+            FrameworkVersion::V2,
+            ExtendedMessage::AskVersions { round: (1, 2) },
+        )),
         frames(&Relay::Requests(vec![Forwarded { identity, connection: 3, request }])),
     ]
     .concat()
@@ -171,6 +177,27 @@ fn batches() -> [Vec<u8>; 3] {
     let lines = vec![Line { said_at: 1_700_000_000_000, text: "hello".to_owned() }];
     let chat = chat::Command::Say { room: "tea".to_owned(), lines };
     [batch(&counter), batch(&lock), batch(&chat)]
+}
+
+/// Each kind of extended entry, for the counter.
+fn extended_entries() -> Vec<Vec<u8>> {
+    let command = Some(Bytes::from_static(b"\0\x04hits\x02"));
+    let run = MigratedOperation::Run { session: SessionId(1), sequence: 1, hash: 7, command };
+    let mut batch = MigratedBatch::default();
+    batch.identities = vec!["client/ada".to_owned()];
+    batch.operations = vec![(0, MigratedOperation::Open), (0, run)];
+    let entries = [ExtendedEntry::Upgrade(FrameworkVersion::V2), ExtendedEntry::Migrated(batch)];
+    entries.map(|entry| [&[0], &entry.encode()[..]].concat()).into()
+}
+
+/// The backups of release 24bdc03, without their headers.
+fn old_states() -> [Vec<u8>; 3] {
+    let files: [&[u8]; 3] = [
+        include_bytes!("../../../releases/24bdc03/counter/backup/state.snap"),
+        include_bytes!("../../../releases/24bdc03/lock/backup/state.snap"),
+        include_bytes!("../../../releases/24bdc03/chat/backup/state.snap"),
+    ];
+    files.map(|file| file[32..].to_vec())
 }
 
 /// Adds the first byte, which selects the service.

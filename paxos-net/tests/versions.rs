@@ -1,0 +1,137 @@
+//! Connections between programs of different releases.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod support;
+
+use paxos_core::{FrameworkVersion, NodeId, Synced, Versioned};
+use paxos_net::protocol::{
+    Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
+    PeerRefusal, Refused, Response, VERSION,
+};
+use paxos_net::{AddressSource, ClientError, Codec, Endpoint, Identity, Protocol};
+use quinn::{Connection, RecvStream, SendStream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use support::{CLUSTER, Stub, World, address, raw, until};
+
+/// A program of another release, connected to a node of this one.
+struct Program {
+    _endpoints: (Endpoint, quinn::Endpoint),
+    connection: Connection,
+    send: SendStream,
+    receive: RecvStream,
+    codec: Codec,
+}
+
+impl Program {
+    async fn connect(protocol: Protocol, codec: Codec, hello: impl Serialize) -> Self {
+        let world = World::new();
+        let node = world.endpoint(&Stub::new(1));
+        let leaf = world.leaf(&match protocol {
+            Protocol::Peer => Identity::peer(CLUSTER, NodeId(2)),
+            Protocol::Client => Identity::client(CLUSTER, "ada").unwrap(),
+        });
+        let target = node.local_addr().unwrap();
+        let (own, connection) =
+            raw::dial(target, &leaf.authority, Some(&leaf), protocol.alpn(codec)).await.unwrap();
+        let (send, receive) = connection.open_bi().await.unwrap();
+        let mut program = Program { _endpoints: (node, own), connection, send, receive, codec };
+        program.write(&codec.encode(&hello)).await;
+        program
+    }
+
+    async fn client(codec: Codec, version: u32) -> Self {
+        Self::connect(Protocol::Client, codec, ClientHello { version }).await
+    }
+
+    async fn write(&mut self, frame: &[u8]) {
+        self.send.write_all(&raw::frame(frame)).await.unwrap();
+    }
+
+    async fn read<T: DeserializeOwned>(&mut self) -> T {
+        self.codec.decode(&raw::read(&mut self.receive).await).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn peers_from_protocol_13_on_are_accepted() {
+    for version in [12, 13, VERSION, VERSION + 1] {
+        let hello = Hello {
+            cluster: CLUSTER,
+            genesis: 7,
+            service_version: 1,
+            node: NodeId(2),
+            incarnation: 1,
+            nonce: 1,
+            synced: Synced::default(),
+            version,
+        };
+        let answer = Program::connect(Protocol::Peer, Codec::Binary, hello).await.read().await;
+        assert_eq!(matches!(answer, HelloAnswer::Welcome { .. }), version >= 13, "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_gets_the_lower_version_or_is_told_that_it_is_too_old() {
+    for (version, common) in [(13, 13), (VERSION + 1, VERSION)] {
+        let welcome: ClientWelcome = Program::client(Codec::Binary, version).await.read().await;
+        assert_eq!(welcome.version, common);
+    }
+    let old = Program::client(Codec::Binary, 2).await;
+    let reason = old.connection.closed().await.to_string();
+    assert!(reason.contains("too old") && reason.contains("258"), "{reason}");
+}
+
+#[tokio::test]
+async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
+    let json = br#"{"id":7,"timeout_ms":0,"call":{"Future":{"argument":1}}}"#;
+    for (codec, unknown) in [(Codec::Binary, &[7, 0, 99, 1][..]), (Codec::Json, json)] {
+        let mut client = Program::client(codec, VERSION + 1).await;
+        client.read::<ClientWelcome>().await;
+        client.write(unknown).await;
+        let ClientResponse { id, response, .. } = client.read().await;
+        assert_eq!((id, response), (7, Response::Refused(Refused::Unsupported)));
+        client
+            .write(&codec.encode(&ClientRequest { id: 8, timeout_ms: 0, call: Call::Ping }))
+            .await;
+        assert_eq!(client.read::<ClientResponse>().await.response, Response::Pong);
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_extended_call_is_unsupported() {
+    let mut client = Program::client(Codec::Binary, VERSION + 1).await;
+    client.read::<ClientWelcome>().await;
+    let call = Versioned::new(FrameworkVersion::V2, (7u64, r#""Future""#));
+    client.write(&Codec::Binary.encode(&call)).await;
+    let response: Versioned<(u64, String)> = client.read().await;
+    assert_eq!(response.body, (7, r#"{"Refused":"Unsupported"}"#.to_owned()));
+}
+
+#[tokio::test]
+async fn a_service_without_extended_calls_refuses_them_with_either_codec() {
+    let world = World::new();
+    let endpoint = world.endpoint(&Stub::new(1));
+    for codec in [Codec::Binary, Codec::Json] {
+        let mut config = world.client_config(&[(1, &endpoint)]);
+        config.codec = codec;
+        let details = paxos_net::Client::new(config).unwrap().details().await;
+        assert_eq!(details[&NodeId(1)], Err(ClientError::Refused(Refused::Unsupported)));
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_is_reported_until_the_peer_accepts() {
+    let world = World::new();
+    let two = Stub::new(2);
+    *two.verdict.lock() = Some(PeerRefusal::Version { ours: 99, theirs: VERSION });
+    let first = world.endpoint(&Stub::new(1));
+    let second = world.endpoint(&two);
+    let links = first.links();
+    links.add_address(NodeId(2), AddressSource::Membership, address(&second));
+    until("the refusal is reported", || links.refusals().contains_key(&NodeId(2))).await;
+    *two.verdict.lock() = None;
+    until("the link is up", || links.report()[&NodeId(2)].up).await;
+    assert!(links.refusals().is_empty());
+}

@@ -1,0 +1,81 @@
+//! What operators see of versions, refused nodes and formats from the future.
+
+use std::fs;
+
+use paxos_actors::NodeConfig;
+use paxos_actors::log::{self, Directory, Snapshots};
+use paxos_core::{NodeId, Slot, Versioned};
+use paxos_tests::processes::binary::APPS;
+use paxos_tests::processes::until;
+use serde_json::Value;
+
+use crate::sample_cluster::SampleCluster;
+
+const VERSIONS: &str = "program 0.2.0, protocol 14, data format 9, service version 1";
+
+#[test]
+fn every_app_prints_its_versions() {
+    for app in APPS {
+        let output = SampleCluster::empty(app).run("--version");
+        assert_eq!(output.assert_ok().trim(), format!("{app} 0.2.0\n{VERSIONS}"));
+    }
+}
+
+#[test]
+fn status_and_doctor_show_versions_and_a_refused_node() {
+    let mut cluster = SampleCluster::empty("counter");
+    cluster.run("init --nodes ADDRESS --read-replicas ADDRESS").assert_ok();
+    let config = NodeConfig::load(&cluster.path("cluster.toml"), NodeId(2), None).unwrap();
+    let mut identity = config.inspect().unwrap().identity().clone();
+    identity.genesis.alpha += 1;
+    let data = config.folder.join("data");
+    fs::remove_dir_all(&data).unwrap();
+    log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
+    cluster.restart();
+
+    let line = format!("node 1: {VERSIONS}");
+    let expected = ["leader: node 1", &line, "node 1 refuses node 2", "node 2 is cut off"];
+    let check = until("status shows the refusal", || {
+        let check = cluster.run("status --check");
+        expected.iter().all(|text| check.stdout.contains(text)).then_some(check)
+    });
+    assert_eq!(check.code, Some(1), "{check:?}");
+    until("the JSON shows the refusal", || {
+        let status: Value = serde_json::from_str(&cluster.run("status -o json").stdout).unwrap();
+        let node = &status["nodes"][1];
+        (node["versions"]["data_format"] == 8 && node["refused_by"]["1"].is_string()).then_some(())
+    });
+    until("doctor shows versions", || cluster.run("doctor").stderr.contains(&line).then_some(()));
+}
+
+#[test]
+fn a_format_from_the_future_is_not_called_damaged() {
+    let cluster = SampleCluster::empty("counter");
+    cluster.run("init --nodes ADDRESS").assert_ok();
+    let assert_newer = |line: &str| {
+        let output = cluster.run(line);
+        assert!(output.code != Some(0) && output.stderr.contains("newer release"), "{output:?}");
+        assert!(!format!("{output:?}").to_lowercase().contains("damaged"), "{output:?}");
+    };
+    let id = cluster.file().cluster;
+    let folder = cluster.path("node-1/data/snapshots");
+    let state = Versioned::new(serde_json::from_str("99").unwrap(), &b"future"[..]).join();
+    let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
+    snapshots.save(Slot(9), &state).unwrap();
+    let snapshot = folder.join("snapshot-00000000000000000009.snap");
+    let manifest = format!(r#"{{"version":1,"cluster":"{id}","slot":8,"bytes":49}}"#);
+    fs::write(cluster.path("backup.json"), manifest).unwrap();
+    for bytes in [fs::read(&snapshot).unwrap(), b"paxsnap\x63 with another header".to_vec()] {
+        fs::write(&snapshot, &bytes).unwrap();
+        fs::write(cluster.path("state.snap"), &bytes).unwrap();
+        assert_newer("serve --node 1 --until-stdin-closes");
+        assert_newer("snapshot verify --node 1");
+        assert_newer("restore . --nodes ADDRESS --dir new");
+    }
+
+    fs::write(cluster.path("backup.json"), r#"{"version":2,"parts":[]}"#).unwrap();
+    assert_newer("restore . --nodes ADDRESS --dir new");
+    fs::write(cluster.path("node-1/data/identity.json"), r#"{"format":99}"#).unwrap();
+    assert_newer("serve --node 1 --until-stdin-closes");
+    assert_newer("migrate --node 1");
+}
