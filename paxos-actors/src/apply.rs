@@ -108,7 +108,9 @@ impl<S: StateMachine> ApplyActor<S> {
 
     fn save_if_due(&mut self) {
         if let Some(values) = self.snapshot_schedule.due() {
-            let state = self.is_small.then(|| (self.replica.next(), self.replica.snapshot()));
+            // The store raises the alarm for a state that has no complete encoding.
+            let encodes = self.is_small && self.replica.verify_encoding().is_ok();
+            let state = encodes.then(|| (self.replica.next(), self.replica.snapshot()));
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }
         self.router.load.unsaved.store(self.snapshot_schedule.unsaved(), Ordering::Relaxed);

@@ -11,7 +11,7 @@ use paxos_core::membership::MembershipError;
 use paxos_core::service::replica::{service_of_snapshot, snapshot_for_new_cluster};
 use paxos_core::{
     ClusterId, Configurations, ElectionOptions, FrameworkVersion, Member, MemberRole, Membership,
-    NodeId, Record, RestoreError, SessionLimits, StateMachine, format_duration,
+    NodeId, Record, Replica, RestoreError, SessionLimits, StateMachine, format_duration,
 };
 use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Identity, IdentityRole};
@@ -278,6 +278,7 @@ pub fn init_from<S: StateMachine>(
     if version > S::VERSION {
         return Err(InitError::OldProgram { version, supports: S::VERSION });
     }
+    Replica::<S>::restore_verified(state)?;
     begin(options, (S::NAME, version), |identity, data| {
         let genesis = Configurations::genesis(identity.genesis.clone());
         let (next, state) = snapshot_for_new_cluster(state, genesis)?;

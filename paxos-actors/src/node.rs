@@ -242,12 +242,17 @@ impl<S: StateMachine> Node<S> {
         Ok(node)
     }
 
-    /// Starts a node in the given environment, without HTTP. The folder in `config` is not read.
+    /// Starts a node in the given environment, without HTTP. From the folder in `config` it reads
+    /// only the [`NodeSettings`], and only if the environment has locked a real data directory.
     ///
     /// # Errors
     /// See [`StartError`].
     pub fn start_on(environment: Environment, config: NodeConfig) -> Result<Self, StartError> {
-        start::start(environment, config, &NodeSettings::default())
+        let settings = match environment.lock {
+            Some(_) => NodeSettings::load(&config.folder)?,
+            None => NodeSettings::default(),
+        };
+        start::start(environment, config, &settings)
     }
 
     /// A readable description of the node's actors and configuration.

@@ -28,6 +28,9 @@ pub struct NodeSettings {
     /// The node does not agree to a higher version of the framework. So all nodes can run a new
     /// release and still go back. Default: false.
     pub hold_upgrade: bool,
+    /// Whether the node leads if its role allows it. Default: it does, unless it had
+    /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
+    pub leads: Option<bool>,
 }
 
 impl NodeSettings {

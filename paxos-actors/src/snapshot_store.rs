@@ -106,6 +106,7 @@ impl<S: StateMachine> SnapshotStore<S> {
     ) -> Result<(), Failure> {
         let mut values = std::mem::take(&mut self.unsaved);
         values.extend(new_values);
+        let mut encoding = Ok(());
         let (end, state) = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.
             Some((end, _)) if self.snapshots.stored().last().is_some_and(|it| it.end >= end) => {
@@ -116,10 +117,16 @@ impl<S: StateMachine> SnapshotStore<S> {
             Some(state) => state,
             None => {
                 let (previous, genesis) = (self.snapshots.newest()?, self.genesis.clone());
-                Replica::<S>::next_snapshot(previous, genesis, &values, Replica::apply)?
+                Replica::<S>::next_snapshot(previous, genesis, &values, |replica, slot, value| {
+                    let applied = replica.apply(slot, value)?;
+                    if values.last().is_some_and(|(last, _)| *last == slot) {
+                        encoding = replica.verify_encoding();
+                    }
+                    Ok(applied)
+                })?
             }
         };
-        let verified = Replica::<S>::verify_snapshot(&state);
+        let verified = encoding.and_then(|()| Replica::<S>::restore_verified(&state).map(drop));
         self.router.load.unreadable_snapshot.store(verified.is_err(), Ordering::Relaxed);
         if let Err(error) = verified {
             tracing::error!(why = unreadable(end, &error), "alarm");
@@ -223,7 +230,7 @@ impl<S: StateMachine> SnapshotStore<S> {
             }
             ChunkResult::Complete(state) => {
                 // An unusable snapshot must not replace a usable one.
-                let replica = match Replica::<S>::restore(&state) {
+                let replica = match Replica::<S>::restore_verified(&state) {
                     Ok(replica) => replica,
                     Err(error) => {
                         tracing::error!(%end, %error, "a peer's snapshot cannot be used here");
@@ -233,6 +240,10 @@ impl<S: StateMachine> SnapshotStore<S> {
                     }
                 };
                 self.snapshots.store()?;
+                self.unsaved.retain(|(slot, _)| *slot >= end);
+                if self.unsaved.is_empty() {
+                    self.router.load.unreadable_snapshot.store(false, Ordering::Relaxed);
+                }
                 let restored = replica.restored();
                 tracing::info!(%end, bytes = state.len(), "snapshot fetched");
                 self.fetched.lock().insert(restored.next, replica);

@@ -65,7 +65,8 @@ pub(crate) fn start<S: StateMachine>(
     let state = identity.role.learns().then(recover).transpose()?;
     let initial = || MembershipStatus { configurations: genesis.clone(), settled: true };
     let membership = state.as_ref().map_or_else(initial, |state| state.learner.membership_status());
-    let hosted = HostedRoles::of(me, identity.role, &membership.configurations);
+    let mut hosted = HostedRoles::of(me, identity.role, &membership.configurations);
+    hosted.leads = hosted.learns && settings.leads.unwrap_or(hosted.leads);
     let newest = &membership.configurations.newest().1;
     let graph = graph::draw(&cluster, (me, hosted), &folder, newest);
 

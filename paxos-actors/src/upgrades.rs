@@ -82,6 +82,7 @@ impl Upgrades {
         let mut details = NodeDetails::new(Versions::of_this_program(peers.service_version()));
         details.versions.data_format = self.stored.lock().data_format();
         details.versions.cluster_framework = self.upgrader.lock().required();
+        details.holds_upgrade = self.upgrader.lock().holds();
         details.refused_by = peers.links.refusals();
         details
     }

@@ -67,6 +67,11 @@ impl Upgrader {
         self.required
     }
 
+    /// Whether this node keeps the cluster below the latest version of its program.
+    pub fn holds(&self) -> bool {
+        self.offered.max(self.required) < FrameworkVersion::LATEST
+    }
+
     /// The replica on this node runs this version.
     pub fn on_applied(&mut self, version: FrameworkVersion) {
         self.applied = version;

@@ -45,14 +45,16 @@ pub enum ExtendedResponse {
 pub struct NodeDetails {
     /// Its versions.
     pub versions: Versions,
+    /// Whether its settings keep the cluster from switching to the version of its program.
+    pub holds_upgrade: bool,
     /// The peers that refused its last attempt to connect, with their reasons.
     pub refused_by: BTreeMap<NodeId, String>,
 }
 
 impl NodeDetails {
-    /// The details of a node that no peer refuses.
+    /// The details of a node that holds no upgrade, and that no peer refuses.
     pub fn new(versions: Versions) -> Self {
-        NodeDetails { versions, refused_by: BTreeMap::new() }
+        NodeDetails { versions, holds_upgrade: false, refused_by: BTreeMap::new() }
     }
 }
 

@@ -196,7 +196,7 @@ impl ClusterCommand {
             ClusterCommand::Members(members) => members.run(output),
             ClusterCommand::Certs(certs) => certs.run(output),
             ClusterCommand::Leader(leader) => leader.run(output),
-            ClusterCommand::Snapshot(snapshot) => snapshot.run(output),
+            ClusterCommand::Snapshot(snapshot) => snapshot.run_as::<S>(output),
             ClusterCommand::Backup(backup) => backup.run(output),
             ClusterCommand::Restore(restore) => restore.run::<S>(preset, output),
             ClusterCommand::Log(log) => log.run(output),

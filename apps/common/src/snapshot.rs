@@ -1,13 +1,14 @@
 //! `snapshot`: creates, lists and verifies snapshots.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use clap::{Args, Subcommand};
 use paxos_actors::log::{SnapshotReport, Snapshots};
-use paxos_core::{NodeId, RoleKind, Slot};
+use paxos_core::service::replica::service_of_snapshot;
+use paxos_core::{NodeId, Replica, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -66,7 +67,7 @@ enum Action {
     /// List the snapshots in a node's folder; the node may be running or stopped
     #[command(after_help = LIST_EXAMPLES)]
     List(NodeOptions),
-    /// Verify the checksums of the snapshots in a node's folder
+    /// Verify the snapshots in a node's folder: their checksums, and that the service decodes them
     ///
     /// If a snapshot is damaged, the message names its file, and the exit code is 74.
     #[command(after_help = VERIFY_EXAMPLES)]
@@ -101,6 +102,18 @@ impl SnapshotCommand {
             Action::List(node) => list(node, output, false),
             Action::Verify(node) => list(node, output, true),
         }
+    }
+
+    /// Like [`SnapshotCommand::run`], but `verify` also has the service `S` decode the snapshots.
+    ///
+    /// # Errors
+    /// As for [`SnapshotCommand::run`]. Also if the service cannot decode a snapshot.
+    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+        let exit = self.run(output)?;
+        if let Action::Verify(node) = &self.action {
+            decode_all::<S>(node)?;
+        }
+        Ok(exit)
     }
 }
 
@@ -211,6 +224,23 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
         }
         None => Ok(Exit::Done),
     }
+}
+
+/// Decodes the snapshots of a node, except those of another service or of a newer version of it.
+fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
+    let config = node.config()?;
+    for SnapshotReport { path, .. } in config.snapshots(false)? {
+        let unusable = |why: &str| {
+            Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
+        };
+        let (_, state) =
+            Snapshots::state_of(config.cluster.cluster, fs::read(&path)?).map_err(unusable)?;
+        let (service, version) = service_of_snapshot(&state).map_err(|error| unusable(&error.0))?;
+        if service == S::NAME && version <= S::VERSION {
+            Replica::<S>::restore_verified(&state).map_err(|error| unusable(&error.0))?;
+        }
+    }
+    Ok(())
 }
 
 impl<'a> ListedLine<'a> {

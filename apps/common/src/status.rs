@@ -72,6 +72,7 @@ struct NodeResult<'a> {
     #[serde(flatten)]
     status: &'a NodeStatus,
     versions: Option<&'a Versions>,
+    holds_upgrade: bool,
     refused_by: BTreeMap<NodeId, String>,
 }
 
@@ -79,7 +80,12 @@ impl<'a> StatusResult<'a> {
     fn new(status: &'a ClusterStatus, versions: &'a ClusterVersions) -> Self {
         let nodes = status.nodes.iter().map(|status| {
             let node = NodeId(status.node);
-            NodeResult { status, versions: versions.of(node), refused_by: versions.refusals(node) }
+            NodeResult {
+                status,
+                versions: versions.of(node),
+                holds_upgrade: versions.holds_upgrade(node),
+                refused_by: versions.refusals(node),
+            }
         });
         StatusResult { leader: status.leader, nodes: nodes.collect() }
     }
@@ -87,8 +93,10 @@ impl<'a> StatusResult<'a> {
     /// A line for each node that runs and cannot take part.
     fn problems(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for NodeResult { status: NodeStatus { node, reach, .. }, refused_by, .. } in &self.nodes {
-            if reach.reached < reach.needed {
+        for NodeResult { status, refused_by, .. } in &self.nodes {
+            let NodeStatus { node, reach, ballot, .. } = status;
+            // A witness counts only the first members, so it may follow a leader without a quorum.
+            if reach.reached < reach.needed && ballot.is_none() {
                 lines.push(format!("node {node} is cut off: {reach}"));
             }
             for (NodeId(peer), reason) in refused_by {
@@ -162,5 +170,22 @@ mod tests {
         let lines: Vec<_> = table.lines().collect();
         assert_eq!(lines[0], "leader: node 1");
         assert!(lines[1..].iter().all(|line| line.len() == lines[1].len()), "{table}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_net::protocol::Unavailable;
+
+    use super::*;
+
+    #[test]
+    fn a_node_without_a_quorum_fails_the_check_unless_it_follows_a_leader() {
+        for (ballot, exit) in [(None, Exit::CheckFailed), (Some("1.n4.1".to_owned()), Exit::Done)] {
+            let reach = Unavailable { reached: 1, total: 3, needed: 2 };
+            let witness = NodeStatus { node: 3, up: true, reach, ballot, ..NodeStatus::default() };
+            let status = ClusterStatus { leader: Some(4), nodes: vec![witness] };
+            assert_eq!(StatusResult::new(&status, &ClusterVersions::default()).health(), exit);
+        }
     }
 }

@@ -8,7 +8,7 @@ use paxos_net::{Client, NodeDetails, Versions};
 /// The text for clap's `long_version`: the version of the app, then those of the framework and the
 /// service `S`. clap needs a static text, so each call leaks it.
 pub fn long_version<S: StateMachine>(app: &str) -> &'static str {
-    format!("{app}\n{}", Versions::of_this_program(S::VERSION)).leak()
+    format!("{app} ({})", Versions::of_this_program(S::VERSION)).leak()
 }
 
 /// The details of the nodes that have answered.
@@ -25,11 +25,17 @@ impl ClusterVersions {
         self.0.get(&node).map(|details| &details.versions)
     }
 
+    pub(crate) fn holds_upgrade(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|details| details.holds_upgrade)
+    }
+
     /// One line for each group of nodes with equal versions.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut groups = BTreeMap::<String, Vec<String>>::new();
         for (node, details) in &self.0 {
-            groups.entry(details.versions.to_string()).or_default().push(node.0.to_string());
+            let hold = if details.holds_upgrade { ", holds the upgrade" } else { "" };
+            let versions = format!("{}{hold}", details.versions);
+            groups.entry(versions).or_default().push(node.0.to_string());
         }
         let line = |(versions, nodes): (String, Vec<String>)| {
             let noun = if nodes.len() == 1 { "node" } else { "nodes" };

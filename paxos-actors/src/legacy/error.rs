@@ -39,6 +39,18 @@ pub enum MigrationError {
         /// The first of them.
         first: Slot,
     },
+    /// The data directory has a current format, and belongs to another service.
+    #[error(
+        "{} belongs to the service {runs}. If the wrong program has migrated it, replace the \
+         directory by its folder format-2",
+        path.display()
+    )]
+    OtherService {
+        /// The directory.
+        path: PathBuf,
+        /// Its service.
+        runs: String,
+    },
     /// The node could not read files that this user creates.
     #[error("{} belongs to user {owner}: run the migration as that user", path.display())]
     OtherUser {

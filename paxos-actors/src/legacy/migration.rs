@@ -93,6 +93,9 @@ impl Migration {
         let _lock = DirectoryLock::acquire(&data).map_err(StartError::from)?;
         let mut disk = Directory::new(&data);
         match log::read_identity(&mut disk, file.cluster, self.node) {
+            Ok((DataIdentity { genesis, .. }, _)) if genesis.service != service.name => {
+                return Err(MigrationError::OtherService { path: data, runs: genesis.service });
+            }
             Ok(_) => return Ok(MigrationReport { data, kept: None }),
             Err(OpenError::NeedsMigration { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -160,11 +163,19 @@ impl Conversion<'_> {
         let cluster = self.identity.cluster;
         let folder_in = |data: &Path| Box::new(Directory::new(data.join(SNAPSHOTS)));
         let mut converted = Snapshots::open(folder_in(self.to), cluster, usize::MAX)?;
-        for SnapshotReport { path, .. } in Snapshots::inspect(folder_in(self.from), cluster, false)?
-        {
+        let mut old =
+            Snapshots::inspect(folder_in(self.from), cluster, false)?.into_iter().peekable();
+        while let Some(SnapshotReport { path, .. }) = old.next() {
             let bytes = fs::read(&path).map_err(failed(DiskOperation::Read, &path))?;
-            let (end, state) = Snapshots::state_of(cluster, bytes)
-                .map_err(|reason| SnapshotError::Damaged { path: path.clone(), reason })?;
+            let (end, state) = match Snapshots::state_of(cluster, bytes) {
+                Ok(snapshot) => snapshot,
+                // A node needs only its newest snapshot.
+                Err(reason) if old.peek().is_some() => {
+                    tracing::error!(path = %path.display(), reason, "skipping a damaged snapshot");
+                    continue;
+                }
+                Err(reason) => return Err(SnapshotError::Damaged { path, reason }.into()),
+            };
             let state = snapshot::convert(&state, self.service)
                 .map_err(|reason| MigrationError::State { path, reason })?;
             converted.save(end, &state)?;

@@ -22,7 +22,7 @@ impl MigratedService {
                 let (command, rest) = postcard::take_from_bytes::<S::Command>(bytes).ok()?;
                 (S::introduced_in(&command) <= 1).then_some(bytes.len() - rest.len())
             },
-            verify_snapshot: Replica::<S>::verify_snapshot,
+            verify_snapshot: |bytes| Replica::<S>::restore_verified(bytes).map(drop),
         }
     }
 }

@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use paxos_actors::log::{self, Directory};
-use paxos_actors::{InitOptions, Node, NodeConfig, NodeId, NodeSettings, StartError, init};
+use paxos_actors::{
+    Environment, InitOptions, Node, NodeConfig, NodeId, NodeSettings, StartError, init,
+};
 use paxos_core::{FrameworkVersion, Versioned};
 use paxos_net::{Client, ClientError, NodeDetails};
 
@@ -56,6 +58,8 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
     let admin = admin(folder);
     assert_eq!(snapshot_version(&nodes[0], &admin).await, FrameworkVersion::V1);
     assert_eq!([1, 2, 3].map(|node| stored_format(folder, node)), [8; 3]);
+    let holds = async || admin.details().await[&NodeId(3)].clone().is_ok_and(|it| it.holds_upgrade);
+    until("the witness reports its setting", holds).await;
 
     nodes.pop().unwrap().stop().await;
     fs::remove_file(settings).unwrap();
@@ -90,7 +94,8 @@ async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
     assert!(error.to_string().contains("hold_upgrades"), "{error}");
 
     fs::write(&settings, "hold_upgrade = true").unwrap();
-    let node = start(folder, 1).await.unwrap();
+    let config = NodeConfig::load(&folder.join("cluster.toml"), NodeId(1), None).unwrap();
+    let node = Node::start_on(Environment::of_folder(&config.folder).unwrap(), config).unwrap();
     assert_eq!(snapshot_version(&node, &admin(folder)).await, FrameworkVersion::V1);
     node.stop().await;
 
@@ -109,6 +114,8 @@ async fn a_new_cluster_does_not_wait_for_a_member_that_never_starts() {
     let options = InitOptions::new(folder, addresses(1));
     init::<Sum>(&InitOptions { read_replicas: addresses(1), ..options }).unwrap();
     let node = start(folder, 1).await.unwrap();
-    assert_eq!(snapshot_version(&node, &admin(folder)).await, FrameworkVersion::LATEST);
+    let admin = admin(folder);
+    let has_switched = async || snapshot_version(&node, &admin).await == FrameworkVersion::LATEST;
+    until("the node switches", has_switched).await;
     node.stop().await;
 }

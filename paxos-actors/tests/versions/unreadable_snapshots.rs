@@ -1,7 +1,7 @@
 //! States that serde can encode and not decode.
 
 use paxos_actors::{Context, InitOptions, Node, NodeId, StateMachine, init};
-use paxos_core::Status;
+use paxos_core::{Configurations, Membership, Replica, RestoreError, Status};
 use paxos_net::Client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -105,21 +105,53 @@ async fn a_json_value_in_a_large_state_loses_no_data() {
     keeps_its_log_and_raises_an_alarm::<serde_json::Value>(300 << 10).await;
 }
 
-/// Without the note, the decoder reads each field one byte late and finds an empty payload.
+/// The bytes 1, 7, 0 also encode the owner 7 without counts.
 #[derive(Serialize, Deserialize)]
-struct Shifted {
-    note: SkipsNone,
-    priority: u8,
-    payload: Vec<u8>,
+struct Ambiguous {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<u64>,
+    counts: Vec<(u64, u64)>,
 }
 
-impl Default for Shifted {
+impl Default for Ambiguous {
     fn default() -> Self {
-        Shifted { note: SkipsNone::default(), priority: 0, payload: vec![0, 7, 7] }
+        Ambiguous { owner: None, counts: vec![(7, 0)] }
     }
 }
 
 #[actix_rt::test]
-async fn a_state_that_decodes_only_in_part_loses_no_data() {
-    keeps_its_log_and_raises_an_alarm::<Shifted>(0).await;
+async fn a_state_that_decodes_as_another_one_loses_no_data() {
+    keeps_its_log_and_raises_an_alarm::<Ambiguous>(0).await;
+}
+
+/// It omits a field, in an encoding that allows it.
+#[derive(Default, Serialize, Deserialize)]
+struct InJson(SkipsNone);
+
+impl StateMachine for InJson {
+    const NAME: &'static str = "json";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self, _: u32) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap()
+    }
+
+    fn restore(snapshot: &[u8], _: u32) -> Result<Self, RestoreError> {
+        Ok(serde_json::from_slice(snapshot).unwrap())
+    }
+}
+
+#[test]
+fn a_service_with_its_own_encoding_may_omit_fields() {
+    let genesis = Membership::of_voters([(NodeId(1), "h:1".to_owned())]).unwrap();
+    let replica = Replica::<InJson>::new(Configurations::genesis(genesis));
+    assert_eq!(replica.verify_encoding(), Ok(()));
+    assert!(Replica::<InJson>::restore_verified(&replica.snapshot()).is_ok());
 }

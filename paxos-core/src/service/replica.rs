@@ -2,6 +2,7 @@
 
 mod migrated;
 mod snapshot;
+mod verification;
 
 pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 
@@ -372,14 +373,18 @@ impl<S: StateMachine> Replica<S> {
 
     /// Encodes the whole replicated state. Equal states give equal bytes.
     pub fn snapshot(&self) -> Bytes {
-        self.encode_with(&self.machine.snapshot(self.version_in(self.next)))
+        self.encode_with(&self.encoded_machine())
     }
 
     /// Like [`Replica::snapshot`], but frees the state before it copies the encoded one.
     fn into_snapshot(mut self) -> Bytes {
-        let machine = self.machine.snapshot(self.version_in(self.next));
+        let machine = self.encoded_machine();
         self.machine = S::default();
         self.encode_with(&machine)
+    }
+
+    fn encoded_machine(&self) -> Vec<u8> {
+        self.machine.snapshot(self.version_in(self.next))
     }
 
     fn encode_with(&self, machine: &[u8]) -> Bytes {
@@ -460,28 +465,6 @@ impl<S: StateMachine> Replica<S> {
             leader: snapshot.leader,
             reported_deadline: None,
         })
-    }
-
-    /// Checks that a replica can start from a snapshot. A driver must call this before the snapshot
-    /// allows a trim, because serde can encode some types that it cannot decode.
-    ///
-    /// # Errors
-    /// [`RestoreError`] if the service cannot decode its state, or decodes only a part of it.
-    pub fn verify_snapshot(bytes: &[u8]) -> Result<(), RestoreError> {
-        let (_, snapshot) = Snapshot::decode(bytes)?;
-        let version = snapshot.configurations.at(snapshot.next).service_version;
-        let state = snapshot.machine;
-        // Only the lengths are compared: the order of a `HashMap` changes the bytes.
-        if S::restore(state, version)?.snapshot(version).len() == state.len() {
-            return Ok(());
-        }
-        // With compression, the order changes the length too. Such a decoder needs the last byte.
-        match state.split_last() {
-            Some((_, shorter)) if S::restore(shorter, version).is_ok() => {
-                Err(RestoreError("the service decodes only a part of the state".to_owned()))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

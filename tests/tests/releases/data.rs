@@ -12,6 +12,18 @@ use crate::sample_cluster::SampleCluster;
 use crate::samples::{FIRST, releases, sample};
 
 #[test]
+fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
+    let mut cluster = SampleCluster::open(FIRST, "chat");
+    for (node, leads) in [(1, false), (2, false), (6, false), (7, true)] {
+        let settings = cluster.path(&format!("node-{node}/settings.toml"));
+        std::fs::write(settings, format!("leads = {leads}")).unwrap();
+    }
+    cluster.restart();
+    // Node 5 would rank before node 7.
+    until("node 7 leads", || cluster.run("status").stdout.contains("leader: node 7").then_some(()));
+}
+
+#[test]
 fn counters_and_request_ids_are_kept() {
     for release in releases() {
         let cluster = assert_opens(release, "counter", "list");

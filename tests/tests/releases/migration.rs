@@ -121,6 +121,19 @@ fn the_program_of_another_service_changes_nothing() {
 
     assert!(migration(NodeId(1)).run::<LockService>().unwrap().kept.is_some());
     assert!(migration(WITNESS).allow_foreign_commands(true).run::<Chat>().unwrap().kept.is_some());
+    let error = migration(WITNESS).run::<LockService>().unwrap_err();
+    assert!(matches!(error, MigrationError::OtherService { .. }), "{error}");
+}
+
+#[test]
+fn only_the_newest_snapshot_must_be_intact() {
+    let cluster = SampleCluster::unpack(FIRST, "chat");
+    for (node, end, exit) in [(1, 2, 0), (2, u64::MAX, 74)] {
+        let name = format!("node-{node}/data/snapshots/snapshot-{end:020}.snap");
+        fs::write(cluster.path(&name), "noise").unwrap();
+        let output = cluster.run(&format!("migrate --node {node}"));
+        assert!(output.code == Some(exit) && output.stderr.contains("damaged"), "{output:?}");
+    }
 }
 
 /// A lock service after one migrated batch. Identity 0 is a client, identity 1 an admin.

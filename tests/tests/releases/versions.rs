@@ -4,7 +4,7 @@ use std::fs;
 
 use paxos_actors::NodeConfig;
 use paxos_actors::log::{self, Directory, Snapshots};
-use paxos_core::{NodeId, Slot, Versioned};
+use paxos_core::{Configurations, Membership, NodeId, Replica, Slot, Versioned};
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
@@ -17,7 +17,7 @@ const VERSIONS: &str = "program 0.2.0, protocol 14, data format 9, service versi
 fn every_app_prints_its_versions() {
     for app in APPS {
         let output = SampleCluster::empty(app).run("--version");
-        assert_eq!(output.assert_ok().trim(), format!("{app} 0.2.0\n{VERSIONS}"));
+        assert_eq!(output.assert_ok().trim(), format!("{app} 0.2.0 ({VERSIONS})"));
     }
 }
 
@@ -78,4 +78,25 @@ fn a_format_from_the_future_is_not_called_damaged() {
     fs::write(cluster.path("node-1/data/identity.json"), r#"{"format":99}"#).unwrap();
     assert_newer("serve --node 1 --until-stdin-closes");
     assert_newer("migrate --node 1");
+}
+
+/// Release 056cc99 stored such snapshots, with a valid checksum.
+#[test]
+fn a_snapshot_that_decodes_only_in_part_fails_verify_and_restore() {
+    let cluster = SampleCluster::empty("counter");
+    cluster.run("init --nodes ADDRESS").assert_ok();
+    let id = cluster.file().cluster;
+    let genesis = Membership::of_voters(cluster.file().nodes).unwrap().with_service("counter", 1);
+    let state = Replica::<lock::LockService>::new(Configurations::genesis(genesis)).snapshot();
+    let folder = cluster.path("node-1/data/snapshots");
+    let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
+    snapshots.save(Slot(1), &state).unwrap();
+    cluster.run("snapshot verify --node 1").assert_error(74, &["decodes as"]);
+
+    let snapshot = folder.join("snapshot-00000000000000000001.snap");
+    let bytes = fs::copy(snapshot, cluster.path("state.snap")).unwrap();
+    let manifest = format!(r#"{{"version":1,"cluster":"{id}","slot":0,"bytes":{bytes}}}"#);
+    fs::write(cluster.path("backup.json"), manifest).unwrap();
+    cluster.run("restore . --nodes ADDRESS --dir new").assert_error(74, &["decodes as"]);
+    assert!(!cluster.path("new").exists());
 }
