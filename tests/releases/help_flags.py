@@ -57,7 +57,7 @@ def spellings(program: Path, command: str, head: str, entry: str) -> list[str]:
 
 def values_of(program: Path, before: str, entry: str) -> list[str]:
     """The values that the program lists when it refuses another one, or else a sample value."""
-    if "<HOST:PORT" in entry:
+    if ":PORT" in entry:
         return ["127.0.0.1:1"]
     refusal = run(program, f"{before} ? --help").stderr
     if listed := re.search(r"\[possible values: ([^]]*)]", refusal):

@@ -10,8 +10,8 @@ pub const FIRST: &str = "24bdc03";
 
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[
-    (FIRST, "a45e8d0a3ec805e2b8c5e3ff168668efec0a664570ddbc8d94eb9e0b6d99a934"),
-    ("056cc99", "87f4d92566d2bc56170e33b06661379e927a7b85863049a163e626caaa5cac0c"),
+    (FIRST, "08f420dc5418e4f8fcffc0876008892c134d6e46949e9b3cbba059f759bf032a"),
+    ("056cc99", "432e4c686e2c1764e4d0096e4eaf73738dc143ad370592158dc090c6360b2df2"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.
