@@ -42,6 +42,8 @@ fn locks_queues_and_tokens_are_kept() {
 fn chat_rooms_are_kept() {
     for release in releases() {
         let cluster = assert_opens(release, "chat", "rooms");
+        // `verify --all-nodes` connects only to the addresses in the membership.
+        cluster.move_members();
         assert_same_fields(&cluster, &sample(release, "chat/reports.jsonl"));
     }
 }

@@ -74,6 +74,14 @@ impl SampleCluster {
         }
     }
 
+    /// Replaces the recorded addresses in the membership by those in the cluster file.
+    pub fn move_members(&self) {
+        for (node, address) in self.file().nodes {
+            let line = format!("members move {} {address} --identity admin --timeout 60s", node.0);
+            self.run(&line).assert_ok();
+        }
+    }
+
     /// Runs a command. The word `ADDRESS` becomes a free address.
     pub fn run(&self, line: &str) -> CommandOutput {
         run_command(self.command(line))
