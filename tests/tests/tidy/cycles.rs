@@ -25,7 +25,9 @@ fn imports_of_core() -> BTreeMap<String, BTreeSet<String>> {
     for path in files.iter().filter(|path| !path.ends_with("lib.rs")) {
         let (name, text) = (module(path), fs::read_to_string(path).unwrap());
         let text = text.split("#[cfg(test)]").next().unwrap();
-        let text = text.lines().map(code).collect::<Vec<_>>().join(" ");
+        // The re-export of the old names of a module is no use of them.
+        let lines = text.lines().filter(|line| !line.starts_with("pub use crate::compat::in_"));
+        let text = lines.map(code).collect::<Vec<_>>().join(" ");
         let parent = name.rsplit_once("::").map_or("", |(parent, _)| parent);
         // A path is absolute, or relative to the module, which may be a child module.
         let absolute = |path: &str| match path.split_once("::") {
