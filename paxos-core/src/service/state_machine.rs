@@ -103,8 +103,8 @@ use crate::service::events::{Event, Position};
 /// ```
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The name of the service, for example `counter`. A cluster runs one service, and refuses the
-    /// nodes and clients of any other.
-    const NAME: &'static str;
+    /// nodes and clients of any other. Default: `service`, which does not distinguish two services.
+    const NAME: &'static str = "service";
 
     /// The version of the service, from 1. A program with a higher version also does what all lower
     /// versions do; see [*Changing a service*](#changing-a-service).
@@ -132,23 +132,26 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     fn query(&self, query: Self::Query) -> Self::Answer;
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.
+    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn next_deadline(&self) -> Option<Time> {
-        None
+        self.due()
     }
 
     /// Called when replicated time has reached [`next_deadline`](Self::next_deadline), before the
     /// commands of the batch that advanced the time. If the call moves the deadline forward and the
     /// new one has passed too, `on_timer` is called again. A deadline that stays in the past causes
     /// one call per batch. Default: does nothing.
+    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        let _ = context;
+        self.wake(context);
     }
 
     /// Called when a client's session has ended: the client closed it, it expired, or it made room
     /// for another one. The place to release what the session holds, such as locks. Default: does
     /// nothing.
+    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
-        let _ = (context, session);
+        self.ended(context, session);
     }
 
     /// Called for the first batch, and when another leader stamped the previous batch. The clocks
@@ -156,7 +159,32 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// extend its deadlines (Burrows, *The Chubby lock service*, OSDI 2006, section 2.9). Between
     /// two calls, the clock of one leader advances replicated time. A late batch of an earlier
     /// leader causes two calls: one for it and one for the batch after it. Default: does nothing.
+    #[allow(deprecated, reason = "a service may implement the old hook")]
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
+        self.led(context);
+    }
+
+    /// The old name of [`next_deadline`](Self::next_deadline), whose default calls it.
+    #[deprecated(note = "use `next_deadline`")]
+    fn due(&self) -> Option<Time> {
+        None
+    }
+
+    /// The old name of [`on_timer`](Self::on_timer), whose default calls it.
+    #[deprecated(note = "use `on_timer`")]
+    fn wake(&mut self, context: &mut Context<'_>) {
+        let _ = context;
+    }
+
+    /// The old name of [`on_session_end`](Self::on_session_end), whose default calls it.
+    #[deprecated(note = "use `on_session_end`")]
+    fn ended(&mut self, context: &mut Context<'_>, session: SessionId) {
+        let _ = (context, session);
+    }
+
+    /// The old name of [`on_leader_change`](Self::on_leader_change), whose default calls it.
+    #[deprecated(note = "use `on_leader_change`")]
+    fn led(&mut self, context: &mut Context<'_>) {
         let _ = context;
     }
 
