@@ -74,6 +74,7 @@ mod apply;
 pub mod bootstrap;
 pub mod clock;
 pub mod cluster_file;
+mod compat;
 mod environment;
 mod failure;
 pub mod gateway;
@@ -117,3 +118,6 @@ pub use paxos_core::{
 };
 pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
 pub use settings::NodeSettings;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -93,6 +93,7 @@
 //! `ids`, `value`, `message`, `effect`, `quorums`, `roles/acceptor`, `roles/proposer`,
 //! `roles/learner`. Paragraphs that begin with "Invariant:" state the rules that safety depends on.
 
+mod compat;
 pub mod duration;
 pub mod effect;
 mod extension;
@@ -150,3 +151,6 @@ pub use status::Status;
 pub use upgrader::Upgrader;
 pub use value::{Batch, Proposal, Value};
 pub use version::{FrameworkVersion, Versioned};
+
+#[doc(hidden)]
+pub use compat::*;

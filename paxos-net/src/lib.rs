@@ -62,6 +62,7 @@ pub mod client;
 mod clients;
 mod close;
 pub mod codec;
+mod compat;
 pub mod counts;
 pub mod credentials;
 pub mod dial;
@@ -94,3 +95,6 @@ pub use limits::Limits;
 pub use link::{AddressSource, Link, Links};
 pub use network::{Entropy, Network, Sockets};
 pub use service::{Caller, Replies, Service};
+
+#[doc(hidden)]
+pub use compat::*;

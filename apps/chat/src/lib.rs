@@ -14,6 +14,7 @@
 
 pub mod client;
 pub mod comparison;
+mod compat;
 pub mod cursor;
 pub mod follower;
 mod legacy;
@@ -25,3 +26,6 @@ pub mod room;
 pub use machine::{Answer, Chat, ChatError, ChatEvent, Command, MessageIds, Query};
 pub use message::{ChatMessage, Line};
 pub use room::{RoomPage, Span};
+
+#[doc(hidden)]
+pub use compat::*;

@@ -22,6 +22,7 @@ pub mod backup;
 pub mod certs;
 pub mod children;
 pub mod commands;
+mod compat;
 pub mod dash;
 pub mod demo;
 pub mod doctor;
@@ -44,6 +45,9 @@ pub mod stderr;
 pub mod timeline;
 pub mod timestamp;
 pub mod versions;
+
+#[doc(hidden)]
+pub use compat::*;
 
 /// glibc's allocator is slow when one thread frees memory that another one allocated. A node does
 /// this with every command.

@@ -6,8 +6,12 @@
 //! | [`machine`] | the state machine: commands, queries and replies |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod compat;
 mod legacy;
 mod load_test;
 pub mod machine;
 
 pub use machine::{Answer, Command, CounterError, Counters, Query};
+
+#[doc(hidden)]
+pub use compat::*;

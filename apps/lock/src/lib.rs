@@ -15,6 +15,7 @@
 
 pub mod client;
 pub mod client_info;
+mod compat;
 pub mod error;
 pub mod event;
 mod legacy;
@@ -33,3 +34,6 @@ pub use locks::{IfHeld, LockMode, LockState};
 pub use machine::{Answer, Command, Done, LockService, Query};
 pub use session_times::{LockSession, SessionTimes, Token};
 pub use starts::Period;
+
+#[doc(hidden)]
+pub use compat::*;
