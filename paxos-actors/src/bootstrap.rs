@@ -25,6 +25,9 @@ use crate::log::{
     SNAPSHOTS, SnapshotError, SnapshotOptions, Snapshots,
 };
 
+#[doc(hidden)]
+pub use crate::compat::in_bootstrap::*;
+
 /// The name of the cluster file in its folder.
 pub const CLUSTER_FILE: &str = "cluster.toml";
 

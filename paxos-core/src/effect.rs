@@ -15,6 +15,9 @@ use crate::routing::{Envelope, Message};
 use crate::status::Status;
 use crate::value::Value;
 
+#[doc(hidden)]
+pub use crate::compat::in_effect::*;
+
 /// A role as its driver sees it: it takes inputs, returns effects and has one deadline.
 ///
 /// **The rules for a driver:**

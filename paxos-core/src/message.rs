@@ -3,10 +3,15 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Manifest, Slot, Time};
+use crate::ids::{Ballot, Slot, Time};
 use crate::payload;
 use crate::record::Synced;
 use crate::value::Value;
+
+#[doc(hidden)]
+pub use crate::compat::in_message::*;
+#[doc(hidden)]
+pub use crate::ids::Manifest;
 
 /// Messages to an acceptor. The proposer repeats all of them after a timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

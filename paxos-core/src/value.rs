@@ -6,8 +6,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Ballot, Time};
-use crate::membership::Reconfigure;
-use crate::payload;
+
+#[doc(hidden)]
+pub use crate::membership::Reconfigure;
+#[doc(hidden)]
+pub use crate::payload;
 
 /// The value of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

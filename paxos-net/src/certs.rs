@@ -9,6 +9,9 @@ use thiserror::Error;
 
 use crate::credentials::{self, Serial};
 
+#[doc(hidden)]
+pub use crate::compat::in_certs::*;
+
 /// The certificate in a folder written by [`Leaf::save`].
 pub const CERTIFICATE_FILE: &str = "cert.pem";
 /// The former certificates with the same key, newest first. Only folders with a renewed certificate

@@ -17,6 +17,9 @@ use crate::credentials::CertificateReport;
 
 pub use crate::unavailable::Unavailable;
 
+#[doc(hidden)]
+pub use crate::compat::in_protocol::*;
+
 /// The highest version of the network protocol that this crate implements. A connection uses the
 /// lower version of its two ends: see [`FrameworkVersion::negotiate`].
 pub const VERSION: u32 = FrameworkVersion::LATEST.protocol();

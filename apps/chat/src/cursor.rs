@@ -8,6 +8,9 @@ use thiserror::Error;
 use crate::message::ChatMessage;
 use crate::room::{PAGE_MESSAGES_MAX, RoomPage, Span};
 
+#[doc(hidden)]
+pub use crate::compat::in_cursor::*;
+
 /// What a follower receives from a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoomUpdate {

@@ -13,6 +13,9 @@ use crate::cursor::{Cursor, OutOfOrder, RoomUpdate};
 use crate::machine::{Chat, ChatEvent, topic};
 use crate::room::{RoomPage, Span};
 
+#[doc(hidden)]
+pub use crate::compat::in_follower::*;
+
 /// After this time without an event, the follower reads from the node to check that it still works.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -10,6 +10,9 @@ use thiserror::Error;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{Digest, Room, RoomPage, Span};
 
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+
 /// Maximum length of the name of a room, in bytes.
 pub const NAME_MAX: usize = 64;
 

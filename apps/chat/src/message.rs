@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::AUTHOR_MAX;
 
+#[doc(hidden)]
+pub use crate::compat::in_message::*;
+
 /// Maximum length of the text of a message, in bytes.
 pub const TEXT_MAX: usize = 4096;
 

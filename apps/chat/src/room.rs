@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::{CHAIN_BEGINS, ChatMessage, Line, chained};
 
+#[doc(hidden)]
+pub use crate::compat::in_room::*;
+
 /// Maximum number of messages in a room. Beyond it, the oldest ones are deleted.
 pub const ROOM_MESSAGES_MAX: usize = 100_000;
 

@@ -24,6 +24,9 @@ use crate::options::Common;
 use crate::output::Output;
 use crate::snapshot::save;
 
+#[doc(hidden)]
+pub use crate::compat::in_backup::*;
+
 /// The file in a backup that contains the state, as a snapshot.
 const STATE: &str = "state.snap";
 

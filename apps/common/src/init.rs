@@ -12,6 +12,9 @@ use serde::Serialize;
 use crate::exit::Exit;
 use crate::output::Output;
 
+#[doc(hidden)]
+pub use crate::compat::in_init::*;
+
 /// The arguments of `init`.
 #[derive(Args, Debug)]
 pub struct InitCommand {

@@ -13,6 +13,9 @@ use crate::options::Common;
 use crate::output::Output;
 use crate::timestamp::rfc3339;
 
+#[doc(hidden)]
+pub use crate::compat::in_leader::*;
+
 const SHOW_EXAMPLES: &str = "\
 Examples:
   {app} leader show

@@ -13,6 +13,9 @@ use crate::exit::Exit;
 use crate::options::NodeOptions;
 use crate::output::Output;
 
+#[doc(hidden)]
+pub use crate::compat::in_log::*;
+
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   {app} log verify --node 1

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use paxos_actors::http::WithSource;
-use paxos_actors::{CLUSTER_FILE, ClusterFile, NodeConfig, StartError};
+use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError, ReadSource};
 use paxos_net::credentials::Credentials;
@@ -19,6 +19,11 @@ use serde::Serialize;
 use crate::app::block_on;
 use crate::exit::{Exit, Fault};
 use crate::output::Output;
+
+#[doc(hidden)]
+pub use crate::compat::in_options::*;
+#[doc(hidden)]
+pub use paxos_actors::CLUSTER_FILE;
 
 /// The folder of the client certificate, beside the cluster file.
 pub const CLIENT_FOLDER: &str = "client";

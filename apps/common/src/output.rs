@@ -9,6 +9,9 @@ use serde::Serialize;
 
 use crate::stderr;
 
+#[doc(hidden)]
+pub use crate::compat::in_output::*;
+
 /// The format of results, and how much is logged to stderr.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Output {

@@ -25,6 +25,9 @@ use crate::options::NodeOptions;
 use crate::signals::{Signals, stdin_closed};
 use crate::stderr;
 
+#[doc(hidden)]
+pub use crate::compat::in_serve::*;
+
 /// Time limit for an orderly shutdown. Acknowledged commands are on disk already, so a node that is
 /// abandoned after this time loses nothing.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);

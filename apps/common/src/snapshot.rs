@@ -17,6 +17,9 @@ use crate::exit::{Exit, Fault};
 use crate::options::{Common, NodeOptions};
 use crate::output::Output;
 
+#[doc(hidden)]
+pub use crate::compat::in_snapshot::*;
+
 /// The interval between two checks whether a node has saved its snapshot.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

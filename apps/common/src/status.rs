@@ -14,6 +14,9 @@ use crate::options::Common;
 use crate::output::Output;
 use crate::versions::ClusterVersions;
 
+#[doc(hidden)]
+pub use crate::compat::in_status::*;
+
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusCommand {

@@ -8,6 +8,9 @@ use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+
 /// Maximum length of a counter name, in bytes.
 pub const NAME_MAX: usize = 256;
 

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::locks::LockMode;
 use crate::session_times::{LockSession, Token};
 
+#[doc(hidden)]
+pub use crate::compat::in_event::*;
+
 /// A change of a lock or of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockEvent {

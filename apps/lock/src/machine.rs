@@ -18,6 +18,9 @@ use crate::session_times::{LockSession, SessionTimes, Token};
 use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
 use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
 
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+
 /// Maximum number of locks or waiting sessions in one answer.
 pub const PAGE_MAX: usize = 256;
 /// Maximum number of holders of a lock in an answer.
@@ -276,6 +279,8 @@ impl StateMachine for LockService {
             }
         }
     }
+
+    crate::compat::old_hooks!();
 
     fn next_deadline(&self) -> Option<Time> {
         self.sessions.next_deadline()

@@ -39,6 +39,9 @@ use crate::peers::Peers;
 use crate::router::{LogCapacity, SharedRouter};
 use crate::watches::{refuse, send_replies};
 
+#[doc(hidden)]
+pub use crate::compat::in_gateway::*;
+
 /// How often the gateway looks for expired requests.
 const TICK: Duration = Duration::from_millis(10);
 

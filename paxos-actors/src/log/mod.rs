@@ -46,3 +46,6 @@ pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };
 pub use writer::{DiskSpace, Log, LogOptions};
+
+#[doc(hidden)]
+pub use crate::compat::in_log::*;

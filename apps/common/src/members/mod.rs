@@ -21,6 +21,9 @@ use crate::exit::{Exit, Fault};
 use crate::options::{Common, one_of, with_client};
 use crate::output::Output;
 
+#[doc(hidden)]
+pub use crate::compat::in_members::*;
+
 const LIST_EXAMPLES: &str = "\
 Examples:
   {app} members list

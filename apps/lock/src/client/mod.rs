@@ -41,6 +41,9 @@ use crate::starts::{Period, StartRequest};
 
 pub use self::guard::{Guard, Loss};
 
+#[doc(hidden)]
+pub use crate::compat::in_client::*;
+
 /// Pause before the next attempt after a temporary failure.
 const PAUSE: Duration = Duration::from_millis(50);
 
