@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::migrated::MigratedBatch;
-use crate::version::{FrameworkVersion, Versioned};
+use crate::version::{FrameworkVersion, VersionEnvelope};
 
 /// A message between nodes. A link drops it if the peer does not support it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -61,13 +61,13 @@ impl ExtendedEntry {
 
     /// The bytes for a batch.
     pub fn encode(&self) -> Bytes {
-        let bytes = postcard::to_stdvec(&Versioned::new(self.since(), self));
+        let bytes = postcard::to_stdvec(&VersionEnvelope::new(self.since(), self));
         bytes.expect("plain data always encodes").into()
     }
 
     /// Decodes the bytes of a batch; `None` if they are no entry that this program supports.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let Versioned { version, body } = Versioned::split(bytes)?;
+        let VersionEnvelope { version, body } = VersionEnvelope::split(bytes)?;
         let (entry, rest) = postcard::take_from_bytes::<Self>(body).ok()?;
         let is_supported = version <= FrameworkVersion::LATEST && version == entry.since();
         (is_supported && rest.is_empty()).then_some(entry)

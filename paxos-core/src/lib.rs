@@ -150,7 +150,7 @@ pub use service::state_machine::{Context, RestoreError, StateMachine};
 pub use status::Status;
 pub use upgrader::Upgrader;
 pub use value::{Batch, Proposal, Value};
-pub use version::{FrameworkVersion, Versioned};
+pub use version::{FrameworkVersion, VersionEnvelope};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -16,7 +16,7 @@ impl FrameworkVersion {
     pub const V0: Self = Self(0);
     /// Release 056cc99. The log of every cluster begins in this version.
     pub const V1: Self = Self(1);
-    /// Release 0.2.0. It adds [`Versioned`].
+    /// Release 0.2.0. It adds [`VersionEnvelope`].
     pub const V2: Self = Self(2);
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V2;
@@ -46,7 +46,7 @@ impl FrameworkVersion {
         Self::supported().filter(|version| version.protocol() <= protocol).last()
     }
 
-    /// Each format has the number 2 in `V0` and `in_v1` in `V1`, and rises with every later version.
+    /// Each format has the number 2 in `V0` and `in_v1` in `V1`, and rises with each version.
     const fn counted_from(self, in_v1: u32) -> u32 {
         match self.0 {
             0 => 2,
@@ -68,7 +68,7 @@ impl fmt::Display for FrameworkVersion {
 /// with a varint, and an envelope begins with 10 bytes that are no varint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Versioned<T> {
+pub struct VersionEnvelope<T> {
     /// The lowest version that can read the body.
     #[serde(serialize_with = "write_header", deserialize_with = "read_header")]
     pub version: FrameworkVersion,
@@ -76,21 +76,21 @@ pub struct Versioned<T> {
     pub body: T,
 }
 
-impl<T> Versioned<T> {
+impl<T> VersionEnvelope<T> {
     /// An envelope with this content.
     pub fn new(version: FrameworkVersion, body: T) -> Self {
-        Versioned { version, body }
+        VersionEnvelope { version, body }
     }
 }
 
-impl<'a> Versioned<&'a [u8]> {
+impl<'a> VersionEnvelope<&'a [u8]> {
     /// Splits binary data into its version and its encoded body; `None` if it is no envelope.
     pub fn split(bytes: &'a [u8]) -> Option<Self> {
         let (version, body) = postcard::take_from_bytes(bytes.strip_prefix(&MARKER)?).ok()?;
-        Some(Versioned { version, body })
+        Some(VersionEnvelope { version, body })
     }
 
-    /// The reverse of [`Versioned::split`].
+    /// The reverse of [`VersionEnvelope::split`].
     pub fn join(&self) -> Vec<u8> {
         let header = postcard::to_stdvec(&(MARKER, self.version));
         [&header.expect("plain data always encodes"), self.body].concat()
@@ -137,15 +137,15 @@ mod tests {
             let version = FrameworkVersion(random.draw() as u32 >> random.below(32));
             let number = random.draw() >> random.below(64);
             let plain = postcard::to_stdvec(&(number, MARKER)).unwrap();
-            assert_eq!(Versioned::split(&plain), None);
+            assert_eq!(VersionEnvelope::split(&plain), None);
 
-            let envelope = Versioned::new(version, (number, MARKER));
+            let envelope = VersionEnvelope::new(version, (number, MARKER));
             let bytes = postcard::to_stdvec(&envelope).unwrap();
             assert!(postcard::from_bytes::<u32>(&bytes).is_err());
             assert!(postcard::from_bytes::<u64>(&bytes).is_err());
             assert_eq!(postcard::from_bytes(&bytes), Ok(envelope));
-            let parts = Versioned::split(&bytes).unwrap();
-            assert_eq!(parts, Versioned::new(version, plain.as_slice()));
+            let parts = VersionEnvelope::split(&bytes).unwrap();
+            assert_eq!(parts, VersionEnvelope::new(version, plain.as_slice()));
             assert_eq!(parts.join(), bytes);
         }
     }

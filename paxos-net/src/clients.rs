@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, NodeId, Versioned};
+use paxos_core::{FrameworkVersion, NodeId, VersionEnvelope};
 use quinn::{Connection, SendStream};
 use serde::Deserialize;
 use tokio::sync::Notify;
@@ -265,7 +265,9 @@ impl ClientConnection {
 
     /// Answers an extended or unknown call. Returns false if the frame is no request at all.
     fn answer_other_call(&self, shared: &Shared, caller: &Caller, frame: &[u8]) -> bool {
-        if let Ok(Versioned { body, .. }) = self.codec.decode::<Versioned<ExtendedFrame>>(frame) {
+        if let Ok(VersionEnvelope { body, .. }) =
+            self.codec.decode::<VersionEnvelope<ExtendedFrame>>(frame)
+        {
             let response = match body.content() {
                 Some(call) => shared.service.extended_call(caller, call),
                 None => ExtendedResponse::Refused(Refused::Unsupported),

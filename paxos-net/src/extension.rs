@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use paxos_core::{FrameworkVersion, NodeId, Versioned};
+use paxos_core::{FrameworkVersion, NodeId, VersionEnvelope};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -119,9 +119,9 @@ pub(crate) struct ExtendedFrame {
 }
 
 impl ExtendedFrame {
-    pub(crate) fn wrap(id: u64, content: &impl Serialize) -> Versioned<Self> {
+    pub(crate) fn wrap(id: u64, content: &impl Serialize) -> VersionEnvelope<Self> {
         let json = serde_json::to_string(content).expect("plain data always encodes");
-        Versioned::new(FrameworkVersion::V2, ExtendedFrame { id, json })
+        VersionEnvelope::new(FrameworkVersion::V2, ExtendedFrame { id, json })
     }
 
     /// `None` if this program does not know the content.

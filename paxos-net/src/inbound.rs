@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, Versioned};
+use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, VersionEnvelope};
 use quinn::{Connection, RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
@@ -172,7 +172,7 @@ impl Inbound {
 
     /// Delivers a frame with an extended message. Returns false for any other frame.
     fn deliver_extended(&self, frame: &[u8]) -> bool {
-        let Ok(envelope) = self.codec.decode::<Versioned<ExtendedMessage>>(frame) else {
+        let Ok(envelope) = self.codec.decode::<VersionEnvelope<ExtendedMessage>>(frame) else {
             return false;
         };
         self.shared.service.extended_message(self.from, envelope.body);

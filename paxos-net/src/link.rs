@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::routing::Lane;
-use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, Slot, Versioned};
+use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, Slot, VersionEnvelope};
 use quinn::{Connection, WriteError};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -127,7 +127,7 @@ impl Link {
         // The lock keeps the message from reaching a later connection with a lower version.
         let up = state.up.lock();
         if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
-            let envelope = Versioned::new(message.since(), message);
+            let envelope = VersionEnvelope::new(message.since(), message);
             state.count(state.control.push(state.codec, &[envelope], PEER_FRAME_MAX).is_ok());
         }
     }

@@ -4,7 +4,7 @@
 
 mod support;
 
-use paxos_core::{FrameworkVersion, NodeId, Synced, Versioned};
+use paxos_core::{FrameworkVersion, NodeId, Synced, VersionEnvelope};
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
     PeerRefusal, Refused, Response, VERSION,
@@ -103,9 +103,9 @@ async fn an_unknown_call_is_unsupported_and_the_connection_continues() {
 async fn an_unknown_extended_call_is_unsupported() {
     let mut client = Program::client(Codec::Binary, VERSION + 1).await;
     client.read::<ClientWelcome>().await;
-    let call = Versioned::new(FrameworkVersion::V2, (7u64, r#""Future""#));
+    let call = VersionEnvelope::new(FrameworkVersion::V2, (7u64, r#""Future""#));
     client.write(&Codec::Binary.encode(&call)).await;
-    let response: Versioned<(u64, String)> = client.read().await;
+    let response: VersionEnvelope<(u64, String)> = client.read().await;
     assert_eq!(response.body, (7, r#"{"Refused":"Unsupported"}"#.to_owned()));
 }
 

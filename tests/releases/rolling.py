@@ -12,6 +12,7 @@ from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, 
 from relay import Relay
 
 NODES = (1, 2, 3)
+IDENTITY = "node-1/data/identity.json"
 # The framework version of 056cc99.
 OLD_FRAMEWORK = 1
 
@@ -26,6 +27,7 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 target = cluster.ports[node["node"]] = free_port()
                 port = int(node["addr"].split(":")[1])
                 relays.enter_context(Relay(port, target, rtt_ms / 2000))
+        old_identity = (cluster.folder / IDENTITY).read_bytes()
         cluster.start(*NODES)
         cluster.await_caught_up()
         with long_lived_client(cluster), one_client_per_increment(cluster):
@@ -36,6 +38,7 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
             restart(cluster, 3, new, new)
             await_new_framework(cluster, new)
             await_increments(cluster)
+        require_old_node_stops_at_switch(cluster, new, old_identity)
         operate_with_old_program(cluster, new, folder / "restored")
         require_old_node_refuses(cluster, new)
 
@@ -133,6 +136,14 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
         return [member["node"] for member in cluster.json(f"members list {PATIENT}")["members"]]
 
     cluster.run(f"members add ADDRESS {ADMIN}")
+    cluster.start(4)
+
+    def reports_refusal() -> bool:
+        check = cluster.attempt("status --check", new)
+        return check.returncode == 1 and "refuses node 4" in check.stdout
+
+    until("`status --check` fails for the added node with the old program", reports_refusal)
+    cluster.stop(4)
     cluster.start(4, program=new)
     require(members() == [*NODES, 4], "node 4 is not a member")
     require(cluster.run(f"get hits --via 4 {PATIENT}") == value, "node 4 has another value")
@@ -144,6 +155,20 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
     cluster.run(f"backup backup {ADMIN}")
     answers = ask_restored(new, cluster.folder / "backup", restored, ["list"])
     require_same(ask(cluster, ["list"]), answers)
+
+
+def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identity: bytes) -> None:
+    """As after a crash between the slot of the switch and the new format number."""
+    cluster.await_caught_up()
+    cluster.stop(1)
+    (cluster.folder / IDENTITY).write_bytes(old_identity)
+    refusal = cluster.attempt(cluster.serve_line(1))
+    # A snapshot may cover the switch already.
+    reasons = ("cannot apply slot", "the newest snapshot cannot be used")
+    stops = refusal.returncode and any(reason in refusal.stderr for reason in reasons)
+    require(stops, f"an old node passes the switch: {refusal.stderr}")
+    cluster.start(1, program=new)
+    await_health(cluster, new)
 
 
 def require_old_node_refuses(cluster: Deployment, new: Path) -> None:

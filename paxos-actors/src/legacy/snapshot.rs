@@ -7,7 +7,7 @@ use paxos_core::migrated::StoredPart;
 use paxos_core::service::keyed_replies::KeyedReplies;
 use paxos_core::{
     Ballot, FrameworkVersion, Membership, RestoreError, SessionId, Slot, StateMachine, Time,
-    Versioned,
+    VersionEnvelope,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,8 @@ pub(super) fn convert<'a>(
     state: &'a [u8],
     service: &MigratedService,
 ) -> Result<Cow<'a, [u8]>, RestoreError> {
-    let Some(Versioned { version: FrameworkVersion::V0, body, .. }) = Versioned::split(state)
+    let Some(VersionEnvelope { version: FrameworkVersion::V0, body, .. }) =
+        VersionEnvelope::split(state)
     else {
         return Ok(Cow::Borrowed(state));
     };

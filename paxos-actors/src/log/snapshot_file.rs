@@ -1,6 +1,6 @@
 //! The file of a snapshot: its name, its header and its checksum.
 
-use paxos_core::{ClusterId, FrameworkVersion, Manifest, Slot, Versioned};
+use paxos_core::{ClusterId, FrameworkVersion, Manifest, Slot, VersionEnvelope};
 
 /// The size of the header in bytes: magic number and version, slot, length of the state, checksum.
 pub(super) const HEADER: usize = 32;
@@ -69,7 +69,7 @@ pub(super) fn other_release(header: &[u8]) -> Option<&'static str> {
 }
 
 pub(super) fn check_version(state: &[u8]) -> Result<(), &'static str> {
-    match Versioned::split(state) {
+    match VersionEnvelope::split(state) {
         Some(envelope) if envelope.version > FrameworkVersion::LATEST => Err(NEWER_RELEASE),
         _ => Ok(()),
     }

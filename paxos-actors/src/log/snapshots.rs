@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use paxos_core::{
-    ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions, Versioned,
+    ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions, VersionEnvelope,
 };
 use serde::Deserialize;
 use thiserror::Error;
@@ -228,7 +228,7 @@ impl Snapshots {
     }
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the
-    /// state. A state of release 24bdc03 comes in a [`Versioned`] envelope, and
+    /// state. A state of release 24bdc03 comes in a [`VersionEnvelope`] envelope, and
     /// [`init_from`](crate::init_from) converts it.
     ///
     /// # Errors
@@ -240,7 +240,7 @@ impl Snapshots {
         let (header, state) = bytes.split_at(bytes.len().min(HEADER));
         if let Some(manifest) = manifest_with(MAGIC_V0, header) {
             check_content(cluster, &manifest, header, state)?;
-            return Ok((manifest.end, Versioned::new(FrameworkVersion::V0, state).join()));
+            return Ok((manifest.end, VersionEnvelope::new(FrameworkVersion::V0, state).join()));
         }
         let trouble = other_release(header).unwrap_or("it does not begin like a snapshot");
         let manifest = manifest_of(header).ok_or(trouble)?;

@@ -7,7 +7,7 @@ use paxos_actors::log::{self, Directory};
 use paxos_actors::{
     Environment, InitOptions, Node, NodeConfig, NodeId, NodeSettings, StartError, init,
 };
-use paxos_core::{FrameworkVersion, Versioned};
+use paxos_core::{FrameworkVersion, VersionEnvelope};
 use paxos_net::{Client, ClientError, NodeDetails};
 
 use crate::service::{Old as Sum, OldCommand::Add};
@@ -41,7 +41,7 @@ async fn snapshot_version(node: &Node<Sum>, admin: &Client) -> FrameworkVersion 
     .await;
     let (_, file) = answered(async || admin.snapshot_chunk(NodeId(1), None, 0).await).await;
     assert!(file.starts_with(b"paxsnap\x04"), "`backup` of release 056cc99 checks this header");
-    Versioned::split(&file[32..]).map_or(FrameworkVersion::V1, |envelope| envelope.version)
+    VersionEnvelope::split(&file[32..]).map_or(FrameworkVersion::V1, |envelope| envelope.version)
 }
 
 #[actix_rt::test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{ClusterId, NodeId, Slot, Versioned};
+use paxos_core::{ClusterId, NodeId, Slot, VersionEnvelope};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
 use thiserror::Error;
@@ -335,10 +335,12 @@ impl QuicConnection {
                 for frame in frames {
                     match self.codec.decode::<ClientResponse>(&frame) {
                         Ok(response) => self.calls.complete(response),
-                        Err(error) => match self.codec.decode::<Versioned<ExtendedFrame>>(&frame) {
-                            Ok(envelope) => self.calls.complete_extended(envelope.body),
-                            Err(_) => return error.to_string(),
-                        },
+                        Err(error) => {
+                            match self.codec.decode::<VersionEnvelope<ExtendedFrame>>(&frame) {
+                                Ok(envelope) => self.calls.complete_extended(envelope.body),
+                                Err(_) => return error.to_string(),
+                            }
+                        }
                     }
                 }
             }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use chat::Chat;
+use chat::{Chat, ChatError};
 use counter::{CounterError, Counters};
-use lock::{Command, LockService, LockSession, SessionTimes};
+use lock::{Command, LockService, LockServiceError, LockSession, SessionTimes, Token};
 use paxos_actors::log::Snapshots;
 use paxos_actors::{Migration, MigrationError, NodeConfig};
-use paxos_core::migrated::{MigratedBatch, MigratedOperation};
+use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart};
 use paxos_core::{
     Ballot, Batch, Configurations, Context, ExtendedEntry, Membership, NodeId, Record, Recovered,
     Replica, SessionId, Slot, StateMachine, Time, Value,
@@ -20,7 +20,7 @@ use crate::samples::FIRST;
 
 const WITNESS: NodeId = NodeId(4);
 
-/// A service of a user. It keeps the types of release 24bdc03, so it needs no conversion of its own.
+/// A service of a user. It keeps the types of release 24bdc03, so it needs no conversion.
 #[derive(Default, Serialize, Deserialize)]
 struct Tally(BTreeMap<String, u64>);
 
@@ -172,4 +172,18 @@ fn migrated_batches_follow_the_old_rules() {
     let rejected = (0, first_command(1, None));
     let operations = vec![open(0), open(1), open(1), rejected, open(1), open_lock_session];
     assert!(has_lock_session(operations), "a rejected command uses its session, not its number");
+}
+
+#[test]
+fn stored_errors_get_their_new_numbers() {
+    fn reply<S: StateMachine>(old: &[u8]) -> S::Reply {
+        postcard::from_bytes(&S::migrate(StoredPart::Reply, old).unwrap()).unwrap()
+    }
+    let not_holder = LockServiceError::NotHolder { name: "a".to_owned(), token: Token(5) };
+    assert_eq!(reply::<LockService>(&[1, 2, 1, b'a', 5]), Err(not_holder));
+    assert_eq!(reply::<LockService>(&[1, 3]), Err(LockServiceError::BadName));
+    assert_eq!(reply::<LockService>(&[1, 8]), Err(LockServiceError::TooManyNames));
+    assert_eq!(reply::<Chat>(&[1, 0, 1]), Err(ChatError::NameCharacters));
+    assert_eq!(reply::<Chat>(&[1, 1, 0, 0]), Err(ChatError::TextLength { bytes: 0 }));
+    assert_eq!(reply::<Chat>(&[1, 3]), Err(ChatError::TooMany));
 }

@@ -46,7 +46,9 @@ impl SampleCluster {
         let cluster = Self::empty(app);
         let recorded = sample(release, app);
         let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(recorded.join("data.tar.gz")).current_dir(cluster.folder.path());
+        tar.args(["--no-same-owner", "-xzf"])
+            .arg(recorded.join("data.tar.gz"))
+            .current_dir(cluster.folder.path());
         run_command(tar).assert_ok();
         fs::copy(recorded.join("cluster.toml"), cluster.path("cluster.toml")).unwrap();
         cluster

@@ -10,8 +10,8 @@ pub const FIRST: &str = "24bdc03";
 
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[
-    (FIRST, "08f420dc5418e4f8fcffc0876008892c134d6e46949e9b3cbba059f759bf032a"),
-    ("056cc99", "432e4c686e2c1764e4d0096e4eaf73738dc143ad370592158dc090c6360b2df2"),
+    (FIRST, "e7b6924a2e014012aaa8f647bc0072312457d65c4268cff1db59d4eb99321570"),
+    ("056cc99", "99f18b0e428b76a1e77b96b2536367432162db1c62fa5070adddf905f9ce5a3b"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.

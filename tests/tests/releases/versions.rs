@@ -4,7 +4,7 @@ use std::fs;
 
 use paxos_actors::NodeConfig;
 use paxos_actors::log::{self, Directory, Snapshots};
-use paxos_core::{Configurations, Membership, NodeId, Replica, Slot, Versioned};
+use paxos_core::{Configurations, Membership, NodeId, Replica, Slot, VersionEnvelope};
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
@@ -59,7 +59,7 @@ fn a_format_from_the_future_is_not_called_damaged() {
     };
     let id = cluster.file().cluster;
     let folder = cluster.path("node-1/data/snapshots");
-    let state = Versioned::new(serde_json::from_str("99").unwrap(), &b"future"[..]).join();
+    let state = VersionEnvelope::new(serde_json::from_str("99").unwrap(), &b"future"[..]).join();
     let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
     snapshots.save(Slot(9), &state).unwrap();
     let snapshot = folder.join("snapshot-00000000000000000009.snap");

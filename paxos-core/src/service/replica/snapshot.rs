@@ -11,7 +11,7 @@ use crate::service::batch::encode;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::sessions::Sessions;
 use crate::service::state_machine::RestoreError;
-use crate::version::{FrameworkVersion, Versioned};
+use crate::version::{FrameworkVersion, VersionEnvelope};
 
 /// The name of the service that has written a snapshot, and the version in whose form the state is
 /// encoded.
@@ -57,13 +57,13 @@ impl<'a> Snapshot<'a> {
     pub(super) fn encode(&self, version: FrameworkVersion) -> Bytes {
         match version {
             FrameworkVersion::V1 => encode(self).into(),
-            _ => encode(&Versioned::new(version, self)).into(),
+            _ => encode(&VersionEnvelope::new(version, self)).into(),
         }
     }
 
     pub(super) fn decode(bytes: &'a [u8]) -> Result<(FrameworkVersion, Self), RestoreError> {
-        let Versioned { version, body } =
-            Versioned::split(bytes).unwrap_or(Versioned::new(FrameworkVersion::V1, bytes));
+        let VersionEnvelope { version, body } = VersionEnvelope::split(bytes)
+            .unwrap_or(VersionEnvelope::new(FrameworkVersion::V1, bytes));
         if !FrameworkVersion::supported().any(|supported| supported == version) {
             let release = if version < FrameworkVersion::V1 { "an older" } else { "a newer" };
             let format = version.snapshot_format();

@@ -18,7 +18,7 @@ use paxos_actors::{ClusterFile, InitError, InitOptions, init_from};
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
     Membership, Message, NodeId, Record, Recovered, Replica, Slot, StateMachine, Time, Value,
-    Versioned,
+    VersionEnvelope,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
@@ -63,7 +63,7 @@ pub fn client_frames(input: &[u8]) -> bool {
 pub fn peer_frames(input: &[u8]) -> bool {
     read_frames::<Message>(input, PEER_FRAME_MAX)
         | read_frames::<Relay>(input, PEER_FRAME_MAX)
-        | read_frames::<Versioned<ExtendedMessage>>(input, PEER_FRAME_MAX)
+        | read_frames::<VersionEnvelope<ExtendedMessage>>(input, PEER_FRAME_MAX)
 }
 
 /// The first frames of a connection.
@@ -147,7 +147,7 @@ pub fn old_state(input: &[u8]) -> bool {
 
 /// A cluster without nodes is refused after the conversion, and before any file is written.
 fn convert<S: StateMachine>(state: &[u8]) -> bool {
-    let state = Versioned::new(FrameworkVersion::V0, state).join();
+    let state = VersionEnvelope::new(FrameworkVersion::V0, state).join();
     matches!(init_from::<S>(&InitOptions::default(), &state), Err(InitError::Addresses(_)))
 }
 

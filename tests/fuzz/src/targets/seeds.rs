@@ -14,7 +14,8 @@ use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     AcceptorMessage, Ballot, Batch, ElectionMessage, ExtendedEntry, ExtendedMessage,
     FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation, Origin, Outcome,
-    ReadLevel, Reconfigure, Record, SessionId, Slot, StateMachine, Synced, Time, Value, Versioned,
+    ReadLevel, Reconfigure, Record, SessionId, Slot, StateMachine, Synced, Time, Value,
+    VersionEnvelope,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{self, PEER_FRAME_MAX};
@@ -99,7 +100,7 @@ fn peer_frames() -> Vec<Vec<u8>> {
             value: Some(reconfigure),
         })),
         frames(&Message::Election(ElectionMessage::Heartbeat(Heartbeat::default()))),
-        frames(&Versioned::new(
+        frames(&VersionEnvelope::new(
             FrameworkVersion::V2,
             ExtendedMessage::AskVersions { round: (1, 2) },
         )),
