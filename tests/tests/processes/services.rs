@@ -1,7 +1,5 @@
 //! A cluster runs one service. Programs of other services are refused by name, and change nothing.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, CommandOutput};

@@ -1,7 +1,5 @@
 //! Tests of clusters with separate roles: witnesses, learners and read replicas.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, Load, RoleLayout, run, until};
 

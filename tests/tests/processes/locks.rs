@@ -1,7 +1,5 @@
 //! Tests of the `lock` program: output, exit codes, and the lifetime of commands.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::io::{PipeReader, PipeWriter, Write, pipe};
 use std::os::unix::fs::symlink;

@@ -1,8 +1,6 @@
 //! Tests of the `chat` program: its output, and that followers see every message exactly once
 //! despite node failures.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use chat::cursor::RoomUpdate;
 use chat::follower::{Follower, FollowerEvent, Start};
 use paxos_tests::processes::output::run_app;

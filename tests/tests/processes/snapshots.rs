@@ -1,8 +1,6 @@
 //! Tests of snapshots with real nodes. The log stays short, a lagging node fetches a snapshot, and
 //! a node refuses a damaged one.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::path::PathBuf;
 

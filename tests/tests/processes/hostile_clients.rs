@@ -1,8 +1,6 @@
 //! Tests with garbage, floods and unauthorized connections. None of it may reach the service or
 //! disturb the cluster.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::net::UdpSocket;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! Certificates for users, their renewal and revocation, and the replacement of the authority.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::path::Path;
 

@@ -1,8 +1,6 @@
 //! Tests that kill real nodes with SIGKILL under load. The service continues while a quorum runs,
 //! and resumes when a quorum is back. Every acknowledged increment counts exactly once.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
 use serde_json::Value;
 

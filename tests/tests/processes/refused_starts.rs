@@ -1,8 +1,6 @@
 //! Tests of nodes and clients that must not start. Each prints the reason and a remedy and returns
 //! the right exit code, and the cluster continues.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs::{self, Permissions};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;

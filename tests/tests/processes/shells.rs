@@ -1,7 +1,5 @@
 //! Client commands in pipes, scripts and long-running jobs.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::process::Command;
 
 use paxos_tests::processes::binary::app;

@@ -1,7 +1,5 @@
 //! Tests of lost answers and repeated requests: each request counts exactly once.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 
 use paxos_core::Rejection;

@@ -1,7 +1,5 @@
 //! Shared locks, locks taken from their holder, and commands that run once per period.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 
 use paxos_tests::processes::binary::app;

@@ -1,8 +1,6 @@
 //! Tests of leadership transfers with real nodes: on request of an admin, and when the leader shuts
 //! down.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use paxos_tests::processes::{Cluster, Load, RoleLayout};
 
 #[test]

@@ -1,7 +1,5 @@
 //! Programs keep working if their output is not read, as after Ctrl-S in a terminal.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::io::{PipeReader, Read, Write};
 
 use paxos_tests::processes::cluster::path_text;

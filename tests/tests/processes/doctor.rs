@@ -1,7 +1,5 @@
 //! `doctor` names the problems that these tests cause.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::net::UdpSocket;
 use std::sync::mpsc::channel;

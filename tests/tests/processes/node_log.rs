@@ -1,7 +1,5 @@
 //! Tests of `log verify` and `log dump`, which check and print the log of a stopped node.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;

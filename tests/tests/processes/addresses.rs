@@ -1,7 +1,5 @@
 //! Machines that get new addresses.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 
 use paxos_tests::processes::cluster::path_text;

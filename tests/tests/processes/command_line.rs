@@ -1,8 +1,6 @@
 //! Tests of the `counter` command line, and of the commands, output formats and exit codes that all
 //! apps share.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,8 +1,6 @@
 //! Tests of snapshots on demand, backups of running clusters, and clusters that are restored from
 //! one.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::path::Path;
 

@@ -1,8 +1,6 @@
 //! Tests of `counter torture`: its last two lines, its history file, and the checker's result for
 //! that history and for damaged ones.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 use std::path::Path;
 

@@ -1,7 +1,5 @@
 //! Tests of membership changes under load, with real nodes and command lines.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::fs;
 
 use paxos_actors::ClusterFile;

@@ -1,0 +1,25 @@
+//! Tests with real processes. They share one program, which is linked once and keeps all test
+//! threads busy.
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod addresses;
+mod backups;
+mod certificates;
+mod chat;
+mod command_line;
+mod doctor;
+mod hostile_clients;
+mod kills;
+mod leadership_transfer;
+mod lock_options;
+mod locks;
+mod members;
+mod node_log;
+mod refused_starts;
+mod requests;
+mod roles;
+mod services;
+mod shells;
+mod snapshots;
+mod torture;
+mod unread_output;
