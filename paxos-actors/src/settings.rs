@@ -45,7 +45,10 @@ impl NodeSettings {
         let path = folder.join(Self::FILE);
         let settings = match read(&path) {
             Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            // A broken link is an error: without its target, an upgrade would not be held.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
+                Ok(Self::default())
+            }
             Err(error) => Err(error.to_string()),
         };
         settings.map_err(|reason| StartError::Settings { path, reason })

@@ -101,3 +101,29 @@ impl Upgrades {
         result
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{ClusterId, Synced};
+
+    use super::*;
+    use crate::log_actor::tests::router;
+
+    #[actix_rt::test]
+    async fn an_old_peer_is_refused_only_after_the_switch() {
+        let hello = Hello {
+            cluster: ClusterId(1),
+            genesis: 1,
+            service_version: 1,
+            node: NodeId(2),
+            incarnation: 1,
+            nonce: 1,
+            synced: Synced::default(),
+            version: 13,
+        };
+        let upgrades = &router().upgrades;
+        assert_eq!(upgrades.check_peer(&hello), Ok(()));
+        upgrades.on_applied(FrameworkVersion::V2);
+        assert_eq!(upgrades.check_peer(&hello), Err(PeerRefusal::Version { ours: 14, theirs: 13 }));
+    }
+}

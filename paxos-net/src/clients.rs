@@ -307,15 +307,10 @@ fn id_of_unknown_call(codec: Codec, frame: &[u8]) -> Option<u64> {
     struct Head {
         id: u64,
     }
-    let head: Head = match codec {
-        Codec::Binary => match postcard::from_bytes::<ClientRequest>(frame) {
-            // serde reports an unknown variant as a custom error.
-            Err(postcard::Error::SerdeDeCustom) => postcard::from_bytes(frame).ok()?,
-            _ => return None,
-        },
-        Codec::Json => serde_json::from_slice(frame).ok()?,
-    };
-    Some(head.id)
+    // serde reports an unknown variant as a custom error.
+    let is_well_formed = codec == Codec::Json
+        || postcard::from_bytes::<ClientRequest>(frame) == Err(postcard::Error::SerdeDeCustom);
+    codec.decode_start::<Head>(frame).filter(|_| is_well_formed).map(|head| head.id)
 }
 
 /// The replacement for a response that does not fit into a frame. A command may have run

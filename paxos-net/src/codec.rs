@@ -80,6 +80,14 @@ impl Codec {
             }
         }
     }
+
+    /// Decodes the first fields of a struct, and ignores the others.
+    pub(crate) fn decode_start<T: DeserializeOwned>(self, bytes: &[u8]) -> Option<T> {
+        match self {
+            Codec::Binary => postcard::from_bytes(bytes).ok(),
+            Codec::Json => serde_json::from_slice(bytes).ok(),
+        }
+    }
 }
 
 impl Protocol {

@@ -72,6 +72,11 @@ pub enum DialError {
     /// The node refused the hello.
     #[error(transparent)]
     Refused(PeerRefusal),
+    /// The node has a protocol that this program does not support.
+    #[error(
+        "the node is too old (protocol {0}): stop all nodes of release 24bdc03 and run `migrate`"
+    )]
+    OldNode(u32),
 }
 
 impl DialError {

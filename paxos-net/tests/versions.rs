@@ -4,7 +4,7 @@
 
 mod support;
 
-use paxos_core::{FrameworkVersion, NodeId, Synced, VersionEnvelope};
+use paxos_core::{ExtendedMessage, FrameworkVersion, NodeId, Synced, VersionEnvelope};
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
     PeerRefusal, Refused, Response, VERSION,
@@ -134,4 +134,41 @@ async fn a_refusal_is_reported_until_the_peer_accepts() {
     *two.verdict.lock() = None;
     until("the link is up", || links.report()[&NodeId(2)].up).await;
     assert!(links.refusals().is_empty());
+}
+
+#[tokio::test]
+async fn a_link_sends_extended_messages_only_to_a_peer_that_supports_them() {
+    for (version, sent) in [(13, 0), (VERSION, 1)] {
+        let world = World::new();
+        let peer = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(2))), "paxos-peer/1");
+        let node = world.endpoint(&Stub::new(1));
+        let link = node.link(NodeId(2), peer.local_addr().unwrap().to_string());
+
+        let connection = peer.accept().await.unwrap().await.unwrap();
+        let (mut send, mut receive) = connection.accept_bi().await.unwrap();
+        let hello = Codec::Binary.decode(&raw::read(&mut receive).await).unwrap();
+        let welcome = HelloAnswer::Welcome { hello: Hello { node: NodeId(2), version, ..hello } };
+        send.write_all(&raw::frame(&Codec::Binary.encode(&welcome))).await.unwrap();
+        until("the link is up", || link.report().up).await;
+
+        link.send_extended(&ExtendedMessage::AskVersions { round: (1, 1) });
+        assert_eq!(link.report().sent, sent, "protocol {version}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_says_that_a_node_of_the_first_release_needs_a_migration() {
+    let world = World::new();
+    let node = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(1))), "paxos-client/1");
+    let mut config = world.client_config(&[]);
+    config.nodes.insert(NodeId(1), node.local_addr().unwrap().to_string());
+    let client = paxos_net::Client::new(config).unwrap();
+    let answer = async {
+        let connection = node.accept().await.unwrap().await.unwrap();
+        let (mut send, _receive) = connection.accept_bi().await.unwrap();
+        send.write_all(&raw::frame(&Codec::Binary.encode(&(2u32, CLUSTER)))).await.unwrap();
+        connection
+    };
+    let (status, _connection) = tokio::join!(client.status(NodeId(1)), answer);
+    assert!(matches!(&status, Err(ClientError::Configuration(why)) if why.contains("migrate")));
 }

@@ -143,6 +143,7 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
         return check.returncode == 1 and "refuses node 4" in check.stdout
 
     until("`status --check` fails for the added node with the old program", reports_refusal)
+    until("the peers refuse it", lambda: "upgrade the older one" in cluster.log("node-4"))
     cluster.stop(4)
     cluster.start(4, program=new)
     require(members() == [*NODES, 4], "node 4 is not a member")

@@ -160,7 +160,7 @@ pub fn table(status: &ClusterStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_net::client::NodeStatus;
+    use paxos_net::protocol::Unavailable;
 
     #[test]
     fn table_is_aligned() {
@@ -174,13 +174,6 @@ mod tests {
         assert_eq!(lines[0], "leader: node 1");
         assert!(lines[1..].iter().all(|line| line.len() == lines[1].len()), "{table}");
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use paxos_net::protocol::Unavailable;
-
-    use super::*;
 
     #[test]
     fn a_node_without_a_quorum_fails_the_check_unless_it_follows_a_leader() {

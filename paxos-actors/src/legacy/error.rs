@@ -70,7 +70,7 @@ pub enum MigrationError {
     Disk(#[from] DiskError),
     /// The new directory could not be formatted.
     #[error(transparent)]
-    Format(#[from] FormatError),
+    Format(FormatError),
     /// The new log could not be written.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -93,5 +93,15 @@ impl MigrationError {
 impl From<OpenError> for MigrationError {
     fn from(error: OpenError) -> Self {
         Self::Node(error.into())
+    }
+}
+
+impl From<FormatError> for MigrationError {
+    fn from(error: FormatError) -> Self {
+        match error {
+            // Its text advises removing "the directory", which could be taken for the old data.
+            FormatError::Disk(error) => Self::Disk(error),
+            error => Self::Format(error),
+        }
     }
 }

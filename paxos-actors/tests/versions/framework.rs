@@ -88,6 +88,8 @@ async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
     let folder = home.path();
     init_in_v1(&InitOptions::new(folder, addresses(1)));
     let settings = folder.join("node-1/settings.toml");
+    std::os::unix::fs::symlink("missing.toml", &settings).unwrap();
+    assert!(matches!(start::<Sum>(folder, 1).await, Err(StartError::Settings { .. })));
     fs::write(&settings, "hold_upgrades = true").unwrap();
     let error = start::<Sum>(folder, 1).await.err().unwrap();
     assert!(matches!(error, StartError::Settings { .. }), "{error}");

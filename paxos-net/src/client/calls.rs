@@ -265,7 +265,9 @@ impl Client {
     pub(super) async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Wire, ClientError> {
         self.inner.nodes.dial(node, deadline).await.map_err(|error| match error {
             DialError::Certificate(reason) => ClientError::Certificate(reason),
-            DialError::Unknown(_) => ClientError::Configuration(error.to_string()),
+            DialError::Unknown(_) | DialError::OldNode(_) => {
+                ClientError::Configuration(error.to_string())
+            }
             DialError::OtherService { runs, wanted } => ClientError::OtherService { runs, wanted },
             error => unreachable(node, error.to_string()),
         })

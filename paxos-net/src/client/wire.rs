@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{ClusterId, NodeId, Slot, VersionEnvelope};
+use paxos_core::{ClusterId, FrameworkVersion, NodeId, Slot, VersionEnvelope};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
 use thiserror::Error;
@@ -194,11 +194,18 @@ async fn handshake(
         return Err(DialError::from_stream(connection, Ended::Lost, address).await);
     }
     match reader.next().await {
-        Ok(frame) => match codec.decode(&frame) {
-            Ok(welcome) => Ok((send, reader, welcome)),
-            Err(error) => Err(DialError::Failed(error.to_string())),
-        },
+        Ok(frame) => Ok((send, reader, decode_welcome(codec, &frame)?)),
         Err(ended) => Err(DialError::from_stream(connection, ended, address).await),
+    }
+}
+
+fn decode_welcome(codec: Codec, frame: &[u8]) -> Result<ClientWelcome, DialError> {
+    // The welcome of every release begins like a hello.
+    match codec.decode_start(frame) {
+        Some(ClientHello { version }) if FrameworkVersion::negotiate(version).is_none() => {
+            Err(DialError::OldNode(version))
+        }
+        _ => codec.decode(frame).map_err(|error| DialError::Failed(error.to_string())),
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use paxos_net::certs::Leaf;
 use paxos_net::identity::server_name;
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream};
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, RecvStream, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -40,6 +40,22 @@ pub async fn dial(
     let name = server_name(CLUSTER, paxos_core::NodeId(1));
     let connection = endpoint.connect_with(config, address, &name).unwrap().await?;
     Ok((endpoint, connection))
+}
+
+/// Listens with the given certificate, and accepts every other side.
+pub fn listen(leaf: &Leaf, alpn: &str) -> Endpoint {
+    let chain = vec![CertificateDer::from_pem_slice(leaf.certificate.as_bytes()).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(leaf.key.as_bytes()).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .unwrap();
+    config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
+    let config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config).unwrap()));
+    Endpoint::server(config, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap()
 }
 
 /// Encodes one frame.

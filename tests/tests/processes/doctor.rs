@@ -35,6 +35,19 @@ fn a_healthy_cluster_has_no_problems() {
 }
 
 #[test]
+fn doctor_names_settings_with_which_no_node_leads() {
+    let mut cluster = Cluster::init();
+    for node in 1..=3 {
+        let settings = cluster.file().with_file_name(format!("node-{node}/settings.toml"));
+        fs::write(settings, "leads = false").unwrap();
+    }
+    for node in 1..=3 {
+        cluster.start(node);
+    }
+    await_problems(&cluster, &["no node can lead", "settings.toml"]);
+}
+
+#[test]
 fn doctor_names_wrong_clocks_slow_disks_and_old_certificates() {
     let mut cluster = Cluster::init();
     cluster.run(&["certs", "renew", "node-1", "--days", "9"]).assert_ok();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
-use paxos_core::{Membership, NodeId};
+use paxos_core::{Membership, NodeId, RoleKind};
 use paxos_net::client::ClientError;
 use paxos_net::protocol::{NodeReport, Unavailable};
 use serde::Serialize;
@@ -83,6 +83,7 @@ pub(super) fn problems_of_cluster(
 ) -> Vec<Problem> {
     let answered = || answers.values().filter_map(|answer| answer.report.as_ref().ok());
     let mut problems = Vec::from_iter(missing_quorum(answered()));
+    problems.extend(membership.and_then(|membership| no_candidate(answers, membership)));
     problems.extend(wrong_clocks(answers));
     problems.extend(old_programs(answered()));
     problems.extend(different_trust(answered()));
@@ -105,6 +106,16 @@ fn missing_quorum<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<P
     let status = reports.map(|report| &report.status).max_by_key(|it| it.reached_weight)?;
     let reach = Unavailable::of(status);
     (reach.reached < reach.needed).then(|| Problem::new(Check::Quorum, None, reach))
+}
+
+/// The problem that the settings keep every voter and learner from leading.
+fn no_candidate(answers: &BTreeMap<NodeId, Answer>, membership: &Membership) -> Option<Problem> {
+    let cannot_lead = |node| {
+        let report = answers.get(&node).and_then(|answer| answer.report.as_ref().ok());
+        report.is_some_and(|report| !report.hosts.contains(&RoleKind::Proposer))
+    };
+    let text = "no node can lead: set `leads = true` in settings.toml of a voter, and restart it";
+    membership.candidates().all(cannot_lead).then(|| Problem::new(Check::Quorum, None, text))
 }
 
 /// Compares the clocks of the nodes and of this machine with the one in the middle.
