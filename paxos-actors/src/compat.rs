@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use paxos_core::{ClusterId, LocalMessage, Manifest};
 
-use crate::clock::{Clock, RuntimeClock};
 use crate::log::{
     ChunkResult, Disk, DiskError, FrameError, Inspection, ReadTimes, SnapshotError, SnapshotReport,
     Snapshots,
 };
+use crate::runtime::clock::{Clock, RuntimeClock};
 use crate::{
     ClientError, ClusterFile, ClusterFileError, ExternalDetector, Failure, InitError, Node, NodeId,
     Position, ReadLevel, StateMachine, TopicFilter, Watcher,

@@ -70,46 +70,29 @@
 //! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod apply;
-pub mod bootstrap;
-pub mod clock;
-pub mod cluster_file;
+mod actors;
 mod compat;
-mod environment;
-mod failure;
+mod config;
 pub mod gateway;
 mod graph;
 pub mod http;
-mod ingress;
 mod legacy;
-mod load;
 pub mod log;
-mod log_actor;
-pub mod messages;
 mod node;
-mod node_sections;
-mod peers;
-mod renewal;
-mod role;
-mod router;
-mod setting_ranges;
-mod settings;
-mod snapshot_store;
-mod start;
-mod timed;
-mod topic_index;
-mod upgrades;
-mod watches;
+mod runtime;
 
+pub use config::cluster_file;
+pub use node::bootstrap;
+pub use runtime::{clock, messages};
+
+pub use actors::log::Writes;
 pub use bootstrap::{
     CLUSTER_FILE, InitError, InitOptions, LEASE_LIMITS, Preset, create_node_folder, init,
     init_from, node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
-pub use environment::{Environment, NodeStep, Observer};
-pub use failure::{Failure, StartError};
+pub use config::settings::NodeSettings;
 pub use legacy::{Migration, MigrationError, MigrationReport};
-pub use log_actor::Writes;
 pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
 pub use paxos_core::migrated;
 pub use paxos_core::{
@@ -117,7 +100,8 @@ pub use paxos_core::{
     StateMachine, Time, TopicFilter,
 };
 pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
-pub use settings::NodeSettings;
+pub use runtime::environment::{Environment, NodeStep, Observer};
+pub use runtime::failure::{Failure, StartError};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -33,11 +33,11 @@ use quorum_log::QuorumLog;
 use request_table::{CommandCheck, GatewayAction};
 pub use request_table::{GatewayOptions, RequestTable};
 
-use crate::failure::Failure;
-use crate::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotInput, WatchRequest};
-use crate::peers::Peers;
-use crate::router::{LogCapacity, SharedRouter};
-use crate::watches::{refuse, send_replies};
+use crate::actors::apply::watches::{refuse, send_replies};
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotInput, WatchRequest};
+use crate::runtime::peers::Peers;
+use crate::runtime::router::{LogCapacity, SharedRouter};
 
 #[doc(hidden)]
 pub use crate::compat::in_gateway::*;

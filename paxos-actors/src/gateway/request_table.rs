@@ -20,8 +20,8 @@ use serde::Deserialize;
 use super::command_queue::{CommandQueue, is_large};
 use super::fair_queue::Connection;
 use super::pending::{Pending, Source, gather};
-use crate::messages::{AppliedBatch, QueryRequest, WatchRequest};
-use crate::router::LogCapacity;
+use crate::runtime::messages::{AppliedBatch, QueryRequest, WatchRequest};
+use crate::runtime::router::LogCapacity;
 use reads::{Freshness, Reads};
 use relays::Relayed;
 

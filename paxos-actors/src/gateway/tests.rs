@@ -18,7 +18,7 @@ use paxos_net::{Caller, Replies};
 
 use super::request_table::{GatewayAction, GatewayOptions, RequestTable};
 use super::{CHANGES_MAX, Source, remember};
-use crate::messages::AppliedBatch;
+use crate::runtime::messages::AppliedBatch;
 
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;

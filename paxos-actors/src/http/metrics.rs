@@ -10,8 +10,8 @@ use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
 use tokio::time::Instant;
 
-use crate::load::Durations;
-use crate::router::SharedRouter;
+use crate::runtime::load::Durations;
+use crate::runtime::router::SharedRouter;
 
 /// The upper limits of the buckets of all histograms, in seconds.
 const BUCKETS: [f64; 16] = [

@@ -65,8 +65,8 @@ pub use error::HttpError;
 pub use events::ServerEvent;
 pub use json::{JsonBody, Versioned, WithSource, answer, answer_from};
 
-use crate::failure::StartError;
-use crate::router::SharedRouter;
+use crate::runtime::failure::StartError;
+use crate::runtime::router::SharedRouter;
 use access::Access;
 use live::LiveStatus;
 use metrics::Metrics;

@@ -10,14 +10,15 @@ use super::error::MigrationError;
 use super::exchange::{Exchange, failed};
 use super::records::{self, ValueConverter};
 use super::service::MigratedService;
-use super::{cluster_file, identity, snapshot};
-use crate::bootstrap::DATA;
-use crate::failure::StartError;
+use super::{identity, snapshot};
+use crate::config::old_keys;
 use crate::log::{
     self, DataIdentity, Directory, DirectoryLock, Disk, DiskOperation, FormatHeader, IDENTITY,
     Inspection, Log, LogOptions, OpenError, SNAPSHOTS, SnapshotError, SnapshotReport, Snapshots,
 };
 use crate::node::NodeConfig;
+use crate::node::bootstrap::DATA;
+use crate::runtime::failure::StartError;
 
 /// The records of this many bytes of an old segment are appended and synced together.
 const GROUP_BYTES: u64 = 1 << 20;
@@ -125,7 +126,7 @@ impl Migration {
     fn leads(&self) -> Result<bool, MigrationError> {
         let path = &self.cluster_file;
         let text = fs::read_to_string(path).map_err(failed(DiskOperation::Read, path))?;
-        Ok(!cluster_file::read_replicas(&text).contains(&self.node))
+        Ok(!old_keys::read_replicas(&text).contains(&self.node))
     }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! The old layouts use today's types where the encoding is the same. Those encodings are frozen.
 
-pub(crate) mod cluster_file;
 mod error;
 mod exchange;
 mod identity;

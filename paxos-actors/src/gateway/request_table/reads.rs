@@ -11,7 +11,7 @@ use paxos_net::protocol::{
 use super::relays::{RELAY_RETRY_DELAY, RELAY_TIMEOUT};
 use super::{GatewayAction, RequestTable};
 use crate::gateway::pending::{Pending, Source};
-use crate::messages::QueryRequest;
+use crate::runtime::messages::QueryRequest;
 
 /// Minimum time between two questions to the leader about its latest slot. They are asked while
 /// stale reads arrive.

@@ -7,7 +7,7 @@ use std::path::Path;
 use paxos_core::NodeId;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TomlError, value};
 
-use crate::cluster_file::{ClusterFile, ClusterFileError};
+use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 
 impl ClusterFile {
     /// Adds a node to a cluster file, and removes outdated ones. The file is replaced atomically.

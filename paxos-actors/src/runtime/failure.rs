@@ -8,7 +8,7 @@ use paxos_net::protocol::PeerRefusal;
 use paxos_net::{BindError, CredentialsError};
 use thiserror::Error;
 
-use crate::cluster_file::ClusterFileError;
+use crate::config::cluster_file::ClusterFileError;
 use crate::log::{LockError, LogError, OpenError, SnapshotError};
 
 /// Why a node did not start.

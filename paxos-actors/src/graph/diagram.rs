@@ -6,7 +6,7 @@ use std::path::Path;
 use paxos_core::{HostedRoles, Membership, NodeId, format_duration};
 use paxos_net::Codec;
 
-use crate::cluster_file::ClusterFile;
+use crate::config::cluster_file::ClusterFile;
 
 /// Draws the actors that a node runs, and lists the configuration that it uses.
 pub fn draw(

@@ -1,6 +1,10 @@
 //! The apply actor passes chosen values to the service's state machine. It has its own thread, so
 //! that a slow service does not delay the roles.
 
+pub(crate) mod timed;
+mod topic_index;
+pub(crate) mod watches;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,12 +15,14 @@ use paxos_core::{
     Undecodable, Value,
 };
 
-use crate::environment::NodeStep;
-use crate::failure::Failure;
-use crate::messages::{AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput};
-use crate::router::SharedRouter;
-use crate::snapshot_store::{self, FetchedStates};
-use crate::watches::{Watches, send_replies};
+use crate::actors::apply::watches::{Watches, send_replies};
+use crate::actors::snapshot_store::{self, FetchedStates};
+use crate::runtime::environment::NodeStep;
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::{
+    AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput,
+};
+use crate::runtime::router::SharedRouter;
 
 /// How often expired queries and watchers are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);

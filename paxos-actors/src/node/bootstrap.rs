@@ -17,7 +17,7 @@ use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Identity, IdentityRole};
 use thiserror::Error;
 
-use crate::cluster_file::{ClusterFile, ClusterFileError};
+use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::gateway::GatewayOptions;
 use crate::legacy;
 use crate::log::{

@@ -8,14 +8,14 @@ use paxos_core::{
 };
 use paxos_net::{Credentials, Network};
 
-use crate::bootstrap::DATA;
-use crate::clock::Clock;
-use crate::failure::StartError;
+use crate::actors::log::Writes;
 use crate::log::{
     Directory, DirectoryLock, Disk, Inspection, LockError, OpenError, SNAPSHOTS, SnapshotError,
     SnapshotReport, Snapshots,
 };
-use crate::log_actor::Writes;
+use crate::node::bootstrap::DATA;
+use crate::runtime::clock::Clock;
+use crate::runtime::failure::StartError;
 
 /// Credentials, disk, clock and network. [`Environment::of_folder`] uses the real ones. With
 /// others, the same node runs in virtual time.

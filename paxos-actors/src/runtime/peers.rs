@@ -9,7 +9,7 @@ use paxos_core::{HostedRoles, MembershipStatus, NodeId, PeerRun, Slot};
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{AddressSource, Links};
 
-use crate::failure::Failure;
+use crate::runtime::failure::Failure;
 
 /// The memberships of the cluster, and the links to the other nodes.
 pub struct Peers {

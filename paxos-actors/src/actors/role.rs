@@ -4,10 +4,10 @@
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::{Effect, Envelope, Input, Role, RoleKind, Time};
 
-use crate::environment::NodeStep;
-use crate::failure::Failure;
-use crate::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
-use crate::router::SharedRouter;
+use crate::runtime::environment::NodeStep;
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::router::SharedRouter;
 
 /// The actor of one role.
 pub struct RoleActor {

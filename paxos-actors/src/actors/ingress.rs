@@ -17,9 +17,9 @@ use paxos_net::protocol::{
 use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service};
 use tokio::sync::oneshot;
 
-use crate::failure::Failure;
-use crate::messages::{GatewayInput, LogInput};
-use crate::router::SharedRouter;
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::{GatewayInput, LogInput};
+use crate::runtime::router::SharedRouter;
 
 /// Minimum time between two log records about how far a peer's log is synced. In memory, this is
 /// always up to date.

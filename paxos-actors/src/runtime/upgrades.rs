@@ -8,7 +8,7 @@ use paxos_core::{
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{NodeDetails, Versions};
 
-use crate::peers::Peers;
+use crate::runtime::peers::Peers;
 
 /// To the log: mark the data directory with the format of this version.
 #[derive(Debug, Message)]
@@ -107,7 +107,7 @@ mod tests {
     use paxos_core::{ClusterId, Synced};
 
     use super::*;
-    use crate::log_actor::tests::router;
+    use crate::actors::log::tests::router;
 
     #[actix_rt::test]
     async fn an_old_peer_is_refused_only_after_the_switch() {

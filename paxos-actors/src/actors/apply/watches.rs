@@ -9,8 +9,8 @@ use paxos_core::{Event, EventBuffer, EventBufferOptions, Page, Position, Slot, T
 use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
 
-use crate::messages::WatchRequest;
-use crate::topic_index::TopicIndex;
+use crate::actors::apply::topic_index::TopicIndex;
+use crate::runtime::messages::WatchRequest;
 
 /// Limits for the watchers of a node, in addition to those of [`EventBufferOptions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,14 +12,14 @@ use paxos_core::{
 };
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::clock::Clock;
-use crate::environment::{NodeStep, Observer};
-use crate::failure::Failure;
-use crate::load::Load;
 use crate::log::DiskSpace;
-use crate::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
-use crate::peers::Peers;
-use crate::upgrades::Upgrades;
+use crate::runtime::clock::Clock;
+use crate::runtime::environment::{NodeStep, Observer};
+use crate::runtime::failure::Failure;
+use crate::runtime::load::Load;
+use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::peers::Peers;
+use crate::runtime::upgrades::Upgrades;
 
 /// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
 /// that would add records, including its own, and its gateway holds back commands.
@@ -309,8 +309,8 @@ mod tests {
     use paxos_core::{Ballot, Batch, Effect, Slot, Time, Value};
 
     use super::*;
-    use crate::log_actor::tests::{Nobody, router};
-    use crate::messages::QueryRequest;
+    use crate::actors::log::tests::{Nobody, router};
+    use crate::runtime::messages::QueryRequest;
 
     #[test]
     fn values_are_dropped_while_the_log_cannot_accept_them() {

@@ -15,9 +15,9 @@ use thiserror::Error;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
+use crate::config::{old_keys, setting_ranges};
 use crate::gateway::GatewayOptions;
 use crate::log::{LogOptions, SnapshotOptions};
-use crate::{legacy, setting_ranges};
 
 /// The version of the cluster file format that this crate reads and writes.
 pub const FORMAT_VERSION: u32 = 1;
@@ -125,7 +125,7 @@ impl ClusterFile {
         let mut document = DeTable::parse(text).map_err(malformed)?;
         let table = document.get_mut();
         check_version(table).map_err(wrong)?;
-        legacy::cluster_file::rename_keys(table).map_err(wrong)?;
+        old_keys::rename_keys(table).map_err(wrong)?;
         // Release 24bdc03 wrote no service, and accepted numbers of any size.
         if !table.contains_key("service") {
             setting_ranges::clamp(table);

@@ -3,7 +3,7 @@
 //!
 //! A disk that hangs or is full must neither exhaust the memory nor stop the cluster. The actor
 //! checks whether writes make progress and reports the condition of the disk to the election role,
-//! which then transfers leadership to another node. [`crate::router`] limits the queue meanwhile.
+//! which then transfers leadership to another node. [`crate::runtime::router`] limits the queue meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use paxos_core::{DiskCondition, Envelope, FrameworkVersion, LocalMessage, Record
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::environment::NodeStep;
-use crate::failure::Failure;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
-use crate::messages::LogInput;
-use crate::router::{LogCapacity, SharedRouter};
-use crate::upgrades::RaiseFormat;
+use crate::runtime::environment::NodeStep;
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::LogInput;
+use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::upgrades::RaiseFormat;
 
 /// A group accepts no further jobs once it has this many bytes of payload.
 const GROUP_BYTES: usize = 4 << 20;
@@ -502,11 +502,11 @@ pub(crate) mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::clock::Clock;
-    use crate::load::Load;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
-    use crate::router::Router;
-    use crate::upgrades::Upgrades;
+    use crate::runtime::clock::Clock;
+    use crate::runtime::load::Load;
+    use crate::runtime::router::Router;
+    use crate::runtime::upgrades::Upgrades;
 
     /// Replaces every other actor of a node.
     pub(crate) struct Nobody;

@@ -19,10 +19,10 @@ use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response};
 use tokio::time::Instant;
 
-use crate::failure::Failure;
 use crate::log::{ChunkResult, Snapshots};
-use crate::messages::{ApplyInput, SnapshotInput};
-use crate::router::SharedRouter;
+use crate::runtime::failure::Failure;
+use crate::runtime::messages::{ApplyInput, SnapshotInput};
+use crate::runtime::router::SharedRouter;
 
 /// Maximum number of chunks to read for peers and clients. Further requests are dropped or answered
 /// "busy", and repeated later.

@@ -1,5 +1,8 @@
 //! A node: starts and stops all its actors together.
 
+pub mod bootstrap;
+mod renewal;
+
 use std::fmt::Write;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -18,17 +21,16 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use crate::bootstrap::node_folder;
-use crate::cluster_file::ClusterFile;
-use crate::environment::{self, Environment};
-use crate::failure::{Failure, StartError};
+use crate::config::cluster_file::ClusterFile;
+use crate::config::settings::NodeSettings;
+use crate::graph;
 use crate::http::{self, Routes, ServiceCalls};
 use crate::log::{Inspection, SnapshotReport};
-use crate::peers::Peers;
-use crate::renewal;
-use crate::router::SharedRouter;
-use crate::settings::NodeSettings;
-use crate::start;
+use crate::node::bootstrap::node_folder;
+use crate::runtime::environment::{self, Environment};
+use crate::runtime::failure::{Failure, StartError};
+use crate::runtime::peers::Peers;
+use crate::runtime::router::SharedRouter;
 
 /// Maximum time for the transfer of leadership when a node stops. If it fails, the other nodes
 /// elect a leader after this node has stopped.
@@ -216,7 +218,7 @@ impl<S: StateMachine> Node<S> {
         let credentials = environment.credentials.clone();
         let (http, routes, folder) = (config.http, config.routes.clone(), config.folder.clone());
         let settings = settings.map_or_else(|| NodeSettings::load(&folder), Ok)?;
-        let mut node = start::start::<S>(environment, config, &settings)?;
+        let mut node = graph::start::<S>(environment, config, &settings)?;
         if let Some(address) = http {
             let (service, folder, credentials) = (ServiceCalls::of::<S>(), &folder, &credentials);
             let config = http::ServerConfig { address, service, routes, folder, credentials };
@@ -252,7 +254,7 @@ impl<S: StateMachine> Node<S> {
             Some(_) => NodeSettings::load(&config.folder)?,
             None => NodeSettings::default(),
         };
-        start::start(environment, config, &settings)
+        graph::start(environment, config, &settings)
     }
 
     /// A readable description of the node's actors and configuration.

@@ -1,5 +1,7 @@
 //! Starts a node: recovers its state from the disk, connects its actors and runs them.
 
+mod diagram;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::marker::PhantomData;
@@ -20,25 +22,24 @@ use paxos_core::{
 use paxos_net::{Client, Endpoint, EndpointConfig, Entropy};
 use tokio::sync::mpsc::unbounded_channel;
 
-use crate::apply::ApplyActor;
-use crate::cluster_file::ClusterFile;
-use crate::environment::Environment;
-use crate::failure::StartError;
+use crate::actors::apply::ApplyActor;
+use crate::actors::apply::timed::Timed;
+use crate::actors::apply::watches::{WatchOptions, Watches};
+use crate::actors::ingress::Ingress;
+use crate::actors::log::{LogActor, Writes};
+use crate::actors::role::{MAILBOX, RoleActor};
+use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
+use crate::config::cluster_file::ClusterFile;
+use crate::config::settings::NodeSettings;
 use crate::gateway::{GatewayActor, GatewayOptions};
-use crate::graph;
-use crate::ingress::Ingress;
-use crate::load::Load;
 use crate::log::{Disk, Log, Snapshots};
-use crate::log_actor::{LogActor, Writes};
 use crate::node::{Actors, Node, NodeConfig};
-use crate::peers::Peers;
-use crate::role::{MAILBOX, RoleActor};
-use crate::router::{Router, StateActors};
-use crate::settings::NodeSettings;
-use crate::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
-use crate::timed::Timed;
-use crate::upgrades::Upgrades;
-use crate::watches::{WatchOptions, Watches};
+use crate::runtime::environment::Environment;
+use crate::runtime::failure::StartError;
+use crate::runtime::load::Load;
+use crate::runtime::peers::Peers;
+use crate::runtime::router::{Router, StateActors};
+use crate::runtime::upgrades::Upgrades;
 
 /// The identity of the application to which a node belongs. It is the same at every node, so that
 /// the application can repeat a command at another one.
@@ -68,7 +69,7 @@ pub(crate) fn start<S: StateMachine>(
     let mut hosted = HostedRoles::of(me, identity.role, &membership.configurations);
     hosted.leads = hosted.learns && settings.leads.unwrap_or(hosted.leads);
     let newest = &membership.configurations.newest().1;
-    let graph = graph::draw(&cluster, (me, hosted), &folder, newest);
+    let graph = diagram::draw(&cluster, (me, hosted), &folder, newest);
 
     // The contexts provide the addresses of the actors before the actors run.
     let roles: BTreeMap<_, _> =

@@ -1,0 +1,7 @@
+//! What an operator writes: the cluster file and the settings of a node.
+
+pub mod cluster_file;
+mod node_sections;
+pub(crate) mod old_keys;
+mod setting_ranges;
+pub(crate) mod settings;

@@ -1,0 +1,10 @@
+//! What the actors of a node share: their inputs, the router that delivers them, and the clock.
+
+pub mod clock;
+pub(crate) mod environment;
+pub(crate) mod failure;
+pub(crate) mod load;
+pub mod messages;
+pub(crate) mod peers;
+pub(crate) mod router;
+pub(crate) mod upgrades;
