@@ -1,7 +1,7 @@
-//! Shared test tools: clusters of real processes, and complete nodes in virtual time. The product
-//! does not depend on this crate. `apps/leadership`, which compares election policies, does.
+//! Shared test tools, such as clusters of real processes. No product depends on this crate.
 
 pub mod in_memory;
 pub mod processes;
 pub mod seeds;
-pub mod virtual_time;
+
+pub use paxos_virtual as virtual_time;

@@ -13,7 +13,7 @@ use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientError};
 use paxos_simulator::simulation::Sum;
 use paxos_tests::processes::Machine;
-use paxos_tests::virtual_time::{Cluster, Printed, Trace, in_virtual_time, run};
+use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The seeds in every test run.

@@ -10,7 +10,7 @@ use clap::Args;
 use paxos_app::exit::Exit;
 use paxos_app::policy::policy_parser;
 use paxos_core::ElectionPolicy;
-use paxos_tests::virtual_time::Printed;
+use paxos_virtual::Printed;
 
 use crate::experiment::{self, Violation};
 use crate::policy::{MATCHED, TOLERABLE_MS, TunedPolicy};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use paxos_core::ElectionPolicy;
-use paxos_tests::virtual_time::Printed;
+use paxos_virtual::Printed;
 
 use crate::policy::{SWEPT, TunedPolicy};
 use crate::scenario::{SCENARIOS, Scenario};

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::effect::ElectionPhase;
 use paxos_core::{Ballot, LeaderChange, Message, NodeId, ProposerMessage};
-use paxos_tests::virtual_time::{Listener, Trace};
+use paxos_virtual::{Listener, Trace};
 
 /// For this long after a fault has ended, leader changes still count as caused by it, because a
 /// campaign that has started may finish.

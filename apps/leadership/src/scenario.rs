@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use paxos_core::{NodeId, Random};
-use paxos_tests::virtual_time::{Cluster, Conditions};
+use paxos_virtual::{Cluster, Conditions};
 use tokio::time::Instant;
 
 use crate::observer::RunObserver;

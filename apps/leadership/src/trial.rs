@@ -7,7 +7,7 @@ use clap::Args;
 use paxos_core::{Membership, NodeId, Random};
 use paxos_net::ClientConfig;
 use paxos_simulator::checkers::counter_history::{self, Action, Call};
-use paxos_tests::virtual_time::{Clients, Cluster, Printed, Setup, Trace, in_virtual_time};
+use paxos_virtual::{Clients, Cluster, Printed, Setup, Trace, in_virtual_time};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::observer::{Observations, RunObserver};

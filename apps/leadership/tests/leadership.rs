@@ -5,8 +5,6 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use paxos_tests::processes::cluster::path_text;
-
 fn run(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_leadership")).args(arguments).output().unwrap()
 }
@@ -32,7 +30,7 @@ fn a_single_run_prints_its_events_and_bad_input_is_rejected() {
         (&["run", "l9", "phi", "1"], 64, "l9"),
         (&["run", "l1", "raft", "1"], 64, "raft"),
         (&["run", "l1", "phi", "1", "--suspect-after-ms", "62"], 64, "63"),
-        (&["compare", "--out", path_text(&file)], 74, "cannot create the folder"),
+        (&["compare", "--out", file.to_str().unwrap()], 74, "cannot create the folder"),
     ] {
         let output = run(arguments);
         let stderr = text(&output.stderr);

@@ -1,11 +1,11 @@
-//! Runs seeds of the actor graph in virtual time; see [`paxos_tests::virtual_time`].
+//! Runs seeds of the actor graph in virtual time; see [`paxos_virtual`].
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Parser;
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
-use paxos_tests::virtual_time::{Printed, Report, run};
+use paxos_virtual::{Printed, Report, run};
 use serde::{Deserialize, Serialize};
 
 /// Run complete nodes in virtual time with random faults: print every event of one seed, or check a

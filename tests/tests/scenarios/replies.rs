@@ -7,7 +7,7 @@ use std::time::Duration;
 use paxos_core::{NodeId, ReadLevel};
 use paxos_net::Client;
 use paxos_simulator::simulation::Sum;
-use paxos_tests::virtual_time::{Cluster, Printed, Trace, in_virtual_time};
+use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time};
 
 /// Runs a scenario with three running nodes and client 0, which knows all of them.
 fn three_nodes<F: Future<Output = ()>>(scenario: impl FnOnce(Cluster, Client) -> F) {

@@ -47,7 +47,7 @@ fn no_two_types_share_a_name() {
 /// Without `biased`, tokio chooses a branch at random, and a seed would not repeat its trace.
 #[test]
 fn code_that_runs_in_virtual_time_selects_in_a_fixed_order() {
-    for folder in ["paxos-net/src", "paxos-actors/src", "tests/src/virtual_time"] {
+    for folder in ["paxos-net/src", "paxos-actors/src", "tests/virtual/src"] {
         for path in rust_files(&root().join(folder)) {
             let text = fs::read_to_string(&path).unwrap();
             let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");

@@ -23,13 +23,13 @@ use paxos_net::{Client, ClientConfig, Credentials, Entropy, Network};
 use paxos_simulator::simulation::{DRIFT_PPM, FaultKind, Sum};
 use tokio::time::{Instant, timeout_at};
 
-use super::checkers::RunCheckers;
-use super::credentials::{self, CLIENTS_MAX, CLUSTER};
-use super::operator;
-use super::plan::Setup;
-use super::switch::{Host, Switch, address_of, address_of_client};
-use super::syncs::{NextStall, Syncs};
-use super::trace::{Trace, describe};
+use crate::checkers::RunCheckers;
+use crate::credentials::{self, CLIENTS_MAX, CLUSTER};
+use crate::operator;
+use crate::plan::Setup;
+use crate::switch::{Host, Switch, address_of, address_of_client};
+use crate::syncs::{NextStall, Syncs};
+use crate::trace::{Trace, describe};
 
 /// The port of all nodes.
 const PORT: u16 = 7400;

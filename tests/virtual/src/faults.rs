@@ -8,8 +8,8 @@ use paxos_simulator::simulation::FaultKind;
 use paxos_simulator::simulation::network::{self, CutLinks};
 use tokio::time::Instant;
 
-use super::cluster::Cluster;
-use super::plan::{FaultCounts, Plan};
+use crate::cluster::Cluster;
+use crate::plan::{FaultCounts, Plan};
 
 /// Additional time for planned faults that have not happened yet.
 const EXTRA_TIME: Duration = Duration::from_secs(30);

@@ -10,13 +10,13 @@ use paxos_simulator::simulation::Sum;
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
-use super::client::{Clients, Results};
-use super::cluster::Cluster;
-use super::credentials::CLIENTS_MAX;
-use super::faults::FaultInjector;
-use super::followers::Followers;
-use super::plan::{FaultCounts, Plan};
-use super::trace::{Printed, Trace};
+use crate::client::{Clients, Results};
+use crate::cluster::Cluster;
+use crate::credentials::CLIENTS_MAX;
+use crate::faults::FaultInjector;
+use crate::followers::Followers;
+use crate::plan::{FaultCounts, Plan};
+use crate::trace::{Printed, Trace};
 
 /// After all faults have ended, the cluster must answer all clients and agree within this virtual
 /// time.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use paxos_core::{Ballot, MemberRole, NodeId};
 use paxos_net::Client;
 
-use super::trace::Trace;
+use crate::trace::Trace;
 
 /// Requests a leadership transfer, to this node or to any. Counts successful ones in `transfers`.
 pub fn transfer_leadership(

@@ -11,7 +11,7 @@ use paxos_core::{
 use paxos_net::{ClientConfig, Codec};
 use paxos_simulator::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
 
-use super::switch::{Conditions, Traffic};
+use crate::switch::{Conditions, Traffic};
 
 /// The plan of a run.
 #[derive(Clone, Debug)]

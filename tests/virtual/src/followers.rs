@@ -11,7 +11,7 @@ use paxos_net::client::{ClientError, Watched, Watcher};
 use paxos_simulator::checkers::counter_history::{Action, Call};
 use tokio::task::JoinSet;
 
-use super::trace::Trace;
+use crate::trace::Trace;
 
 /// A group of watching clients.
 #[derive(Default)]

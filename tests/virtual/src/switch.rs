@@ -22,8 +22,8 @@ use rustc_hash::FxHasher;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::quic;
-use super::trace::Trace;
+use crate::quic;
+use crate::trace::Trace;
 
 /// The receive buffer of a socket in datagrams. Further datagrams are lost, as in a kernel.
 const INBOX_MAX: usize = 4096;

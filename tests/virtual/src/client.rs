@@ -14,7 +14,7 @@ use paxos_simulator::simulation::Sum;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::trace::Trace;
+use crate::trace::Trace;
 
 /// A group of clients.
 pub struct Clients {
