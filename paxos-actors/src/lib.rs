@@ -85,13 +85,13 @@ pub use config::cluster_file;
 pub use node::bootstrap;
 pub use runtime::{clock, messages};
 
-pub use actors::log::Writes;
 pub use bootstrap::{
     CLUSTER_FILE, InitError, InitOptions, LEASE_LIMITS, Preset, create_node_folder, init,
     init_from, node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use config::settings::NodeSettings;
+pub use config::start_error::StartError;
 pub use legacy::{Migration, MigrationError, MigrationReport};
 pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
 pub use paxos_core::migrated;
@@ -100,8 +100,8 @@ pub use paxos_core::{
     StateMachine, Time, TopicFilter,
 };
 pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
-pub use runtime::environment::{Environment, NodeStep, Observer};
-pub use runtime::failure::{Failure, StartError};
+pub use runtime::environment::{Environment, NodeStep, Observer, Writes};
+pub use runtime::failure::Failure;
 
 #[doc(hidden)]
 pub use compat::*;

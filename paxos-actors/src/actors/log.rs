@@ -3,7 +3,7 @@
 //!
 //! A disk that hangs or is full must neither exhaust the memory nor stop the cluster. The actor
 //! checks whether writes make progress and reports the condition of the disk to the election role,
-//! which then transfers leadership to another node. [`crate::runtime::router`] limits the queue meanwhile.
+//! which then transfers leadership to another node. The router limits the queue meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
-use crate::runtime::environment::NodeStep;
+use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::LogInput;
 use crate::runtime::router::{LogCapacity, SharedRouter};
@@ -41,15 +41,6 @@ const STALLED_CHECKS: u32 = 4;
 /// While the disk is stalled or full, the actor repeats its report to the election role after this
 /// many checks, so that the role retries the leadership transfer.
 const REPORT_EVERY: u32 = 20;
-
-/// Where a node waits for its disk.
-pub enum Writes {
-    /// On a separate thread.
-    Thread,
-    /// Without a thread: the log actor writes each group itself, after the delay that the function
-    /// returns. For disks in memory, since in virtual time nothing may run on another thread.
-    Delayed(Box<dyn FnMut() -> Duration>),
-}
 
 /// Receives writes and passes them to the writer.
 pub struct LogActor {

@@ -1,7 +1,9 @@
 //! What an operator writes: the cluster file and the settings of a node.
 
 pub mod cluster_file;
+pub(crate) mod folders;
 mod node_sections;
 pub(crate) mod old_keys;
 mod setting_ranges;
 pub(crate) mod settings;
+pub(crate) mod start_error;

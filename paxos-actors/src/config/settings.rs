@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-use crate::runtime::failure::StartError;
+use crate::config::start_error::StartError;
 
 /// The maximum size of the file in bytes.
 const FILE_BYTES_MAX: u64 = 64 << 10;

@@ -1,4 +1,4 @@
-//! Server-sent events, as browsers and `curl -N` read them.
+//! Streams of server-sent events.
 
 use std::fmt::{self, Display};
 use std::future::Future;
@@ -18,34 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access::CertifiedClient;
-use super::{HttpCaller, HttpError, Versioned};
-
-/// An event for the reader of a stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerEvent(String);
-
-impl ServerEvent {
-    /// An event with content. A client that reconnects sends the id of its last event in the header
-    /// `Last-Event-ID`.
-    pub fn new(id: impl Display, content: &impl Serialize) -> Self {
-        ServerEvent(format!("id: {id}\ndata: {}\n\n", json(content)))
-    }
-
-    /// A comment, which shows that the connection works.
-    pub fn idle() -> Self {
-        ServerEvent(":\n\n".to_owned())
-    }
-
-    /// An id without content. Without it, the last id of a quiet stream would become too old.
-    fn progress(id: impl Display) -> Self {
-        ServerEvent(format!("id: {id}\n\n"))
-    }
-
-    /// The last event of a stream.
-    fn error(error: &HttpError) -> Self {
-        ServerEvent(format!("event: error\ndata: {}\n\n", json(error)))
-    }
-}
+use super::{HttpCaller, HttpError, ServerEvent};
 
 /// What a stream does if its node is cut off.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -161,11 +134,6 @@ impl HttpCaller {
             }
         }
     }
-}
-
-/// The content of an event. JSON contains no line breaks.
-fn json(content: &impl Serialize) -> String {
-    serde_json::to_string(&Versioned::of(content)).unwrap_or_default()
 }
 
 /// A value that was read from the state.

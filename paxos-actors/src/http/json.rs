@@ -7,28 +7,10 @@ use actix_web::http::StatusCode;
 use actix_web::web::{PathConfig, PayloadConfig, QueryConfig, ServiceConfig};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, HttpResponse};
 use paxos_net::{Read, ReadSource};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use super::{BODY_MAX, HttpError, body};
-
-/// The version of the JSON format.
-const VERSION: u32 = 1;
-
-/// A JSON object with the version of its format, `"v":1`, as the first field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Versioned<T> {
-    v: u32,
-    #[serde(flatten)]
-    body: T,
-}
-
-impl<T: Serialize> Versioned<T> {
-    /// Adds the version to a struct or a map.
-    pub fn of(body: T) -> Self {
-        Versioned { v: VERSION, body }
-    }
-}
+use super::{BODY_MAX, HttpError, Versioned, body};
 
 /// The answer to a read, with the state that it comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

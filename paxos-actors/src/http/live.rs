@@ -6,7 +6,6 @@ use actix_web::HttpResponse;
 use actix_web::web::{Data, Query};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use parking_lot::Mutex;
 use paxos_net::client::ClusterObserver;
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -18,14 +17,6 @@ use super::{HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
 /// The interval between two events of the stream.
 const INTERVAL: Duration = Duration::from_millis(250);
-
-/// The state of the cluster, for all readers of the stream together.
-#[derive(Default)]
-pub(super) struct LiveStatus {
-    latest: watch::Sender<Option<ServerEvent>>,
-    /// Whether a task observes the cluster. It ends when the last reader has gone.
-    is_observed: Mutex<bool>,
-}
 
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

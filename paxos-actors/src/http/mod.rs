@@ -40,7 +40,9 @@ mod live;
 mod metrics;
 mod page;
 mod routes;
+mod server_event;
 mod state;
+mod versioned;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,17 +64,17 @@ use utoipa::openapi::OpenApi;
 pub(crate) use access::names_this_host;
 pub use caller::{HttpCaller, ReadParameter};
 pub use error::HttpError;
-pub use events::ServerEvent;
-pub use json::{JsonBody, Versioned, WithSource, answer, answer_from};
+pub use json::{JsonBody, WithSource, answer, answer_from};
+pub use server_event::ServerEvent;
+pub use versioned::Versioned;
 
-use crate::runtime::failure::StartError;
+use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
 use access::Access;
-use live::LiveStatus;
 use metrics::Metrics;
 use page::PageFiles;
 pub(crate) use routes::ServiceCalls;
-use state::ServerState;
+use state::{LiveStatus, ServerState};
 
 /// What a service adds to the HTTP server of its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -159,7 +161,6 @@ impl Server {
             certified_clients: Mutex::default(),
             access,
             metrics: Metrics::new(router, endpoint),
-            page,
             live: LiveStatus::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX.min(connections / 2))),
             body_memory: Semaphore::new(BODIES_MAX),
@@ -167,6 +168,7 @@ impl Server {
             stopping: watch::Sender::default(),
         });
         let data = web::Data::from(shared.clone());
+        let page = web::Data::new(page);
         let description = web::Data::new(service.describe(&routes));
         let server = HttpServer::new(move || {
             let add = |config: &mut web::ServiceConfig| {
@@ -174,6 +176,7 @@ impl Server {
             };
             App::new()
                 .app_data(data.clone())
+                .app_data(page.clone())
                 .app_data(description.clone())
                 .app_data(web::Data::new(service))
                 .configure(json::configure)

@@ -4,7 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
 use actix_web::web::{Data, Path};
 
-use super::{HttpError, Routes, ServerState};
+use super::{HttpError, Routes};
 
 const HTML: &str = include_str!("page.html");
 
@@ -38,15 +38,15 @@ impl PageFiles {
     }
 }
 
-pub(super) async fn html(server: Data<ServerState>) -> HttpResponse {
-    file("text/html; charset=utf-8", server.page.html.clone())
+pub(super) async fn html(page: Data<PageFiles>) -> HttpResponse {
+    file("text/html; charset=utf-8", page.html.clone())
 }
 
 pub(super) async fn script(
-    server: Data<ServerState>,
+    page: Data<PageFiles>,
     number: Path<usize>,
 ) -> Result<HttpResponse, HttpError> {
-    let script = server.page.scripts.get(*number);
+    let script = page.scripts.get(*number);
     let script =
         script.ok_or_else(|| HttpError::not_found(format!("there is no script {number}")))?;
     Ok(file("text/javascript; charset=utf-8", (*script).to_owned()))

@@ -12,11 +12,9 @@ use paxos_net::protocol::{NodeReport, Unavailable};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use super::HttpError;
 use super::access::Access;
-use super::live::LiveStatus;
 use super::metrics::Metrics;
-use super::page::PageFiles;
+use super::{HttpError, ServerEvent};
 
 /// Time limit for the answer of the node to a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +37,6 @@ pub(super) struct ServerState {
     pub(super) certified_clients: Mutex<BTreeMap<String, Client>>,
     pub(super) access: Access,
     pub(super) metrics: Metrics,
-    pub(super) page: PageFiles,
     pub(super) live: LiveStatus,
     /// One permit for each event stream.
     pub(super) streams: Arc<Semaphore>,
@@ -49,6 +46,14 @@ pub(super) struct ServerState {
     pub(super) stopping: watch::Sender<bool>,
     /// Why the node is cut off, if it is.
     pub(super) cut_off: watch::Sender<Option<HttpError>>,
+}
+
+/// The state of the cluster, for all readers of its stream together.
+#[derive(Default)]
+pub(super) struct LiveStatus {
+    pub(super) latest: watch::Sender<Option<ServerEvent>>,
+    /// Whether a task observes the cluster. It ends when the last reader has gone.
+    pub(super) is_observed: Mutex<bool>,
 }
 
 impl ServerState {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use paxos_core::{RestoreError, Slot};
 use thiserror::Error;
 
+use crate::config::start_error::StartError;
 use crate::log::{DiskError, FormatError, LogError, OpenError, SnapshotError};
-use crate::runtime::failure::StartError;
 
 /// Why a migration did not finish. No data is lost, and the migration can be repeated.
 #[derive(Debug, Error)]

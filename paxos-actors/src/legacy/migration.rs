@@ -11,14 +11,14 @@ use super::exchange::{Exchange, failed};
 use super::records::{self, ValueConverter};
 use super::service::MigratedService;
 use super::{identity, snapshot};
+use crate::config::cluster_file::ClusterFile;
+use crate::config::folders::{DATA, node_folder};
 use crate::config::old_keys;
+use crate::config::start_error::StartError;
 use crate::log::{
     self, DataIdentity, Directory, DirectoryLock, Disk, DiskOperation, FormatHeader, IDENTITY,
     Inspection, Log, LogOptions, OpenError, SNAPSHOTS, SnapshotError, SnapshotReport, Snapshots,
 };
-use crate::node::NodeConfig;
-use crate::node::bootstrap::DATA;
-use crate::runtime::failure::StartError;
 
 /// The records of this many bytes of an old segment are appended and synced together.
 const GROUP_BYTES: u64 = 1 << 20;
@@ -82,15 +82,16 @@ impl Migration {
     }
 
     fn migrate(&self, service: &MigratedService) -> Result<MigrationReport, MigrationError> {
-        let config = NodeConfig::load(&self.cluster_file, self.node, self.folder.clone())?;
-        config.address()?;
-        let file = config.cluster.with_default_service(service.name);
+        let file = ClusterFile::load(&self.cluster_file).map_err(StartError::from)?;
+        file.address(self.node).ok_or_else(|| StartError::no_such_node(&file, self.node))?;
+        let file = file.with_default_service(service.name);
         if file.service != service.name {
             return Err(
                 StartError::OtherService { runs: file.service, program: service.name }.into()
             );
         }
-        let data = config.folder.join(DATA);
+        let parent = self.cluster_file.parent().unwrap_or(Path::new("."));
+        let data = self.folder.clone().unwrap_or_else(|| node_folder(parent, self.node)).join(DATA);
         let _lock = DirectoryLock::acquire(&data).map_err(StartError::from)?;
         let mut disk = Directory::new(&data);
         match log::read_identity(&mut disk, file.cluster, self.node) {

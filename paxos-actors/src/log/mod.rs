@@ -24,6 +24,7 @@ mod partial;
 mod read_times;
 mod recovery;
 mod segment;
+mod segment_report;
 mod snapshot_file;
 mod snapshots;
 mod writer;
@@ -36,12 +37,13 @@ pub use identity::{DataIdentity, format};
 pub(crate) use identity::{
     FormatHeader, IDENTITY, read as read_identity, replace_identity, set_format,
 };
-pub use inspection::{Inspection, LocatedRecord, SegmentReport};
+pub use inspection::Inspection;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
 pub use read_times::ReadTimes;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
+pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };

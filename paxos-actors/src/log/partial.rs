@@ -9,8 +9,7 @@
 use paxos_core::Manifest;
 
 use super::disk::{Disk, DiskError};
-use super::snapshot_file::{HEADER, manifest_of};
-use super::snapshots::CHUNK;
+use super::snapshot_file::{CHUNK, HEADER, manifest_of};
 
 /// The file with the received part of a snapshot.
 pub(super) const SNAPSHOT: &str = "fetched.tmp";

@@ -9,9 +9,9 @@ use paxos_core::{Record, Recovered, Slot};
 use super::disk::Disk;
 use super::error::OpenError;
 use super::frame::{self, Checksum, FrameError, HEADER};
-use super::inspection::{LocatedRecord, SegmentReport};
 use super::read_times::{ReadTimes, timed};
 use super::segment::{self, Extent, FRAMES_FROM};
+use super::segment_report::{LocatedRecord, SegmentReport};
 
 /// The result of reading a log.
 #[derive(Debug)]

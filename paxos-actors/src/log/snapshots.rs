@@ -12,8 +12,8 @@ use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
 use super::read_times::{ReadTimes, timed};
 use super::snapshot_file::{
-    HEADER, MAGIC_V0, NEWER_RELEASE, OLDER_RELEASE, check, check_content, check_version, crc_of,
-    end_of, header, manifest_of, manifest_with, name_of, other_release,
+    CHUNK, HEADER, MAGIC_V0, NEWER_RELEASE, OLDER_RELEASE, check, check_content, check_version,
+    crc_of, end_of, header, manifest_of, manifest_with, name_of, other_release,
 };
 
 /// The name of the snapshot directory in a data directory.
@@ -21,9 +21,6 @@ pub const SNAPSHOTS: &str = "snapshots";
 
 /// The file of a snapshot that this node is writing.
 const UNFINISHED: &str = "new.tmp";
-
-/// The size of a chunk in bytes. Snapshots are written and synced chunk by chunk.
-pub(super) const CHUNK: usize = 1 << 20;
 
 /// When snapshots are taken, and how many are kept: the section `[snapshots]` of a cluster file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

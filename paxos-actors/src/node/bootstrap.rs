@@ -27,12 +27,7 @@ use crate::log::{
 
 #[doc(hidden)]
 pub use crate::compat::in_bootstrap::*;
-
-/// The name of the cluster file in its folder.
-pub const CLUSTER_FILE: &str = "cluster.toml";
-
-/// The name of a node's data directory in its folder.
-pub const DATA: &str = "data";
+pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
 
 /// The permitted lengths of a leader lease, apart from zero. A shorter lease would expire before it
 /// is renewed. A longer one would block a cluster that has lost its leader for too long.
@@ -245,11 +240,6 @@ impl InitError {
             _ => 78,
         }
     }
-}
-
-/// The folder of a node, next to the cluster file.
-pub fn node_folder(cluster_folder: &Path, node: NodeId) -> PathBuf {
-    cluster_folder.join(format!("node-{}", node.0))
 }
 
 /// Creates a cluster for the service `S`. Each host needs `cluster.toml` and the folder of its

@@ -22,13 +22,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::config::cluster_file::ClusterFile;
+use crate::config::folders::node_folder;
 use crate::config::settings::NodeSettings;
+use crate::config::start_error::StartError;
 use crate::graph;
 use crate::http::{self, Routes, ServiceCalls};
 use crate::log::{Inspection, SnapshotReport};
-use crate::node::bootstrap::node_folder;
 use crate::runtime::environment::{self, Environment};
-use crate::runtime::failure::{Failure, StartError};
+use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
 
@@ -106,10 +107,9 @@ impl NodeConfig {
 
     /// The address at which other nodes and clients reach this node.
     pub(crate) fn address(&self) -> Result<&str, StartError> {
-        self.cluster.address(self.node).ok_or_else(|| {
-            let known: Vec<_> = self.cluster.nodes.keys().map(|node| node.0.to_string()).collect();
-            StartError::NoSuchNode { node: self.node, known: known.join(", ") }
-        })
+        self.cluster
+            .address(self.node)
+            .ok_or_else(|| StartError::no_such_node(&self.cluster, self.node))
     }
 }
 

@@ -2,20 +2,20 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use paxos_core::{
     ClusterId, Election, Envelope, LeaderChange, Message, NodeId, Record, Role, Slot, Value,
 };
 use paxos_net::{Credentials, Network};
 
-use crate::actors::log::Writes;
+use crate::config::folders::DATA;
+use crate::config::start_error::StartError;
 use crate::log::{
     Directory, DirectoryLock, Disk, Inspection, LockError, OpenError, SNAPSHOTS, SnapshotError,
     SnapshotReport, Snapshots,
 };
-use crate::node::bootstrap::DATA;
 use crate::runtime::clock::Clock;
-use crate::runtime::failure::StartError;
 
 /// Credentials, disk, clock and network. [`Environment::of_folder`] uses the real ones. With
 /// others, the same node runs in virtual time.
@@ -40,6 +40,15 @@ pub struct Environment {
     /// configures. The default returns it unchanged. A policy of your own can wrap it: pass inputs
     /// on to it, filter its effects, or report suspicions to it as an external detector does.
     pub election: Box<dyn FnOnce(Election) -> Box<dyn Role>>,
+}
+
+/// Where a node waits for its disk.
+pub enum Writes {
+    /// On a separate thread.
+    Thread,
+    /// Without a thread: the log actor writes each group itself, after the delay that the function
+    /// returns. For disks in memory, since in virtual time nothing may run on another thread.
+    Delayed(Box<dyn FnMut() -> Duration>),
 }
 
 impl Environment {

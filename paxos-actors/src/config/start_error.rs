@@ -1,0 +1,133 @@
+//! Why a node does not start.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use paxos_core::{NodeId, RestoreError, Undecodable};
+use paxos_net::{BindError, CredentialsError};
+use thiserror::Error;
+
+use crate::config::cluster_file::{ClusterFile, ClusterFileError};
+use crate::log::{LockError, OpenError, SnapshotError};
+
+/// Why a node did not start.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The cluster file is invalid.
+    #[error(transparent)]
+    ClusterFile(#[from] ClusterFileError),
+    /// The cluster file does not contain the node.
+    #[error("the cluster file names no node {}; its nodes are {known}", node.0)]
+    NoSuchNode {
+        /// The requested node.
+        node: NodeId,
+        /// The nodes in the cluster file.
+        known: String,
+    },
+    /// The cluster runs another service.
+    #[error(
+        "this cluster runs the service {runs}, not {program}: use the program of {runs}, or the \
+         cluster file of a {program} cluster"
+    )]
+    OtherService {
+        /// The service of the cluster.
+        runs: String,
+        /// The service of this program.
+        program: &'static str,
+    },
+    /// The cluster runs a version of the service that this program does not support.
+    #[error(
+        "the cluster runs version {runs} of the service, and this program supports only version \
+         {supports}: start this node with the new program"
+    )]
+    OldProgram {
+        /// The version that the cluster runs.
+        runs: u32,
+        /// The highest version that this program supports.
+        supports: u32,
+    },
+    /// The certificate or key is missing or invalid.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The data directory is in use.
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    /// The log could not be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The snapshots could not be read.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The newest snapshot was written by another service or another version.
+    #[error(
+        "the newest snapshot cannot be used: {0}; use the version of the program that wrote it"
+    )]
+    Restore(#[from] RestoreError),
+    /// The log contains a command that this version of the program cannot decode.
+    #[error(transparent)]
+    Undecodable(#[from] Undecodable),
+    /// The network endpoint could not be opened.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The address to listen on cannot be resolved.
+    #[error(
+        "cannot listen on {address}: {reason}. Correct the cluster file, or choose another \
+         address to bind"
+    )]
+    Address {
+        /// The address.
+        address: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The HTTP server could not be started.
+    #[error("cannot serve HTTP on {address}: {reason}")]
+    Http {
+        /// The address.
+        address: SocketAddr,
+        /// The reason.
+        reason: String,
+    },
+    /// The operating system does not provide a resource.
+    #[error("the system provides no {what}: {reason}")]
+    System {
+        /// The missing resource.
+        what: &'static str,
+        /// The reason.
+        reason: String,
+    },
+    /// The file with the settings of the node is invalid.
+    #[error("cannot use {}: {}", path.display(), reason.trim_end())]
+    Settings {
+        /// The file.
+        path: PathBuf,
+        /// The reason.
+        reason: String,
+    },
+}
+
+impl StartError {
+    pub(crate) fn no_such_node(cluster: &ClusterFile, node: NodeId) -> Self {
+        let known: Vec<_> = cluster.nodes.keys().map(|node| node.0.to_string()).collect();
+        StartError::NoSuchNode { node, known: known.join(", ") }
+    }
+
+    /// The exit code for this error, as defined in sysexits.h.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            StartError::Open(
+                OpenError::Damaged { .. }
+                | OpenError::DamagedIdentity { .. }
+                | OpenError::MissingSegment { .. }
+                | OpenError::Disk(_)
+                | OpenError::Log(_),
+            )
+            | StartError::Lock(LockError::Io { .. })
+            | StartError::Snapshot(_)
+            | StartError::Restore(_) => 74,
+            StartError::System { .. } => 70,
+            _ => 78,
+        }
+    }
+}
