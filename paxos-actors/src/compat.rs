@@ -55,17 +55,17 @@ pub(crate) mod in_log {
 impl<S: StateMachine> Node<S> {
     #[deprecated(note = "use `client().execute_as`")]
     pub async fn propose(&self, command: &S::Command) -> Result<S::Reply, ClientError> {
-        self.client.execute_as::<S>(command).await
+        self.client().execute_as::<S>(command).await
     }
 
     #[deprecated(note = "use `client().query_as`")]
     pub async fn query(&self, query: &S::Query) -> Result<S::Answer, ClientError> {
-        Ok(self.client.query_as::<S>(query, ReadLevel::Linearizable).await?.answer)
+        Ok(self.client().query_as::<S>(query, ReadLevel::Linearizable).await?.answer)
     }
 
     #[deprecated(note = "use `client().watch`")]
     pub fn watch(&self, topics: Vec<TopicFilter>, after: Position) -> Watcher {
-        self.client.watch(topics, after)
+        self.client().watch(topics, after)
     }
 
     #[deprecated(note = "use `external_detector`")]

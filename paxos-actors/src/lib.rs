@@ -18,16 +18,16 @@
 //!   +------- Gateway <- Apply (sessions, state machine) <---------- Learner of the leader
 //! ```
 //!
-//! | actor | task | file |
+//! | actor | task | in `actors/` |
 //! |---|---|---|
 //! | gateway | batches requests, answers clients, relays to the leader | `gateway` |
 //! | each role | passes messages to the role, performs its effects, keeps its timer | `role.rs` |
-//! | log | appends records, syncs them, then sends what depends on them | `log_actor.rs`, [`log`] |
-//! | apply | runs sessions and the state machine in log order | `apply.rs` |
+//! | log | appends records, syncs them, then sends what depends on them | `log.rs` |
+//! | apply | runs sessions and the state machine in log order | `apply` |
 //! | snapshot store | creates, sends and receives snapshots | `snapshot_store.rs` |
 //!
 //! The roles are acceptor, proposer, learner, election and snapshot sync. Links and endpoint belong
-//! to `paxos_net`; incoming data passes through `ingress.rs`.
+//! to `paxos_net`; incoming data passes through `ingress.rs`. `graph/wiring.rs` connects them all.
 //!
 //! # Hosted roles
 //!

@@ -11,8 +11,8 @@ use actix::{Actor, ActorContext, Context, Handler};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::{
-    Configurations, Effect, Envelope, LocalMessage, Manifest, Message, NodeId, Replica,
-    RestoreError, Slot, SnapshotMessage, StateMachine, Value,
+    Configurations, Effect, Envelope, LocalMessage, Manifest, Message, NodeId, RestoreError, Slot,
+    SnapshotMessage, Value,
 };
 
 use paxos_net::Caller;
@@ -23,6 +23,7 @@ use crate::log::{ChunkResult, Snapshots};
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
+use crate::runtime::service::{AnyService, BoxedReplica};
 
 /// Maximum number of chunks to read for peers and clients. Further requests are dropped or answered
 /// "busy", and repeated later.
@@ -34,17 +35,17 @@ const CHUNK_BYTES: u64 = 512 << 10;
 
 /// States of fetched snapshots that the learner has not restored yet, by the first slot that they
 /// do not cover.
-pub type FetchedStates<S> = Arc<Mutex<BTreeMap<Slot, Replica<S>>>>;
+pub type FetchedStates = Arc<Mutex<BTreeMap<Slot, BoxedReplica>>>;
 
 /// Removes the states that are not newer than the applied one.
-pub fn remove_applied<S>(fetched: &FetchedStates<S>, next: Slot) {
+pub fn remove_applied(fetched: &FetchedStates, next: Slot) {
     let mut fetched = fetched.lock();
     let ahead = fetched.split_off(&next.next());
     *fetched = ahead;
 }
 
 /// Takes the fetched state for a slot, and removes older ones.
-pub fn take<S>(fetched: &FetchedStates<S>, next: Slot) -> Option<Replica<S>> {
+pub fn take(fetched: &FetchedStates, next: Slot) -> Option<BoxedReplica> {
     let mut fetched = fetched.lock();
     let found = fetched.remove(&next);
     *fetched = fetched.split_off(&next);
@@ -52,10 +53,11 @@ pub fn take<S>(fetched: &FetchedStates<S>, next: Slot) -> Option<Replica<S>> {
 }
 
 /// Performs the jobs, on whatever thread it runs.
-pub struct SnapshotStore<S: StateMachine> {
+pub struct SnapshotStore {
+    service: AnyService,
     snapshots: Snapshots,
     genesis: Configurations,
-    fetched: FetchedStates<S>,
+    fetched: FetchedStates,
     router: SharedRouter,
     /// The peer's snapshot of which the last chunk was written.
     fetching: Option<Slot>,
@@ -63,15 +65,24 @@ pub struct SnapshotStore<S: StateMachine> {
     unsaved: Vec<(Slot, Value)>,
 }
 
-impl<S: StateMachine> SnapshotStore<S> {
+impl SnapshotStore {
     /// A store with these snapshots.
     pub fn new(
+        service: AnyService,
         snapshots: Snapshots,
         genesis: Configurations,
-        fetched: FetchedStates<S>,
+        fetched: FetchedStates,
         router: SharedRouter,
     ) -> Self {
-        SnapshotStore { snapshots, genesis, fetched, router, fetching: None, unsaved: Vec::new() }
+        SnapshotStore {
+            service,
+            snapshots,
+            genesis,
+            fetched,
+            router,
+            fetching: None,
+            unsaved: Vec::new(),
+        }
     }
 
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
@@ -116,17 +127,16 @@ impl<S: StateMachine> SnapshotStore<S> {
             }
             Some(state) => state,
             None => {
-                let (previous, genesis) = (self.snapshots.newest()?, self.genesis.clone());
-                Replica::<S>::next_snapshot(previous, genesis, &values, |replica, slot, value| {
-                    let applied = replica.apply(slot, value)?;
-                    if values.last().is_some_and(|(last, _)| *last == slot) {
-                        encoding = replica.verify_encoding();
-                    }
-                    Ok(applied)
-                })?
+                let previous = self.snapshots.newest()?;
+                let mut replica =
+                    (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
+                drop(previous);
+                replica.apply_missing(&values)?;
+                encoding = replica.verify_encoding();
+                (replica.next(), replica.into_snapshot())
             }
         };
-        let verified = encoding.and_then(|()| Replica::<S>::restore_verified(&state).map(drop));
+        let verified = encoding.and_then(|()| (self.service.restore_verified)(&state).map(drop));
         self.router.load.unreadable_snapshot.store(verified.is_err(), Ordering::Relaxed);
         if let Err(error) = verified {
             tracing::error!(why = unreadable(end, &error), "alarm");
@@ -230,7 +240,7 @@ impl<S: StateMachine> SnapshotStore<S> {
             }
             ChunkResult::Complete(state) => {
                 // An unusable snapshot must not replace a usable one.
-                let replica = match Replica::<S>::restore_verified(&state) {
+                let replica = match (self.service.restore_verified)(&state) {
                     Ok(replica) => replica,
                     Err(error) => {
                         tracing::error!(%end, %error, "a peer's snapshot cannot be used here");
@@ -273,23 +283,23 @@ fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
 }
 
 /// The actor of a snapshot store. It passes the jobs to a thread, or performs them itself.
-pub struct SnapshotStoreActor<S: StateMachine> {
-    worker: Worker<S>,
+pub struct SnapshotStoreActor {
+    worker: Worker,
     router: SharedRouter,
     reads: Arc<AtomicUsize>,
 }
 
-enum Worker<S: StateMachine> {
+enum Worker {
     Thread { jobs: Option<Sender<SnapshotInput>>, thread: Option<JoinHandle<()>> },
-    Inline(Box<SnapshotStore<S>>),
+    Inline(Box<SnapshotStore>),
 }
 
-impl<S: StateMachine> SnapshotStoreActor<S> {
+impl SnapshotStoreActor {
     /// The actor of a snapshot store, with a thread if `threads` is set.
     ///
     /// # Errors
     /// The system's error if no thread can be started.
-    pub fn new(snapshot_store: SnapshotStore<S>, threads: bool) -> std::io::Result<Self> {
+    pub fn new(snapshot_store: SnapshotStore, threads: bool) -> std::io::Result<Self> {
         let (router, reads) = (snapshot_store.router.clone(), Arc::<AtomicUsize>::default());
         let worker = if threads {
             let (jobs, queue) = channel();
@@ -321,8 +331,8 @@ fn refuse(job: &SnapshotInput) {
 }
 
 /// The thread: performs one job after the other, until the node stops or a job fails.
-fn run_all<S: StateMachine>(
-    mut snapshot_store: SnapshotStore<S>,
+fn run_all(
+    mut snapshot_store: SnapshotStore,
     queue: &Receiver<SnapshotInput>,
     reads: &AtomicUsize,
 ) {
@@ -338,14 +348,11 @@ fn run_all<S: StateMachine>(
     }
 }
 
-// No field is ever pinned, whatever types the service uses.
-impl<S: StateMachine> Unpin for SnapshotStoreActor<S> {}
-
-impl<S: StateMachine> Actor for SnapshotStoreActor<S> {
+impl Actor for SnapshotStoreActor {
     type Context = Context<Self>;
 }
 
-impl<S: StateMachine> Drop for SnapshotStoreActor<S> {
+impl Drop for SnapshotStoreActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("snapshot store"));
         if let Worker::Thread { jobs, thread } = &mut self.worker {
@@ -357,7 +364,7 @@ impl<S: StateMachine> Drop for SnapshotStoreActor<S> {
     }
 }
 
-impl<S: StateMachine> Handler<SnapshotInput> for SnapshotStoreActor<S> {
+impl Handler<SnapshotInput> for SnapshotStoreActor {
     type Result = ();
 
     fn handle(&mut self, job: SnapshotInput, context: &mut Context<Self>) {

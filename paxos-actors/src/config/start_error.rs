@@ -108,6 +108,11 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// For `map_err`: the operating system does not provide this resource.
+    pub(crate) fn lacks<E: ToString>(what: &'static str) -> impl Fn(E) -> Self {
+        move |error| StartError::System { what, reason: error.to_string() }
+    }
+
     pub(crate) fn no_such_node(cluster: &ClusterFile, node: NodeId) -> Self {
         let known: Vec<_> = cluster.nodes.keys().map(|node| node.0.to_string()).collect();
         StartError::NoSuchNode { node, known: known.join(", ") }

@@ -11,7 +11,8 @@ use crate::config::cluster_file::ClusterFile;
 /// Draws the actors that a node runs, and lists the configuration that it uses.
 pub fn draw(
     cluster: &ClusterFile,
-    (me, hosted): (NodeId, HostedRoles),
+    me: NodeId,
+    hosted: HostedRoles,
     folder: &Path,
     membership: &Membership,
 ) -> String {

@@ -1,4 +1,5 @@
-//! What the actors of a node share: their inputs, the router that delivers them, and the clock.
+//! What the actors of a node share: their inputs, the router that delivers them, the clock, and
+//! the service.
 
 pub mod clock;
 pub(crate) mod environment;
@@ -7,4 +8,5 @@ pub(crate) mod load;
 pub mod messages;
 pub(crate) mod peers;
 pub(crate) mod router;
+pub(crate) mod service;
 pub(crate) mod upgrades;

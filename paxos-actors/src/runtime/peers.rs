@@ -27,7 +27,8 @@ impl Peers {
     /// to the other nodes of its cluster file, which may know a newer membership. `runs` contains
     /// the addresses from which the peers connected before this node was restarted.
     pub fn new(
-        (me, service_version): (NodeId, u32),
+        me: NodeId,
+        service_version: u32,
         hosted: HostedRoles,
         links: Links,
         file: &BTreeMap<NodeId, String>,

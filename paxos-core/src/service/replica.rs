@@ -377,7 +377,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Like [`Replica::snapshot`], but frees the state before it copies the encoded one.
-    fn into_snapshot(mut self) -> Bytes {
+    pub fn into_snapshot(mut self) -> Bytes {
         let machine = self.encoded_machine();
         self.machine = S::default();
         self.encode_with(&machine)
@@ -410,21 +410,37 @@ impl<S: StateMachine> Replica<S> {
         previous: Option<Vec<u8>>,
         genesis: Configurations,
         values: &[(Slot, Value)],
-        mut apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
+        apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
     ) -> Result<(Slot, Bytes), RestoreError> {
         let mut replica = Self::from_snapshot(previous.as_deref(), genesis)?;
         drop(previous);
+        replica.apply_missing_with(values, apply)?;
+        Ok((replica.next, replica.into_snapshot()))
+    }
+
+    /// Applies those of the values that are not applied yet.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if slots before the values are missing, or if a value cannot be decoded.
+    pub fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError> {
+        self.apply_missing_with(values, Self::apply)
+    }
+
+    fn apply_missing_with(
+        &mut self,
+        values: &[(Slot, Value)],
+        mut apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
+    ) -> Result<(), RestoreError> {
         for (slot, value) in values {
-            if *slot > replica.next {
-                let next = replica.next;
+            if *slot > self.next {
+                let next = self.next;
                 return Err(RestoreError(format!("it ends before slot {next}, not before {slot}")));
             }
-            if *slot == replica.next {
-                apply(&mut replica, *slot, value)
-                    .map_err(|error| RestoreError(error.to_string()))?;
+            if *slot == self.next {
+                apply(self, *slot, value).map_err(|error| RestoreError(error.to_string()))?;
             }
         }
-        Ok((replica.next, replica.into_snapshot()))
+        Ok(())
     }
 
     /// A replica with the state of a snapshot; without one, a replica that has applied nothing.

@@ -1,7 +1,6 @@
 //! The apply actor passes chosen values to the service's state machine. It has its own thread, so
 //! that a slow service does not delay the roles.
 
-pub(crate) mod timed;
 mod topic_index;
 pub(crate) mod watches;
 
@@ -11,8 +10,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use paxos_core::{
-    Applied, Effect, Envelope, LocalMessage, Replica, Slot, SnapshotSchedule, StateMachine,
-    Undecodable, Value,
+    Applied, Effect, Envelope, LocalMessage, Slot, SnapshotSchedule, Undecodable, Value,
 };
 
 use crate::actors::apply::watches::{Watches, send_replies};
@@ -23,6 +21,7 @@ use crate::runtime::messages::{
     AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput,
 };
 use crate::runtime::router::SharedRouter;
+use crate::runtime::service::BoxedReplica;
 
 /// How often expired queries and watchers are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,12 +42,12 @@ const SPACE_RETRY: Duration = Duration::from_secs(10);
 const SMALL_SNAPSHOT: u64 = 256 << 10;
 
 /// Applies chosen values in order, and answers queries about the state.
-pub struct ApplyActor<S: StateMachine> {
-    replica: Replica<S>,
+pub struct ApplyActor {
+    replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
     /// Whether the newest snapshot has at most [`SMALL_SNAPSHOT`] bytes. `false` after a restore.
     is_small: bool,
-    fetched: FetchedStates<S>,
+    fetched: FetchedStates,
     waiting: BTreeMap<Slot, Vec<QueryRequest>>,
     watches: Watches,
     /// Whether [`ApplyActor::report_progress`] will be called.
@@ -56,13 +55,14 @@ pub struct ApplyActor<S: StateMachine> {
     router: SharedRouter,
 }
 
-impl<S: StateMachine> ApplyActor<S> {
+impl ApplyActor {
     /// The actor of a replica that has applied the log. `snapshot_schedule` has the applied values
     /// that no snapshot contains yet.
     pub fn new(
-        replica: Replica<S>,
-        (snapshot_schedule, watches): (SnapshotSchedule, Watches),
-        fetched: FetchedStates<S>,
+        replica: BoxedReplica,
+        snapshot_schedule: SnapshotSchedule,
+        watches: Watches,
+        fetched: FetchedStates,
         router: SharedRouter,
     ) -> Self {
         ApplyActor {
@@ -199,10 +199,7 @@ impl<S: StateMachine> ApplyActor<S> {
     }
 }
 
-// No field is ever pinned, whatever types the service uses.
-impl<S: StateMachine> Unpin for ApplyActor<S> {}
-
-impl<S: StateMachine> Actor for ApplyActor<S> {
+impl Actor for ApplyActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
@@ -212,13 +209,13 @@ impl<S: StateMachine> Actor for ApplyActor<S> {
     }
 }
 
-impl<S: StateMachine> Drop for ApplyActor<S> {
+impl Drop for ApplyActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("state machine"));
     }
 }
 
-impl<S: StateMachine> Handler<ApplyInput> for ApplyActor<S> {
+impl Handler<ApplyInput> for ApplyActor {
     type Result = ();
 
     fn handle(&mut self, input: ApplyInput, context: &mut Context<Self>) {

@@ -1,0 +1,51 @@
+//! Gives each part of the graph its options.
+
+use paxos_core::{
+    Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time,
+    Upgrader,
+};
+
+use super::GraphConfig;
+use super::recovery::Run;
+use crate::gateway::GatewayOptions;
+
+pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
+    let options = AcceptorOptions {
+        lease: run.genesis.lease,
+        beside_replica: run.hosted.learns,
+        ..AcceptorOptions::default()
+    };
+    Acceptor::recover(config.me, options, &run.recovered, now)
+}
+
+pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
+    let election = &config.cluster.election;
+    let options = ProposerOptions {
+        // A leader confirms its leadership as often as it sends heartbeats. It waits for its
+        // followers as long as they wait for it.
+        confirm_every: election.heartbeat_interval,
+        quorum_timeout: election.suspect_after,
+        ..ProposerOptions::default()
+    };
+    Proposer::new(config.me, run.incarnation, options, run.first_configurations())
+}
+
+pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) -> Election {
+    let options = config.cluster.election.clone();
+    Election::new(config.me, run.incarnation, options, run.first_configurations(), seed, now)
+        .with_service_version(config.service.version)
+        .beside_proposer(run.hosted.leads)
+}
+
+/// `stored` is the version that the data directory names.
+pub(super) fn upgrader(config: &GraphConfig, run: &Run, stored: FrameworkVersion) -> Upgrader {
+    let offered = if config.settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
+    Upgrader::new(config.me, run.incarnation, offered, stored)
+}
+
+pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
+    // A gateway waits twice as long for a leader as followers do, since an election is over by
+    // then.
+    let leader_timeout = 2 * config.cluster.election.suspect_after;
+    GatewayOptions { leader_timeout, ..config.cluster.gateway.clone() }
+}

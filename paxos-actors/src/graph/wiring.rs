@@ -1,0 +1,222 @@
+//! Connects the actors of a node, and starts them.
+//!
+//! ```text
+//!  network   clients and peers <--> endpoint --> ingress --> gateway, roles
+//!
+//!  roles     election --> proposer --Accept--> acceptor      learner <--> snapshot sync
+//!                            ^                    |           ^   |             |
+//!  log                       |                    +--> log ---+   |             |
+//!                         batches                (sync, then vote)|           chunks
+//!                            |                                    v             v
+//!  state                     |       +-------- results -------- apply --> snapshot store
+//!                            |       v
+//!  gateway                   +--- gateway --> clients, or the gateway of the leader
+//! ```
+//!
+//! Every arrow passes the [`Router`], which delivers to an actor of this node or to the link to a
+//! peer. [`Graph::start`] has a paragraph for each row.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use actix::dev::channel::{AddressReceiver, channel};
+use actix::{Addr, Arbiter, AsyncContext, Context};
+use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::listener::Listener;
+use super::recovery::{self, Run};
+use super::{GraphConfig, diagram, parts};
+use crate::actors::apply::ApplyActor;
+use crate::actors::ingress::Ingress;
+use crate::actors::log::LogActor;
+use crate::actors::role::{MAILBOX, RoleActor};
+use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
+use crate::config::start_error::StartError;
+use crate::gateway::GatewayActor;
+use crate::runtime::clock::Clock;
+use crate::runtime::environment::{Environment, Observer, Writes};
+use crate::runtime::failure::Failure;
+use crate::runtime::load::Load;
+use crate::runtime::router::{Router, SharedRouter, StateActors};
+use crate::runtime::upgrades::Upgrades;
+
+/// The running actors of a node, and their connection to the outside.
+pub(crate) struct Graph {
+    pub(crate) actors: Actors,
+    pub(crate) listener: Listener,
+    /// The id of the leader, or 0 if none is known.
+    pub(crate) leader: Arc<AtomicU64>,
+    pub(crate) failures: UnboundedReceiver<Failure>,
+    /// The actors and their configuration, as text.
+    pub(crate) description: String,
+}
+
+impl Graph {
+    /// Starts the actors. Everything that can fail comes before the first one runs.
+    pub(crate) fn start(
+        environment: Environment,
+        config: &GraphConfig,
+    ) -> Result<Self, StartError> {
+        let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
+            environment;
+        let (run, log, state) = recovery::recover(config, disk, snapshots)?;
+        let mailboxes = Mailboxes::new(run.hosted);
+        let upgrader = parts::upgrader(config, &run, log.version());
+        let (router, failures) =
+            mailboxes.router(config, &run, upgrader, clock, environment.observer);
+        let leader = Arc::new(AtomicU64::new(0));
+        let has_threads = matches!(writes, Writes::Thread);
+        let no_thread = StartError::lacks("thread");
+
+        // Network
+        let ingress = Ingress::new(router.clone(), leader.clone(), run.recovered.peers.clone());
+        let listener = Listener::open(config, &run, credentials, &network, ingress, &router)?;
+
+        // Roles
+        let now = router.clock.now();
+        let seed = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
+        let election = (environment.election)(parts::election(config, &run, seed, now));
+        let mut roles: BTreeMap<_, Box<dyn Role>> = [(RoleKind::Election, election)].into();
+        if run.hosted.leads {
+            roles.insert(RoleKind::Proposer, Box::new(parts::proposer(config, &run)));
+        }
+        if run.hosted.accepts {
+            roles.insert(RoleKind::Acceptor, Box::new(parts::acceptor(config, &run, now)));
+        }
+
+        // Log
+        let log = LogActor::new(log, lock, writes, router.clone()).map_err(&no_thread)?;
+
+        // State, with the two roles that feed it. A witness has none of this.
+        let mut thread = None;
+        let mut first_messages = Vec::new();
+        if let Some(state) = state {
+            router.upgrades.on_applied(state.replica.framework_version());
+            let learner = state.learner.beside_acceptor(run.hosted.accepts);
+            first_messages.push(learner.advanced());
+            first_messages.extend(state.snapshots.start_messages());
+            roles.insert(RoleKind::Learner, Box::new(learner));
+            roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
+
+            let fetched = FetchedStates::default();
+            let store = SnapshotStore::new(
+                config.service,
+                state.snapshots,
+                run.first_configurations(),
+                fetched.clone(),
+                router.clone(),
+            );
+            let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
+            thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
+            mailboxes.snapshot_store.run(store);
+
+            let apply = ApplyActor::new(
+                state.replica,
+                state.snapshot_schedule,
+                state.watches,
+                fetched,
+                router.clone(),
+            );
+            let run_apply = move || drop(Context::with_receiver(mailboxes.apply).run(apply));
+            match &thread {
+                Some(thread) => drop(thread.spawn_fn(run_apply)),
+                None => run_apply(),
+            }
+        }
+
+        // Gateway
+        let gateway = GatewayActor::new(
+            parts::gateway_options(config),
+            config.service.check_command,
+            (config.address.clone(), run.genesis),
+            run.next,
+            leader.clone(),
+            router.clone(),
+        );
+
+        for (kind, mailbox) in mailboxes.roles {
+            let role = roles.remove(&kind).expect("there is a role for each mailbox");
+            mailbox.run(RoleActor::new(kind, role, router.clone()));
+        }
+        first_messages.into_iter().for_each(|message| router.send_local(message));
+        mailboxes.log.run(log);
+        mailboxes.gateway.run(gateway);
+
+        let membership = &run.membership.configurations.newest().1;
+        let description =
+            diagram::draw(&config.cluster, config.me, run.hosted, &config.folder, membership);
+        Ok(Graph { actors: Actors { router, thread }, listener, leader, failures, description })
+    }
+}
+
+/// The actors of a node, and the thread of its state machine. The actors hold references to each
+/// other, so they have to be stopped explicitly.
+pub(crate) struct Actors {
+    pub(crate) router: SharedRouter,
+    pub(crate) thread: Option<Arbiter>,
+}
+
+impl Drop for Actors {
+    fn drop(&mut self) {
+        self.router.abort_actors();
+        if let Some(thread) = &self.thread {
+            thread.stop();
+        }
+    }
+}
+
+/// One mailbox for each actor. The graph has cycles, so all addresses exist before any actor does.
+struct Mailboxes {
+    roles: BTreeMap<RoleKind, Context<RoleActor>>,
+    log: Context<LogActor>,
+    /// This actor may run on another thread, where its context is created.
+    apply: AddressReceiver<ApplyActor>,
+    snapshot_store: Context<SnapshotStoreActor>,
+    gateway: Context<GatewayActor>,
+}
+
+impl Mailboxes {
+    fn new(hosted: HostedRoles) -> Self {
+        Mailboxes {
+            roles: hosted.roles().map(|kind| (kind, Context::new())).collect(),
+            log: Context::new(),
+            apply: channel(MAILBOX).1,
+            snapshot_store: Context::new(),
+            gateway: Context::new(),
+        }
+    }
+
+    /// The router that delivers to these mailboxes, and the receiver of their actors' failures.
+    fn router(
+        &self,
+        config: &GraphConfig,
+        run: &Run,
+        upgrader: Upgrader,
+        clock: Clock,
+        observer: Option<Observer>,
+    ) -> (SharedRouter, UnboundedReceiver<Failure>) {
+        let (failing, failures) = unbounded_channel();
+        let roles = self.roles.iter().map(|(kind, role)| (*kind, role.address().recipient()));
+        let router = Router {
+            me: config.me,
+            incarnation: run.incarnation,
+            clock,
+            observer,
+            roles: roles.collect(),
+            log: self.log.address().recipient(),
+            state: run.hosted.learns.then(|| StateActors {
+                apply: Addr::new(self.apply.sender()).recipient(),
+                snapshot_store: self.snapshot_store.address().recipient(),
+            }),
+            gateway: self.gateway.address().recipient(),
+            peers: OnceLock::new(),
+            upgrades: Upgrades::new(upgrader, self.log.address().recipient()),
+            failures: failing,
+            load: Load::default(),
+            http: OnceLock::new(),
+        };
+        (Arc::new(router), failures)
+    }
+}
