@@ -1,7 +1,7 @@
 //! Checks the format on disk against a data directory in the repository: the current code must read
 //! it and write the same bytes.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p paxos-actors --test log golden` rewrites the directory. If the
+//! `UPDATE_GOLDEN=1 cargo test --test log golden` rewrites the directory. If the
 //! bytes differ, the format has changed: it needs a new version number, and the old files must
 //! remain readable.
 

@@ -1,0 +1,13 @@
+//! Tests of complete nodes in this process, with real sockets and disks.
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod cluster;
+mod compat;
+mod election_policy;
+mod external_detector;
+mod http;
+mod slow;
+#[path = "../../../paxos-core/tests/support/sum.rs"]
+mod sum;
+mod support;
+mod versions;

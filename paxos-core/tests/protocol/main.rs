@@ -1,0 +1,13 @@
+//! Tests of the roles and the replica, without threads, disks or sockets.
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod durability;
+mod golden;
+mod hooks;
+mod learner;
+mod quorums;
+mod random_messages;
+mod scenarios;
+mod single_decree;
+mod stamps;
+mod status;

@@ -1,0 +1,156 @@
+//! Tests of the canaries: a plant that does nothing changes no run, each checker detects a canary,
+//! and the table in `docs/canaries.md` is complete. The program `canaries` runs all of them.
+
+use std::collections::BTreeSet;
+use std::ptr::fn_addr_eq;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use paxos_actors::log::{Disk, MemoryDisk};
+use paxos_core::{
+    Applied, Effect, EventBuffer, Input, NodeId, Page, Recovered, Replica, Role, RoleKind, Slot,
+    Time, Undecodable, Value,
+};
+use paxos_simulator::canaries::{Canary, Detection, Property, all};
+use paxos_simulator::simulation::{
+    AnyRole, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run, run_with,
+    run_with_bug,
+};
+
+/// A plant that counts its calls and changes nothing.
+#[derive(Debug, Default)]
+struct Idle {
+    disks: u64,
+    snapshots: u64,
+    recovered: u64,
+    applied: u64,
+    handled: BTreeSet<RoleKind>,
+    answer_watcher: u64,
+}
+
+impl PlantedBug for Idle {
+    fn disk(&mut self, _: NodeId, disk: &Arc<Mutex<MemoryDisk>>) -> Box<dyn Disk + Send> {
+        self.disks += 1;
+        Box::new(disk.clone())
+    }
+
+    fn snapshot(&mut self, _: NodeId, _: &mut Vec<u8>) {
+        self.snapshots += 1;
+    }
+
+    fn recovered(&mut self, _: NodeId, _: &mut Recovered) {
+        self.recovered += 1;
+    }
+
+    fn handle(
+        &mut self,
+        _: NodeId,
+        role: &mut AnyRole<'_>,
+        now: Time,
+        input: Input,
+        out: &mut Vec<Effect>,
+    ) {
+        self.handled.insert(role.kind());
+        role.handle(now, input, out);
+    }
+
+    fn apply(
+        &mut self,
+        _: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        self.applied += 1;
+        replica.apply(slot, value)
+    }
+
+    fn answer_watcher(
+        &mut self,
+        _: NodeId,
+        recent_events: &EventBuffer,
+        query: &WatchQuery<'_>,
+    ) -> Page {
+        self.answer_watcher += 1;
+        recent_events.page(query.topics, query.after, query.max)
+    }
+}
+
+#[test]
+fn a_plant_that_does_nothing_changes_no_run() {
+    let mut snapshots = 0;
+    for seed in [1, 7, 42] {
+        let mut idle = Idle::default();
+        let planted = run_with_bug(seed, |plan| plan, &mut idle);
+        assert_eq!(planted.unwrap(), run(seed).unwrap(), "seed {seed}");
+        assert!(idle.disks > 0 && idle.recovered > 0 && idle.applied > 0, "{idle:?}");
+        assert_eq!(idle.handled.len(), 5, "{idle:?}");
+        snapshots += idle.snapshots;
+    }
+    assert!(snapshots > 0, "no node restored a snapshot");
+    let (mut idle, chat) = (Idle::default(), |plan: Plan| plan.with_service(Service::Chat));
+    let planted = run_with_bug(1, chat, &mut idle);
+    assert_eq!(planted.unwrap(), run_with(1, chat).unwrap());
+    assert!(idle.answer_watcher > 0, "there were no watchers");
+}
+
+#[test]
+fn each_checker_detects_a_canary() {
+    let quick = [
+        ("one-vote-too-few", "agreement"),
+        ("promise-before-sync", "durability"),
+        ("repeated-command-runs-again", "history"),
+        ("campaigns-at-every-nack", "leadership"),
+        ("fetches-once", "progress"),
+        ("never-syncs", "recovery"),
+        ("promises-despite-a-lease", "leases"),
+        ("next-holder-gets-same-token", "locks"),
+        ("no-ops-are-not-applied", "replication"),
+        ("window-is-doubled", "window"),
+        ("lag-is-not-reported", "watches"),
+        ("event-differs-from-state", "followers"),
+    ];
+    for (id, checker) in quick {
+        let canary = Canary::named(id).unwrap();
+        let catch = (0..100).find_map(|seed| canary.run(seed));
+        assert_eq!(catch.map(|catch| catch.checker), Some(checker), "{id}");
+    }
+}
+
+#[test]
+fn plans_and_scenarios_of_canaries_pass_without_the_bugs() {
+    let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
+    for canary in all() {
+        match canary.detected_by {
+            Detection::Seeds(plan) if plans.iter().all(|known| !fn_addr_eq(*known, plan)) => {
+                plans.push(plan);
+            }
+            Detection::Seeds(_) => {}
+            Detection::Scenario(script) => {
+                assert_eq!(script(&mut NoPlantedBug), Ok(()), "{}", canary.id)
+            }
+        }
+    }
+    for plan in plans {
+        for seed in 0..5 {
+            run_with_bug(seed, plan, &mut NoPlantedBug).unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_table_has_a_row_for_each_canary() {
+    let ids: BTreeSet<&str> = all().map(|canary| canary.id).collect();
+    assert_eq!(ids.len(), all().count(), "two canaries have the same name");
+    let rules: BTreeSet<&str> = all().map(|canary| canary.rule).collect();
+    assert_eq!(rules.len(), all().count(), "two canaries break the same rule");
+    let safety = all().filter(|canary| canary.property == Property::Safety).count();
+    assert!(ids.len() >= 30 && safety >= 20, "{} canaries, {safety} of safety", ids.len());
+    let table = include_str!("../../../docs/canaries.md");
+    let rows: BTreeSet<&str> = table
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `"))
+        .filter_map(|row| row.split('`').next())
+        .collect();
+    assert_eq!(rows, ids);
+}

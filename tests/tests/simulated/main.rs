@@ -1,0 +1,10 @@
+//! Tests without real time: the simulator, the model check, and nodes in virtual time.
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod canaries;
+mod fuzz_corpus;
+mod linearizability;
+mod model;
+mod scenarios;
+mod simulation;
+mod virtual_time;
