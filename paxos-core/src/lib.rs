@@ -106,6 +106,7 @@ pub mod payload;
 pub mod quorums;
 pub mod random;
 pub mod record;
+mod role_kind;
 pub mod roles;
 pub mod routing;
 pub mod service;

@@ -1,7 +1,5 @@
 //! The receivers of each message, and the channel on which it travels between nodes.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
@@ -9,6 +7,7 @@ use crate::local::LocalMessage;
 use crate::message::{
     AcceptorMessage, ElectionMessage, LearnerMessage, ProposerMessage, SnapshotMessage,
 };
+pub use crate::role_kind::RoleKind;
 
 /// A message with its sender and receiver. Roles of one node use envelopes too, with the same node
 /// as sender and receiver.
@@ -45,40 +44,6 @@ pub enum Message {
     /// Between the roles of one node. It is never encoded, so a peer cannot send it.
     #[serde(skip)]
     Local(LocalMessage),
-}
-
-/// A role of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum RoleKind {
-    /// Promises ballots and accepts values.
-    Acceptor,
-    /// Campaigns and proposes values.
-    Proposer,
-    /// Counts votes and stores chosen values.
-    Learner,
-    /// Decides when to campaign and when to resign.
-    Election,
-    /// Sends snapshots to peers and fetches them.
-    SnapshotSync,
-}
-
-impl RoleKind {
-    /// Its name in messages.
-    pub fn name(self) -> &'static str {
-        match self {
-            RoleKind::Acceptor => "acceptor",
-            RoleKind::Proposer => "proposer",
-            RoleKind::Learner => "learner",
-            RoleKind::Election => "election",
-            RoleKind::SnapshotSync => "snapshot-sync",
-        }
-    }
-}
-
-impl fmt::Display for RoleKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
 }
 
 /// The roles of the receiving node that handle a message. Only this function connects the roles:

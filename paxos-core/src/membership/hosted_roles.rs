@@ -2,7 +2,7 @@
 
 use crate::ids::{NodeId, Slot};
 use crate::membership::{Configurations, MemberRole};
-use crate::routing::RoleKind;
+use crate::role_kind::RoleKind;
 
 /// The roles that one process hosts in addition to the election role, which every process has. They
 /// follow from the memberships and from the role for which the disk of the node was formatted.

@@ -1,47 +1,116 @@
-//! Import cycles between modules.
+//! Import cycles between the files of a library, and between its parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::repository::{code, root, rust_files};
+use crate::repository::{assert_none, code, root, rust_files};
 
-/// The modules of `paxos-core`, each with the modules whose names it uses outside its tests.
-fn imports_of_core() -> BTreeMap<String, BTreeSet<String>> {
-    let folder = root().join("paxos-core/src");
-    let module = |path: &Path| {
-        let name = path.strip_prefix(&folder).unwrap().with_extension("");
-        let name = name.to_str().unwrap().replace('/', "::");
-        name.strip_suffix("::mod").map_or(name.clone(), str::to_owned)
+/// The folders of the libraries. The simulator is a test: its files share one simulated world.
+const LIBRARIES: [&str; 9] = [
+    "paxos-core",
+    "paxos-net",
+    "paxos-actors",
+    "apps/common",
+    "apps/chat",
+    "apps/counter",
+    "apps/load",
+    "apps/lock",
+    "tests/virtual",
+];
+
+/// For each module, such as `crate::roles::acceptor`, the modules or paths that it uses.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+fn parent(path: &str) -> &str {
+    path.rsplit_once("::").map_or("", |(parent, _)| parent)
+}
+
+/// The code of each module of a crate, without its tests and its program.
+fn modules(library: &str) -> BTreeMap<String, String> {
+    let folder = root().join(library).join("src");
+    let name = |path: &Path| {
+        let path = path.strip_prefix(&folder).unwrap().with_extension("");
+        let name = format!("crate::{}", path.to_str().unwrap().replace('/', "::"));
+        name.trim_end_matches("::mod").trim_end_matches("::lib").to_owned()
     };
-    let files = rust_files(&folder);
-    let modules: BTreeSet<_> = files.iter().map(|path| module(path)).collect();
-    // The longest beginning of a path that is a module. The rest is a name in it.
-    let resolve = |path: &str| {
-        let ends = path.match_indices("::").map(|(at, _)| at).chain([path.len()]);
-        ends.filter(|end| modules.contains(&path[..*end])).max().map(|end| path[..end].to_owned())
-    };
-    let mut imports = BTreeMap::new();
-    for path in files.iter().filter(|path| !path.ends_with("lib.rs")) {
-        let (name, text) = (module(path), fs::read_to_string(path).unwrap());
-        let text = text.split("#[cfg(test)]").next().unwrap();
-        // The re-export of the old names of a module is no use of them.
-        let lines = text.lines().filter(|line| !line.starts_with("pub use crate::compat::in_"));
-        let text = lines.map(code).collect::<Vec<_>>().join(" ");
-        let parent = name.rsplit_once("::").map_or("", |(parent, _)| parent);
-        // A path is absolute, or relative to the module, which may be a child module.
-        let absolute = |path: &str| match path.split_once("::") {
-            Some(("crate", rest)) => rest.to_owned(),
-            Some(("super", rest)) => format!("{parent}::{rest}"),
-            Some(("self", rest)) => format!("{name}::{rest}"),
-            _ => format!("{name}::{path}"),
-        };
-        let mut used: BTreeSet<_> =
-            paths_in(&text).iter().filter_map(|path| resolve(&absolute(path))).collect();
-        used.remove(&name);
-        imports.insert(name, used);
+    rust_files(&folder)
+        .iter()
+        .map(|path| (name(path), product_code(&fs::read_to_string(path).unwrap())))
+        .filter(|(name, _)| !name.contains("::tests") && name != "crate::main")
+        .collect()
+}
+
+fn product_code(file: &str) -> String {
+    let lines = file.lines().take_while(|line| !line.ends_with("mod tests {"));
+    // The re-export of the old names of a module is no use of them.
+    let lines = lines.filter(|line| !line.starts_with("pub use crate::compat::in_"));
+    lines.map(code).collect::<Vec<_>>().join(" ")
+}
+
+fn absolute(module: &str, path: &str) -> String {
+    match path.split_once("::") {
+        Some(("crate", _)) => path.to_owned(),
+        Some(("super", rest)) => absolute(parent(module), rest),
+        Some(("self", rest)) => absolute(module, rest),
+        _ => format!("{module}::{path}"),
     }
-    imports
+}
+
+/// The module that defines an item, behind any re-exports.
+fn definer(paths: &Imports, item: &str) -> String {
+    let mut module = item;
+    while !paths.contains_key(module) {
+        module = parent(module);
+    }
+    let Some(name) = item[module.len()..].split("::").nth(1) else { return module.to_owned() };
+    let is_source = |path: &&String| {
+        path.ends_with(&format!("::{name}"))
+            && parent(path) != module
+            && paths.contains_key(parent(path))
+    };
+    match paths[module].iter().find(is_source) {
+        Some(source) if paths.contains_key(source) => source.clone(),
+        Some(source) => parent(source).to_owned(),
+        None => module.to_owned(),
+    }
+}
+
+/// A file may use what its parent module defines, for example to continue an `impl`.
+fn imports(modules: &BTreeMap<String, String>) -> Imports {
+    let absolute_paths = |(name, code): (&String, &String)| {
+        (name.clone(), paths_in(code).iter().map(|path| absolute(name, path)).collect())
+    };
+    let paths: Imports = modules.iter().map(absolute_paths).collect();
+    let used = |name: &str| {
+        let used = paths[name].iter().map(|path| definer(&paths, path));
+        used.filter(|used| used != name && used != parent(name)).collect()
+    };
+    paths.keys().map(|name| (name.clone(), used(name))).collect()
+}
+
+/// The imports between the files and folders directly in `src`.
+fn between_parts(imports: &Imports) -> Imports {
+    let part = |module: &String| module.split("::").nth(1).unwrap_or_default().to_owned();
+    let mut parts = Imports::new();
+    for (module, used) in imports {
+        let others = used.iter().map(part).filter(|used| *used != part(module));
+        parts.entry(part(module)).or_default().extend(others);
+    }
+    parts
+}
+
+/// Removing modules that use none or that none uses, again and again, leaves only cycles.
+fn cycles(mut imports: Imports) -> Imports {
+    loop {
+        let is_used = |name: &String| imports.values().any(|used| used.contains(name));
+        let end = imports.keys().find(|name| imports[*name].is_empty() || !is_used(name));
+        let Some(end) = end.cloned() else { return imports };
+        imports.remove(&end);
+        for used in imports.values_mut() {
+            used.remove(&end);
+        }
+    }
 }
 
 /// The paths in a text, such as `a::b` and `a::c` in `use a::{b, c};`.
@@ -72,16 +141,35 @@ fn paths_are_found_in_imports_and_in_code() {
 }
 
 #[test]
-fn modules_of_core_do_not_import_each_other_in_a_cycle() {
-    let mut imports = imports_of_core();
-    assert!(imports["roles::acceptor"].contains("effect"), "{imports:?}");
-    // Removing modules without imports, again and again, leaves only cycles.
-    while let Some(leaf) = imports.iter().find(|(_, used)| used.is_empty()) {
-        let leaf = leaf.0.clone();
-        imports.remove(&leaf);
-        for used in imports.values_mut() {
-            used.remove(&leaf);
-        }
+fn planted_cycles_are_found_behind_re_exports_and_between_folders() {
+    let of = |files: &[(&str, &str)]| {
+        imports(&files.iter().map(|(name, code)| (name.to_string(), code.to_string())).collect())
+    };
+    let files = of(&[
+        ("crate", "pub use a::A;"),
+        ("crate::a", "use super::b::B;"),
+        ("crate::b", "use crate::A;"),
+    ]);
+    assert_eq!(Vec::from_iter(cycles(files).keys()), ["crate::a", "crate::b"]);
+
+    let folders = of(&[
+        ("crate::a::x", "use crate::b::B;"),
+        ("crate::a::y", ""),
+        ("crate::b", "use crate::a::y::Y;"),
+    ]);
+    assert_eq!(Vec::from_iter(cycles(between_parts(&folders)).keys()), ["a", "b"]);
+    assert!(cycles(folders).is_empty());
+}
+
+#[test]
+fn no_library_has_an_import_cycle() {
+    assert!(imports(&modules("paxos-core"))["crate::roles::acceptor"].contains("crate::effect"));
+    let mut found = Vec::new();
+    for library in LIBRARIES {
+        let files = imports(&modules(library));
+        let both = [cycles(between_parts(&files)), cycles(files)];
+        found
+            .extend(both.iter().filter(|it| !it.is_empty()).map(|it| format!("{library}: {it:?}")));
     }
-    assert!(imports.is_empty(), "{imports:#?}");
+    assert_none("import cycles", &found);
 }
