@@ -21,6 +21,9 @@ use crate::runtime::failure::Failure;
 use crate::runtime::messages::{GatewayInput, LogInput};
 use crate::runtime::router::SharedRouter;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::ingress";
+
 /// Minimum time between two log records about how far a peer's log is synced. In memory, this is
 /// always up to date.
 const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(60);
@@ -102,7 +105,7 @@ impl Service for Ingress {
             peers.check_peer(&hello).and_then(|()| self.router.upgrades.check_peer(&hello));
         match member.and_then(|()| self.check_run(&hello, from)) {
             Err(refusal) => {
-                tracing::warn!(%refusal, "a peer was refused");
+                tracing::warn!(target: LOG_TARGET, %refusal, "a peer was refused");
                 // Sending fails if the connection has been closed.
                 answer.send(Err(refusal)).ok();
             }
@@ -188,7 +191,7 @@ impl Service for Ingress {
         ) {
             self.router.fail(Failure::Refused { by, refusal });
         } else {
-            tracing::warn!(%by, %refusal, "a peer refuses this node");
+            tracing::warn!(target: LOG_TARGET, %by, %refusal, "a peer refuses this node");
         }
     }
 }

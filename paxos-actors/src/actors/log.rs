@@ -24,6 +24,9 @@ use crate::runtime::messages::LogInput;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 use crate::runtime::upgrades::RaiseFormat;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::log_actor";
+
 /// A group accepts no further jobs once it has this many bytes of payload.
 const GROUP_BYTES: usize = 4 << 20;
 
@@ -217,9 +220,12 @@ impl Progress {
         let works = condition == DiskCondition::Healthy;
         let changed = std::mem::replace(&mut self.condition, condition) != condition;
         match (changed, works) {
-            (true, true) => tracing::info!("the log can write again"),
+            (true, true) => tracing::info!(target: LOG_TARGET, "the log can write again"),
             (true, false) => {
-                tracing::warn!(full, "the log cannot write values: another node should lead")
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    full, "the log cannot write values: another node should lead"
+                )
             }
             (false, _) => {}
         }
@@ -370,7 +376,10 @@ impl Queue {
         }
         match written {
             Err(LogError::NoSpace { path }) => {
-                tracing::warn!(path = %path.display(), "no space left for the log");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    path = %path.display(), "no space left for the log"
+                );
                 self.held = Some(group);
                 self.router.set_space(DiskSpace::Full);
                 return Ok(());
@@ -394,7 +403,7 @@ impl Queue {
         // No message depends on this. If the node crashes first, the next group repeats it.
         let segments = unless_full(self.log.release())?;
         if segments > 0 {
-            tracing::info!(segments, "removed trimmed segments from the log");
+            tracing::info!(target: LOG_TARGET, segments, "removed trimmed segments from the log");
         }
         self.router.set_space(self.log.space());
         Ok(())
@@ -435,7 +444,10 @@ impl Queue {
                 Err(RecvTimeoutError::Timeout) => self.idle()?,
                 Err(RecvTimeoutError::Disconnected) => {
                     if let Err(error) = self.idle() {
-                        tracing::error!(%error, "cannot mark the last group of the log as synced");
+                        tracing::error!(
+                            target: LOG_TARGET,
+                            %error, "cannot mark the last group of the log as synced"
+                        );
                     }
                     return Ok(());
                 }

@@ -9,6 +9,9 @@ use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::role";
+
 /// The actor of one role.
 pub struct RoleActor {
     kind: RoleKind,
@@ -45,7 +48,7 @@ impl RoleActor {
                     for_gateway.push(effect);
                 }
                 Effect::MembershipChanged(status) => self.router.update_membership(status),
-                Effect::Alarm(why) => tracing::error!(why, "alarm"),
+                Effect::Alarm(why) => tracing::error!(target: LOG_TARGET, why, "alarm"),
             }
         }
         self.router.dispatch(sends);

@@ -25,6 +25,9 @@ use crate::runtime::messages::{ApplyInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{AnyService, BoxedReplica};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::snapshot_store";
+
 /// Maximum number of chunks to read for peers and clients. Further requests are dropped or answered
 /// "busy", and repeated later.
 const READS_MAX: usize = 16;
@@ -139,7 +142,7 @@ impl SnapshotStore {
         let verified = encoding.and_then(|()| (self.service.restore_verified)(&state).map(drop));
         self.router.load.unreadable_snapshot.store(verified.is_err(), Ordering::Relaxed);
         if let Err(error) = verified {
-            tracing::error!(why = unreadable(end, &error), "alarm");
+            tracing::error!(target: LOG_TARGET, why = unreadable(end, &error), "alarm");
             self.unsaved = values;
             // The next attempt is due at the same point as after a success.
             self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
@@ -150,13 +153,16 @@ impl SnapshotStore {
         self.router.load.saving.store(false, Ordering::Relaxed);
         match saved {
             Err(error) if error.is_no_space() => {
-                tracing::warn!(%end, %error, "no space for a snapshot, retrying later");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %end, %error, "no space for a snapshot, retrying later"
+                );
                 self.router.send_to_state_machine(ApplyInput::SnapshotPostponed(values));
                 return Ok(());
             }
             saved => saved?,
         }
-        tracing::info!(%end, bytes = state.len(), "snapshot saved");
+        tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
         self.report_stored();
         Ok(())
@@ -212,7 +218,10 @@ impl SnapshotStore {
         match self.try_write_chunk(snapshot, offset, bytes) {
             Err(Failure::Snapshot(error)) if error.is_no_space() => {
                 let end = snapshot.end;
-                tracing::warn!(%end, %error, "no space for a peer's snapshot, retrying later");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %end, %error, "no space for a peer's snapshot, retrying later"
+                );
                 self.router.send_to_state_machine(ApplyInput::FetchLater(end));
                 Ok(())
             }
@@ -228,14 +237,20 @@ impl SnapshotStore {
     ) -> Result<(), Failure> {
         let end = snapshot.end;
         if self.fetching.replace(end) != Some(end) || offset == 0 {
-            tracing::info!(%end, offset, bytes = snapshot.bytes, "fetching a snapshot");
+            tracing::info!(
+                target: LOG_TARGET,
+                %end, offset, bytes = snapshot.bytes, "fetching a snapshot"
+            );
         }
         match self.snapshots.write_chunk(snapshot, offset, bytes)? {
             ChunkResult::Written(offset) => {
                 self.router.send_local(LocalMessage::ChunkWritten { end, offset })
             }
             ChunkResult::Damaged => {
-                tracing::warn!(%end, "a fetched snapshot is corrupt, fetching it again");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %end, "a fetched snapshot is corrupt, fetching it again"
+                );
                 self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
             }
             ChunkResult::Complete(state) => {
@@ -243,7 +258,10 @@ impl SnapshotStore {
                 let replica = match (self.service.restore_verified)(&state) {
                     Ok(replica) => replica,
                     Err(error) => {
-                        tracing::error!(%end, %error, "a peer's snapshot cannot be used here");
+                        tracing::error!(
+                            target: LOG_TARGET,
+                            %end, %error, "a peer's snapshot cannot be used here"
+                        );
                         self.snapshots.discard()?;
                         self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
                         return Ok(());
@@ -255,7 +273,7 @@ impl SnapshotStore {
                     self.router.load.unreadable_snapshot.store(false, Ordering::Relaxed);
                 }
                 let restored = replica.restored();
-                tracing::info!(%end, bytes = state.len(), "snapshot fetched");
+                tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot fetched");
                 self.fetched.lock().insert(restored.next, replica);
                 self.report_stored();
                 self.router.send_local(LocalMessage::Restored(restored));

@@ -15,6 +15,9 @@ use crate::config::start_error::StartError;
 use crate::log::{Disk, Log, Snapshots};
 use crate::runtime::service::{AnyService, BoxedReplica};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::start";
+
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
     pub(super) incarnation: u64,
@@ -99,7 +102,10 @@ impl State {
             checked.and_then(Result::err).unwrap_or_else(|| error.into())
         })?;
         let seconds = begun.elapsed().as_secs_f64();
-        tracing::info!("newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times());
+        tracing::info!(
+            target: LOG_TARGET,
+            "newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times()
+        );
         snapshots.reaches(recovered.trimmed)?;
         let restored = replica.restored();
         let next = restored.next;
@@ -117,7 +123,10 @@ impl State {
             snapshot_schedule.add(slot, value, replica.configurations());
         }
         let seconds = begun.elapsed().as_secs_f64();
-        tracing::info!(commands, "commands after the snapshot applied in {seconds:.3} s");
+        tracing::info!(
+            target: LOG_TARGET,
+            commands, "commands after the snapshot applied in {seconds:.3} s"
+        );
         let options = SnapshotSyncOptions::paced(options.fetch_bytes_per_second);
         let snapshot_sync = SnapshotSync::new(me, options);
         Ok(State { learner, replica, snapshot_schedule, watches, snapshot_sync, snapshots })

@@ -9,6 +9,9 @@ use paxos_net::endpoint::EndpointCertificate;
 use paxos_net::https::HttpsCertificate;
 use tokio::time::{Instant, sleep};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::renewal";
+
 /// How often the node reads its certificate folder again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -35,6 +38,7 @@ async fn watch(
             warn_at = Instant::now() + WARN_INTERVAL;
             if let Some(warning) = credentials.report().warning(SystemTime::now()) {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     "the certificate of this node {warning}: renew it with `certs renew`, and copy \
                      it to this node; a restart is not necessary"
                 );
@@ -44,8 +48,18 @@ async fn watch(
         let Some(new) = credentials.reload().await else { continue };
         let replaced = certificate.replace(&new);
         match replaced.and_then(|()| https.as_ref().map_or(Ok(()), |https| https.replace(&new))) {
-            Ok(()) => tracing::info!("this node uses the new files in its certificate folder"),
-            Err(error) => tracing::error!(%error, "the new certificate files cannot be used"),
+            Ok(()) => {
+                tracing::info!(
+                    target: LOG_TARGET,
+                    "this node uses the new files in its certificate folder"
+                )
+            }
+            Err(error) => {
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %error, "the new certificate files cannot be used"
+                )
+            }
         }
         (credentials, warn_at) = (new, Instant::now());
     }

@@ -11,6 +11,9 @@ use paxos_net::{AddressSource, Links};
 
 use crate::runtime::failure::Failure;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::peers";
+
 /// The memberships of the cluster, and the links to the other nodes.
 pub struct Peers {
     me: NodeId,
@@ -83,7 +86,10 @@ impl Peers {
         let (from, newest) = membership_status.configurations.newest().clone();
         let members: Vec<_> = newest.members.keys().map(ToString::to_string).collect();
         let settled = membership_status.settled;
-        tracing::info!(node = %self.me, %from, settled, members = members.join(" "), "membership");
+        tracing::info!(
+            target: LOG_TARGET,
+            node = %self.me, %from, settled, members = members.join(" "), "membership"
+        );
         let suits = self.hosted.suits(self.me, &membership_status.configurations);
         self.links.set_members(from, &addresses(&membership_status));
         *self.membership_status() = membership_status;

@@ -10,6 +10,9 @@ use paxos_net::{NodeDetails, Versions};
 
 use crate::runtime::peers::Peers;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::upgrades";
+
 /// To the log: mark the data directory with the format of this version.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -95,7 +98,10 @@ impl Upgrades {
         let version = upgrader.required();
         if version > before {
             let protocol = version.protocol();
-            tracing::info!(protocol, "the cluster has switched, and refuses earlier releases");
+            tracing::info!(
+                target: LOG_TARGET,
+                protocol, "the cluster has switched, and refuses earlier releases"
+            );
             self.log.do_send(RaiseFormat(version));
         }
         result

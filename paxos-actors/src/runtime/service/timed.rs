@@ -9,6 +9,9 @@ use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::timed";
+
 /// A call into the service that takes at least this long is logged as a warning, because all later
 /// commands and queries have to wait for it.
 pub const SLOW: Duration = Duration::from_millis(100);
@@ -81,6 +84,7 @@ fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {
     if took >= SLOW {
         let (name, took_ms) = (name(), took.as_millis() as u64);
         tracing::warn!(
+            target: LOG_TARGET,
             took_ms,
             "slow {name}: later commands and queries of this node waited for it"
         );
