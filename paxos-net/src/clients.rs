@@ -29,6 +29,9 @@ use crate::protocol::{
 };
 use crate::service::{Caller, Replies};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_net::clients";
+
 /// The state of a client connection.
 pub(crate) struct ClientConnection {
     codec: Codec,
@@ -72,7 +75,7 @@ pub(crate) async fn serve(
     shared.register_client(&client);
     // The addresses may have changed since the welcome message.
     client.send_addresses(&shared);
-    debug!(identity, "client connected");
+    debug!(target: LOG_TARGET, identity, "client connected");
     let caller = Caller {
         identity: identity.into(),
         connection: shared.next_connection(),

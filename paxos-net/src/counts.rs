@@ -7,6 +7,9 @@ use tracing::{debug, warn};
 
 use crate::protocol::{ClientResponse, Refused, Response};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_net::counts";
+
 /// The number of connections, frames and requests that an endpoint has refused or dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EndpointReport {
@@ -76,9 +79,9 @@ impl Count {
     pub(crate) fn warn(&self, source: &dyn Display, what: &dyn Display) {
         let times = self.add();
         if times.is_power_of_two() {
-            warn!(%source, times, "{what}");
+            warn!(target: LOG_TARGET, %source, times, "{what}");
         } else {
-            debug!(%source, times, "{what}");
+            debug!(target: LOG_TARGET, %source, times, "{what}");
         }
     }
 

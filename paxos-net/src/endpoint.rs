@@ -35,6 +35,9 @@ use crate::protocol::{Hello, VERSION};
 use crate::service::Service;
 use crate::tls::{self, TlsError, Verifier};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_net::endpoint";
+
 /// Time limit for each of the two steps of [`Endpoint::close`].
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -536,7 +539,7 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, guard: HalfOpen) {
     let connection = match timeout_at(deadline, handshake).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) if close::is_abandoned(&error) => {
-            return tracing::debug!(%from, "a handshake was abandoned");
+            return tracing::debug!(target: LOG_TARGET, %from, "a handshake was abandoned");
         }
         Ok(Err(error)) => {
             let what = format!("handshake failed: {}", close::describe(&error));

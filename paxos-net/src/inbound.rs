@@ -20,6 +20,9 @@ use crate::limits::Limits;
 use crate::link::RELAY;
 use crate::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_net::inbound";
+
 /// Maximum size of a hello, in bytes.
 const HELLO_MAX: usize = 4 << 10;
 
@@ -50,7 +53,7 @@ pub(crate) async fn serve(
         Ok(Ok(incarnation)) => shared.register_peer(from, incarnation, &connection),
         Ok(Err(None)) | Err(_) => return Close::NO_HELLO.apply(&connection),
         Ok(Err(Some(refusal))) => {
-            warn!(%from, "refused: {refusal}");
+            warn!(target: LOG_TARGET, %from, "refused: {refusal}");
             // The peer closes the connection after reading the answer. Closing it here first could
             // discard the answer.
             timeout_at(deadline, connection.closed()).await.ok();
@@ -58,7 +61,7 @@ pub(crate) async fn serve(
         }
     }
     Limits::raise_for_peer(&connection);
-    info!(%from, address = %connection.remote_address(), "peer connected");
+    info!(target: LOG_TARGET, %from, address = %connection.remote_address(), "peer connected");
     let inbound = Inbound { shared, connection, codec, from, undecodable: AtomicU32::new(0) };
     Arc::new(inbound).run().await;
 }
@@ -135,7 +138,8 @@ impl Inbound {
                 Some(_) = lanes.join_next() => {}
             }
         };
-        info!(from = %self.from, "peer disconnected: {}", close::describe(&ended));
+        let reason = close::describe(&ended);
+        info!(target: LOG_TARGET, from = %self.from, "peer disconnected: {reason}");
         self.shared.unregister_peer(self.from, &self.connection);
     }
 
@@ -158,7 +162,9 @@ impl Inbound {
                     self.shared.counts.too_large.warn(&self.from, &error);
                     return Close::TOO_LARGE.apply(&self.connection);
                 }
-                Err(ended) => return debug!(from = %self.from, "lane ended: {ended:?}"),
+                Err(ended) => {
+                    return debug!(target: LOG_TARGET, from = %self.from, "lane ended: {ended:?}");
+                }
             }
         }
     }

@@ -38,6 +38,9 @@ pub(crate) const VALUES: u8 = 1;
 pub(crate) const RELAY: u8 = 2;
 pub(crate) const SNAPSHOTS: u8 = 3;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_net::link";
+
 /// If the peer connects to this node while a dial has been in progress for longer than this, the
 /// dial is restarted.
 const DIAL_RESTART_AFTER: Duration = Duration::from_millis(100);
@@ -241,7 +244,8 @@ async fn keep_dialing(
                 state.set_connection(&connection, version);
                 let address = connection.remote_address();
                 shared.change_addresses(|addresses| addresses.set_reached(peer, address));
-                info!(to = %peer, %address, protocol = version.protocol(), "link up");
+                let protocol = version.protocol();
+                info!(target: LOG_TARGET, to = %peer, %address, protocol, "link up");
                 shared.service.link_changed(peer, true);
                 // Each lane has a task, so that a message wakes no other lane.
                 let mut lanes: JoinSet<_> = [CONTROL, VALUES, RELAY, SNAPSHOTS]
@@ -263,12 +267,12 @@ async fn keep_dialing(
                 lanes.shutdown().await;
                 let Some(reason) = reason else { break };
                 state.disconnect();
-                info!(to = %peer, "link down: {reason}");
+                info!(target: LOG_TARGET, to = %peer, "link down: {reason}");
                 shared.service.link_changed(peer, false);
                 (true, reason)
             }
             Err(error) => {
-                debug!(to = %peer, "cannot reach the peer: {error}");
+                debug!(target: LOG_TARGET, to = %peer, "cannot reach the peer: {error}");
                 match &error {
                     DialError::Refused(refusal) => shared.service.refused(peer, refusal.clone()),
                     DialError::Closed { .. } => shared.service.port_closed(peer),

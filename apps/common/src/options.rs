@@ -25,6 +25,9 @@ pub use crate::compat::in_options::*;
 #[doc(hidden)]
 pub use paxos_actors::CLUSTER_FILE;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_app::options";
+
 /// The folder of the client certificate, beside the cluster file.
 pub const CLIENT_FOLDER: &str = "client";
 
@@ -221,7 +224,8 @@ impl Common {
         let config = self.client_config()?;
         if let Some(warning) = config.credentials.report().warning(SystemTime::now()) {
             let folder = self.identity_folder();
-            tracing::warn!("the certificate in {} {warning}: renew it", folder.display());
+            let folder = folder.display();
+            tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}: renew it");
         }
         Ok(config)
     }

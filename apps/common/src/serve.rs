@@ -28,6 +28,9 @@ use crate::stderr;
 #[doc(hidden)]
 pub use crate::compat::in_serve::*;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_app::serve";
+
 /// Time limit for an orderly shutdown. Acknowledged commands are on disk already, so a node that is
 /// abandoned after this time loses nothing.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,15 +98,17 @@ impl ServeCommand {
         announce(ready(node.graph(), self.node.node, node.address()));
         let mut promoted = None;
         tokio::select! {
-            _ = signals.next() => info!("stopping: received a signal"),
-            () = stdin_closed(), if self.until_stdin_closes => info!("stopping: stdin was closed"),
+            _ = signals.next() => info!(target: LOG_TARGET, "stopping: received a signal"),
+            () = stdin_closed(), if self.until_stdin_closes => {
+                info!(target: LOG_TARGET, "stopping: stdin was closed");
+            }
             failure = node.failed() => match failure.needs_restart() {
                 true => promoted = Some(failure),
                 false => return Err(failure.into()),
             },
         }
         if timeout(SHUTDOWN_TIMEOUT, node.stop()).await.is_err() {
-            warn!("the node did not stop in time and is abandoned");
+            warn!(target: LOG_TARGET, "the node did not stop in time and is abandoned");
         }
         match promoted {
             Some(failure) => Err(restart(failure)),
@@ -115,7 +120,7 @@ impl ServeCommand {
 /// Replaces this process by a new one with the same command line and the same process id, which
 /// releases all resources. Returns only if that fails.
 fn restart(failure: Failure) -> anyhow::Error {
-    info!("restarting: {failure}");
+    info!(target: LOG_TARGET, "restarting: {failure}");
     let program = match env::current_exe() {
         Ok(program) => program,
         Err(error) => return anyhow::Error::new(failure).context(error),
