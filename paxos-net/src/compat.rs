@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use paxos_core::{Manifest, NodeId, ReadLevel, Slot, StateMachine};
 
-use crate::protocol::Call;
-use crate::{Client, ClientError, Links, Read};
+use crate::client::{Client, ClientError, Read};
+use crate::endpoint::dial::link::Links;
+use crate::wire::protocol::Call;
 
-pub use crate::IdentityRole as Role;
+pub use crate::pki::identity::IdentityRole as Role;
 pub use paxos_core::{format_duration, parse_duration};
 
 #[deprecated]
@@ -24,23 +25,22 @@ pub mod duration {
 
 #[deprecated]
 pub mod links {
-    pub use crate::Links;
+    pub use crate::endpoint::dial::link::Links;
 }
 
 pub(crate) mod in_certs {
-    pub use crate::Authority;
-    pub use crate::authority::{AUTHORITY_LIFE, KeyKind, LEAF_LIFE};
+    pub use crate::pki::authority::{AUTHORITY_LIFE, Authority, KeyKind, LEAF_LIFE};
 }
 
 pub(crate) mod in_identity {
-    pub use crate::IdentityRole as Role;
+    pub use crate::pki::identity::IdentityRole as Role;
 }
 
 pub(crate) mod in_protocol {
     pub use paxos_core::ReadLevel as Consistency;
 
     #[deprecated(note = "use `protocol::NOTIFICATION_ID`")]
-    pub const NEWS: u64 = crate::protocol::NOTIFICATION_ID;
+    pub const NEWS: u64 = crate::wire::protocol::NOTIFICATION_ID;
 }
 
 impl Client {

@@ -26,13 +26,15 @@
 //!
 //! # Contents
 //!
-//! | topic | modules |
-//! |---|---|
-//! | identities and certificates | [`identity`], [`authority`], [`certs`], [`credentials`], [`tls`], [`https`] |
-//! | messages and framing | [`protocol`], [`codec`], [`frame`] |
-//! | nodes | [`endpoint`], [`link`], [`service`], [`limits`], [`counts`] |
-//! | addresses and sockets | [`dial`], [`network`] |
-//! | clients | [`client`] |
+//! Each folder of the source uses only those below it in this table.
+//!
+//! | folder | topic | modules |
+//! |---|---|---|
+//! | `client/` | the client library | [`client`] |
+//! | `endpoint/` | a node dials its peers, and accepts peers and clients | [`endpoint`], [`link`], [`service`], [`counts`] |
+//! | `transport/` | sockets, TLS and limits | [`network`], [`dial`], [`tls`], [`https`], [`limits`] |
+//! | `wire/` | messages and framing | [`protocol`], [`codec`], [`frame`] |
+//! | `pki/` | identities and certificates | [`identity`], [`authority`], [`certs`], [`credentials`] |
 //!
 //! # Reproducible runs
 //!
@@ -56,45 +58,32 @@
 //! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod authority;
-pub mod certs;
 pub mod client;
-mod clients;
-mod close;
-pub mod codec;
 mod compat;
-pub mod counts;
-pub mod credentials;
-pub mod dial;
 pub mod endpoint;
-mod extension;
-pub mod frame;
-mod half_open;
-pub mod https;
-pub mod identity;
-mod inbound;
-pub mod limits;
-pub mod link;
-pub mod network;
-mod node_addresses;
-pub mod protocol;
-pub mod service;
-pub mod tls;
-mod unavailable;
+mod pki;
+mod transport;
+mod wire;
 
-pub use authority::Authority;
-pub use certs::{CertsError, Leaf};
+pub use endpoint::dial::link;
+pub use endpoint::state::{counts, service};
+pub use pki::{authority, certs, credentials, identity};
+pub use transport::{dial, https, limits, network, tls};
+pub use wire::{codec, frame, protocol};
+
 pub use client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
-pub use codec::{Codec, Protocol};
-pub use counts::EndpointReport;
-pub use credentials::{CertificateReport, Credentials, CredentialsError, Serial};
+pub use endpoint::dial::link::{AddressSource, Link, Links};
+pub use endpoint::state::counts::EndpointReport;
+pub use endpoint::state::service::{Caller, Replies, Service};
 pub use endpoint::{BindError, Endpoint, EndpointConfig};
-pub use extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
-pub use identity::{Identity, IdentityError, IdentityRole, is_admin};
-pub use limits::Limits;
-pub use link::{AddressSource, Link, Links};
-pub use network::{Entropy, Network, Sockets};
-pub use service::{Caller, Replies, Service};
+pub use pki::authority::Authority;
+pub use pki::certs::{CertsError, Leaf};
+pub use pki::credentials::{CertificateReport, Credentials, CredentialsError, Serial};
+pub use pki::identity::{Identity, IdentityError, IdentityRole, is_admin};
+pub use transport::limits::Limits;
+pub use transport::network::{Entropy, Network, Sockets};
+pub use wire::codec::{Codec, Protocol};
+pub use wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::wire::{NoResponse, Wire};
 use super::{Client, ClientError, rejected, unexpected};
-use crate::dial::DialError;
-use crate::extension::{ExtendedCall, ExtendedResponse};
-use crate::protocol::{Call, Refused, Response, Unavailable};
+use crate::transport::dial::DialError;
+use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+use crate::wire::protocol::{Call, Refused, Response, Unavailable};
 
 /// Time limit for a call to all nodes.
 pub(super) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over};
 use super::{Client, ClientError, rejected, unexpected};
-use crate::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
-use crate::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
+use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
+use crate::wire::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
 
 /// How long [`Client::members`] waits for further answers after the first one.
 const FURTHER_ANSWERS: Duration = Duration::from_millis(300);

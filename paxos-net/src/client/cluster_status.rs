@@ -7,7 +7,7 @@ use paxos_core::{Ballot, ElectionPhase, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
 use super::ClientError;
-use crate::protocol::{ChangeRecord, LinkReport, NodeReport, Unavailable};
+use crate::wire::protocol::{ChangeRecord, LinkReport, NodeReport, Unavailable};
 
 /// The status report of a node, or the reason why there is none.
 type Report = Result<NodeReport, ClientError>;
@@ -203,7 +203,7 @@ mod tests {
 
     use paxos_core::Status;
 
-    use crate::credentials::CertificateReport;
+    use crate::pki::credentials::CertificateReport;
 
     fn addresses() -> BTreeMap<NodeId, String> {
         (1..=3).map(|node| (NodeId(node), format!("127.0.0.1:740{node}"))).collect()

@@ -6,7 +6,7 @@ use paxos_core::membership::ChangeError;
 use paxos_core::{NodeId, Rejection, SessionId, Slot};
 use thiserror::Error;
 
-use crate::protocol::{Refused, Unavailable};
+use crate::wire::protocol::{Refused, Unavailable};
 
 /// Why a call did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -8,12 +8,12 @@ use paxos_core::{NodeId, Slot};
 
 use super::Client;
 use super::wire::{Calls, NoResponse};
-use crate::counts::EndpointReport;
-use crate::dial::DialError;
+use crate::endpoint::state::counts::EndpointReport;
+use crate::endpoint::state::service::{Caller, Replies};
 use crate::endpoint::{Endpoint, Shared};
-use crate::extension::{ExtendedCall, ExtendedResponse};
-use crate::protocol::{ClientRequest, ClientWelcome, VERSION};
-use crate::service::{Caller, Replies};
+use crate::transport::dial::DialError;
+use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+use crate::wire::protocol::{ClientRequest, ClientWelcome, VERSION};
 
 /// Maximum number of requests in progress at a node in this process, for one identity. Further ones
 /// wait.

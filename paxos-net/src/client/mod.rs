@@ -34,12 +34,12 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::codec::{Codec, Protocol};
-use crate::credentials::Credentials;
-use crate::limits::Limits;
-use crate::network::Network;
-use crate::protocol::{Call, Refused, Response};
-use crate::tls::{self, TlsError};
+use crate::pki::credentials::Credentials;
+use crate::transport::limits::Limits;
+use crate::transport::network::Network;
+use crate::transport::tls::{self, TlsError};
+use crate::wire::codec::{Codec, Protocol};
+use crate::wire::protocol::{Call, Refused, Response};
 
 use self::calls::{FailedCall, Session, SessionPool};
 use self::nodes::Nodes;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::client::error::ClientError;
 use crate::client::local::LocalNode;
 use crate::client::wire::{Dialer, Wire};
-use crate::dial::DialError;
+use crate::transport::dial::DialError;
 
 /// After this time without an answer, the next node is dialed in parallel.
 const DIAL_STAGGER: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::calls::ask_over;
 use super::wire::Wire;
 use super::{Client, ClientError, ClusterStatus, ObservedChange, unexpected};
-use crate::protocol::{Call, ChangeRecord, NodeReport, Response};
+use crate::wire::protocol::{Call, ChangeRecord, NodeReport, Response};
 
 /// Time limit for the answer of a node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);

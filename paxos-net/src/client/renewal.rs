@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::client::{Client, Inner};
-use crate::credentials::Credentials;
+use crate::pki::credentials::Credentials;
 
 /// How often a client reads its certificate folder again.
 const INTERVAL: Duration = Duration::from_secs(5);

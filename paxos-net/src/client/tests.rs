@@ -13,16 +13,16 @@ use tokio::time::Instant;
 
 use super::calls::call_deadlines;
 use super::wire::Dialer;
-use crate::authority::Authority;
-use crate::codec::{Codec, Protocol};
-use crate::credentials::Credentials;
+use crate::endpoint::state::service::{Caller, Service};
 use crate::endpoint::{Endpoint, EndpointConfig};
-use crate::identity::Identity;
-use crate::limits::Limits;
-use crate::network::Network;
-use crate::protocol::*;
-use crate::service::{Caller, Service};
-use crate::tls;
+use crate::pki::authority::Authority;
+use crate::pki::credentials::Credentials;
+use crate::pki::identity::Identity;
+use crate::transport::limits::Limits;
+use crate::transport::network::Network;
+use crate::transport::tls;
+use crate::wire::codec::{Codec, Protocol};
+use crate::wire::protocol::*;
 
 const CLUSTER: ClusterId = ClusterId(0xfeed);
 

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::calls::FailedCall;
 use super::{Client, ClientError, decode, unexpected};
-use crate::protocol::{Call, Response};
+use crate::wire::protocol::{Call, Response};
 
 /// Time limit for one request. A node without new events answers after this time.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);

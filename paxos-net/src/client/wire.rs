@@ -15,13 +15,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::local::{LocalConnection, LocalNode};
-use crate::close::{self, Close};
-use crate::codec::Codec;
-use crate::dial::{self, DialError};
-use crate::extension::{ExtendedCall, ExtendedFrame, ExtendedResponse};
-use crate::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox};
-use crate::network::Network;
-use crate::protocol::{
+use crate::transport::dial::{self, DialError};
+use crate::transport::network::Network;
+use crate::wire::close::{self, Close};
+use crate::wire::codec::Codec;
+use crate::wire::extension::{ExtendedCall, ExtendedFrame, ExtendedResponse};
+use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox};
+use crate::wire::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
     Response, VERSION,
 };
@@ -188,8 +188,13 @@ async fn handshake(
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
     let mut bytes = Vec::new();
-    crate::frame::append(&mut bytes, codec, &ClientHello { version: VERSION }, CLIENT_FRAME_MAX)
-        .map_err(|error: FrameTooLarge| DialError::Failed(error.to_string()))?;
+    crate::wire::frame::append(
+        &mut bytes,
+        codec,
+        &ClientHello { version: VERSION },
+        CLIENT_FRAME_MAX,
+    )
+    .map_err(|error: FrameTooLarge| DialError::Failed(error.to_string()))?;
     if send.write_all(&bytes).await.is_err() {
         return Err(DialError::from_stream(connection, Ended::Lost, address).await);
     }

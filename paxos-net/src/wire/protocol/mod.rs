@@ -13,9 +13,9 @@ use paxos_core::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::credentials::CertificateReport;
+use crate::pki::credentials::CertificateReport;
 
-pub use crate::unavailable::Unavailable;
+pub use crate::wire::unavailable::Unavailable;
 
 #[doc(hidden)]
 pub use crate::compat::in_protocol::*;

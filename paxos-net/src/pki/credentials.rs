@@ -18,8 +18,8 @@ use thiserror::Error;
 use tokio::task::spawn_blocking;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-use crate::certs::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
-use crate::identity::{Identity, IdentityError};
+use crate::pki::certs::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
+use crate::pki::identity::{Identity, IdentityError};
 
 /// The certificate and private key of a node or a client, and the authorities that it trusts.
 #[derive(Debug)]
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    use crate::authority::Authority;
+    use crate::pki::authority::Authority;
     use paxos_core::{ClusterId, NodeId};
 
     const CLUSTER: ClusterId = ClusterId(0xfeed);

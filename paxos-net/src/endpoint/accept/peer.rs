@@ -11,14 +11,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 
-use crate::close::{self, Close};
-use crate::codec::Codec;
 use crate::endpoint::Shared;
-use crate::frame::{self, Ended, FrameReader, PEER_FRAME_MAX};
-use crate::half_open::HalfOpen;
-use crate::limits::Limits;
-use crate::link::RELAY;
-use crate::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
+use crate::endpoint::accept::half_open::HalfOpen;
+use crate::endpoint::dial::link::RELAY;
+use crate::transport::limits::Limits;
+use crate::wire::close::{self, Close};
+use crate::wire::codec::Codec;
+use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX};
+use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::inbound";

@@ -10,7 +10,7 @@ use paxos_core::{FrameworkVersion, NodeId, VersionEnvelope};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::Refused;
+use crate::wire::protocol::Refused;
 
 /// A call that the called node answers itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

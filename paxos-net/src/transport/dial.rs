@@ -10,11 +10,11 @@ use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::close;
-use crate::frame::Ended;
-use crate::identity::server_name;
-use crate::network::Sockets;
-use crate::protocol::PeerRefusal;
+use crate::pki::identity::server_name;
+use crate::transport::network::Sockets;
+use crate::wire::close;
+use crate::wire::frame::Ended;
+use crate::wire::protocol::PeerRefusal;
 
 /// Delay between the attempts to reach one node at several addresses.
 const DIAL_STAGGER: Duration = Duration::from_millis(50);

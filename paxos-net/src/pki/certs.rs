@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use crate::credentials::{self, Serial};
+use crate::pki::credentials::{self, Serial};
 
 #[doc(hidden)]
 pub use crate::compat::in_certs::*;
@@ -75,10 +75,10 @@ pub enum CertsError {
     },
     /// The files in the folder are invalid.
     #[error(transparent)]
-    Credentials(#[from] crate::credentials::CredentialsError),
+    Credentials(#[from] crate::pki::credentials::CredentialsError),
     /// The identity has an invalid name.
     #[error(transparent)]
-    Identity(#[from] crate::identity::IdentityError),
+    Identity(#[from] crate::pki::identity::IdentityError),
     /// The certificate could not be created.
     #[error("cannot create a certificate: {0}")]
     Making(#[from] rcgen::Error),

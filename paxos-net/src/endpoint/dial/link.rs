@@ -21,16 +21,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info};
 
-use crate::close::{self, Close};
-use crate::codec::Codec;
-use crate::credentials::CertificateReport;
-use crate::dial::{self, DialError};
 use crate::endpoint::Shared;
-use crate::frame::{self, Ended, FrameReader, NotQueued, Outbox, PEER_FRAME_MAX};
-use crate::limits::Limits;
-use crate::network::Entropy;
-use crate::protocol::{Hello, HelloAnswer, LinkReport, PeerRefusal, Relay};
-use crate::tls;
+use crate::pki::credentials::CertificateReport;
+use crate::transport::dial::{self, DialError};
+use crate::transport::limits::Limits;
+use crate::transport::network::Entropy;
+use crate::transport::tls;
+use crate::wire::close::{self, Close};
+use crate::wire::codec::Codec;
+use crate::wire::frame::{self, Ended, FrameReader, NotQueued, Outbox, PEER_FRAME_MAX};
+use crate::wire::protocol::{Hello, HelloAnswer, LinkReport, PeerRefusal, Relay};
 
 /// The first byte of a stream names its lane.
 pub(crate) const CONTROL: u8 = 0;

@@ -15,19 +15,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
-use crate::close::Close;
-use crate::codec::Codec;
-use crate::counts::Counts;
+use crate::endpoint::accept::half_open::HalfOpen;
+use crate::endpoint::state::counts::Counts;
+use crate::endpoint::state::service::{Caller, Replies};
 use crate::endpoint::{ClientPermit, Shared};
-use crate::extension::{ExtendedFrame, ExtendedResponse};
-use crate::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, NotQueued, Outbox};
-use crate::half_open::HalfOpen;
-use crate::identity::IdentityRole;
-use crate::protocol::{
+use crate::pki::identity::IdentityRole;
+use crate::wire::close::Close;
+use crate::wire::codec::Codec;
+use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
+use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, NotQueued, Outbox};
+use crate::wire::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
     Response, Unavailable,
 };
-use crate::service::{Caller, Replies};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::clients";

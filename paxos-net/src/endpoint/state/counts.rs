@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tracing::{debug, warn};
 
-use crate::protocol::{ClientResponse, Refused, Response};
+use crate::wire::protocol::{ClientResponse, Refused, Response};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::counts";

@@ -14,7 +14,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::codec::Codec;
+use crate::wire::codec::Codec;
 
 /// The size of the length before each frame, in bytes.
 pub const HEADER: usize = 4;

@@ -15,9 +15,9 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::codec::{ALPNS, Protocol};
-use crate::credentials::{self, Credentials};
-use crate::identity::{Identity, IdentityRole};
+use crate::pki::credentials::{self, Credentials};
+use crate::pki::identity::{Identity, IdentityRole};
+use crate::wire::codec::{ALPNS, Protocol};
 
 /// Why credentials cannot be used for TLS.
 #[derive(Debug, Error)]
@@ -153,7 +153,7 @@ pub(crate) fn allows(protocol: Protocol, role: &IdentityRole) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::Authority;
+    use crate::pki::authority::Authority;
     use paxos_core::{ClusterId, NodeId};
 
     fn credentials() -> Credentials {

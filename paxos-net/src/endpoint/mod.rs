@@ -1,5 +1,9 @@
 //! The network endpoint of a node: one UDP port for connections to and from peers and clients.
 
+mod accept;
+pub(crate) mod dial;
+pub(crate) mod state;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
@@ -18,22 +22,22 @@ use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::clients::{self, ClientConnection};
-use crate::close::{self, Close};
-use crate::codec::{Codec, Protocol};
-use crate::counts::{Counts, EndpointReport};
-use crate::credentials::{CertificateReport, Credentials};
-use crate::frame::{IncompleteTotal, OutboxTotal};
-use crate::half_open::{HalfOpen, HalfOpenCounts};
-use crate::identity::IdentityRole;
-use crate::inbound;
-use crate::limits::Limits;
-use crate::link::{AddressSource, Link, Links};
-use crate::network::Network;
-use crate::node_addresses::NodeAddresses;
-use crate::protocol::{Hello, VERSION};
-use crate::service::Service;
-use crate::tls::{self, TlsError, Verifier};
+use crate::endpoint::accept::client::{self, ClientConnection};
+use crate::endpoint::accept::half_open::{HalfOpen, HalfOpenCounts};
+use crate::endpoint::accept::peer;
+use crate::endpoint::dial::link::{AddressSource, Link, Links};
+use crate::endpoint::state::counts::{Counts, EndpointReport};
+use crate::endpoint::state::node_addresses::NodeAddresses;
+use crate::endpoint::state::service::Service;
+use crate::pki::credentials::{CertificateReport, Credentials};
+use crate::pki::identity::IdentityRole;
+use crate::transport::limits::Limits;
+use crate::transport::network::Network;
+use crate::transport::tls::{self, TlsError, Verifier};
+use crate::wire::close::{self, Close};
+use crate::wire::codec::{Codec, Protocol};
+use crate::wire::frame::{IncompleteTotal, OutboxTotal};
+use crate::wire::protocol::{Hello, VERSION};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::endpoint";
@@ -181,7 +185,7 @@ impl Endpoint {
             _ => BindError::Io { address, error },
         })?;
         let found = config.credentials.identity();
-        let wanted = crate::identity::Identity::peer(config.cluster, config.node);
+        let wanted = crate::pki::identity::Identity::peer(config.cluster, config.node);
         if *found != wanted {
             let (found, wanted) = (found.to_string(), wanted.to_string());
             return Err(BindError::WrongIdentity { found, wanted });
@@ -566,9 +570,9 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, guard: HalfOpen) {
     let serving = async {
         match (protocol, role) {
             (Protocol::Peer, IdentityRole::Peer(peer)) => {
-                inbound::serve(own, connection, codec, peer, deadline, guard).await;
+                peer::serve(own, connection, codec, peer, deadline, guard).await;
             }
-            (_, role) => clients::serve(own, connection, codec, role, deadline, guard).await,
+            (_, role) => client::serve(own, connection, codec, role, deadline, guard).await,
         }
     };
     tokio::select! {

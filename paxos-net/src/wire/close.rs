@@ -4,7 +4,7 @@ use std::fmt;
 
 use quinn::{Connection, ConnectionError, TransportErrorCode, VarInt};
 
-use crate::codec::ALPNS;
+use crate::wire::codec::ALPNS;
 
 /// The TLS alert no_application_protocol, as QUIC carries it.
 const NO_COMMON_PROTOCOL: u64 = 0x100 + 120;

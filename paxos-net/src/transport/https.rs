@@ -11,9 +11,9 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, Sign
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::credentials::Credentials;
-use crate::identity::Identity;
-use crate::tls::{self, TlsError, Verifier};
+use crate::pki::credentials::Credentials;
+use crate::pki::identity::Identity;
+use crate::transport::tls::{self, TlsError, Verifier};
 
 /// The certificate of an HTTPS server, and the authorities and revocations for its clients. All can
 /// be replaced while the server runs.
@@ -161,8 +161,8 @@ impl ClientCertVerifier for HttpsCertificate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::Authority;
-    use crate::identity::server_name;
+    use crate::pki::authority::Authority;
+    use crate::pki::identity::server_name;
     use paxos_core::{ClusterId, NodeId};
     use rustls::{ClientConnection, ServerConnection};
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use paxos_core::{ExtendedMessage, Message, NodeId};
 use tokio::sync::oneshot;
 
-use crate::extension::{ExtendedCall, ExtendedResponse};
-use crate::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay};
+use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+use crate::wire::protocol::{ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay};
 
 /// A node, as seen by its endpoint. Every method must return immediately, because the tasks that
 /// read from the network call it.

@@ -1,0 +1,3 @@
+//! Dials the peers of a node, and sends to them.
+
+pub mod link;

@@ -1,0 +1,7 @@
+//! The public key infrastructure of a cluster: the identity in a certificate, the authority that
+//! issues certificates, their files, and the checked credentials of a node or a client.
+
+pub mod authority;
+pub mod certs;
+pub mod credentials;
+pub mod identity;

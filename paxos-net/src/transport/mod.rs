@@ -1,0 +1,8 @@
+//! What nodes and clients both need for a connection: sockets, the TLS configurations, limits, and
+//! the QUIC handshake with a `host:port`.
+
+pub mod dial;
+pub mod https;
+pub mod limits;
+pub mod network;
+pub mod tls;

@@ -1,0 +1,9 @@
+//! What travels over a connection: the messages, their two encodings, the frames that carry them,
+//! and the codes with which a connection is closed.
+
+pub(crate) mod close;
+pub mod codec;
+pub(crate) mod extension;
+pub mod frame;
+pub mod protocol;
+mod unavailable;
