@@ -10,26 +10,26 @@ use std::io;
 
 use paxos_net::client::ClusterStatus;
 
-use crate::children::Children;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
+use crate::cli::output::Output;
+use crate::cli::timeline::Timeline;
 use crate::demo::{DemoCluster, DemoResult, KilledLeader};
-use crate::exit::{Exit, Fault};
-use crate::options::Common;
-use crate::output::Output;
-use crate::timeline::Timeline;
+use crate::local_cluster::children::Children;
 
 #[deprecated]
 pub mod moment {
-    pub use crate::timestamp::rfc3339;
+    pub use crate::cli::timestamp::rfc3339;
 
     #[deprecated(note = "use `timestamp::time_of_day`, which appends `Z`")]
     pub fn time_of_day(millis: u64) -> String {
-        crate::timestamp::time_of_day(millis).trim_end_matches('Z').to_owned()
+        crate::cli::timestamp::time_of_day(millis).trim_end_matches('Z').to_owned()
     }
 }
 
 #[deprecated]
 pub mod operations {
-    pub use crate::commands::ClusterCommand as Operation;
+    pub use crate::subcommands::commands::ClusterCommand as Operation;
 }
 
 #[deprecated]
@@ -63,33 +63,33 @@ pub mod stage {
 
 pub(crate) mod in_backup {
     #[deprecated(note = "use `backup::BackupCommand`")]
-    pub type Backup = crate::backup::BackupCommand;
+    pub type Backup = crate::subcommands::backup::BackupCommand;
 
     #[deprecated(note = "use `backup::RestoreCommand`")]
-    pub type Restore = crate::backup::RestoreCommand;
+    pub type Restore = crate::subcommands::backup::RestoreCommand;
 }
 
 pub(crate) mod in_init {
     #[deprecated(note = "use `init::InitCommand`")]
-    pub type Init = crate::init::InitCommand;
+    pub type Init = crate::subcommands::init::InitCommand;
 
     #[deprecated(note = "use `init::CreatedFiles`")]
-    pub type Made = crate::init::CreatedFiles;
+    pub type Made = crate::subcommands::init::CreatedFiles;
 }
 
 pub(crate) mod in_leader {
     #[deprecated(note = "use `leader::LeaderCommand`")]
-    pub type Leader = crate::leader::LeaderCommand;
+    pub type Leader = crate::subcommands::leader::LeaderCommand;
 }
 
 pub(crate) mod in_log {
     #[deprecated(note = "use `log::LogCommand`")]
-    pub type Log = crate::log::LogCommand;
+    pub type Log = crate::subcommands::log::LogCommand;
 }
 
 pub(crate) mod in_members {
     #[deprecated(note = "use `members::MembersCommand`")]
-    pub type Members = crate::members::MembersCommand;
+    pub type Members = crate::subcommands::members::MembersCommand;
 }
 
 pub(crate) mod in_options {
@@ -98,22 +98,22 @@ pub(crate) mod in_options {
 }
 
 pub(crate) mod in_output {
-    pub use crate::output::OutputFormat as Form;
+    pub use crate::cli::output::OutputFormat as Form;
 }
 
 pub(crate) mod in_serve {
     #[deprecated(note = "use `serve::ServeCommand`")]
-    pub type Serve = crate::serve::ServeCommand;
+    pub type Serve = crate::subcommands::serve::ServeCommand;
 }
 
 pub(crate) mod in_snapshot {
     #[deprecated(note = "use `snapshot::SnapshotCommand`")]
-    pub type Snapshot = crate::snapshot::SnapshotCommand;
+    pub type Snapshot = crate::subcommands::snapshot::SnapshotCommand;
 }
 
 pub(crate) mod in_status {
     #[deprecated(note = "use `status::StatusCommand`")]
-    pub type Status = crate::status::StatusCommand;
+    pub type Status = crate::subcommands::status::StatusCommand;
 }
 
 impl Exit {

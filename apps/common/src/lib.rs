@@ -2,49 +2,35 @@
 //! cluster, and local clusters of child processes for demos and tests. The crate contains no
 //! service; [`serve`] takes it as a type parameter.
 //!
-//! | module | contents |
-//! |---|---|
-//! | [`app`] | entry point: command line in, exit code out |
-//! | [`options`], [`policy`] | options that select a cluster, a certificate, a read guarantee and a policy |
-//! | [`output`], [`timeline`], [`timestamp`] | results on stdout |
-//! | [`logging`], [`stderr`] | logs and messages on stderr |
-//! | [`exit`] | exit codes, and the mapping from errors to them |
-//! | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
-//! | [`versions`] | the text of `--version` |
-//! | [`children`], [`ports`] | a cluster of child processes |
-//! | [`dash`] | a live picture of a cluster in the terminal |
-//! | [`demo`] | the steps that all demos share, and a demo that its user controls |
-//! | [`signals`] | shutdown by a signal or by the end of stdin |
+//! Each folder of the source uses only those above it in this table.
+//!
+//! | folder | module | contents |
+//! |---|---|---|
+//! | `cli/` | [`app`] | entry point: command line in, exit code out |
+//! | | [`options`], [`policy`] | options that select a cluster, a certificate, a read guarantee and a policy |
+//! | | [`output`], [`timeline`], [`timestamp`] | results on stdout |
+//! | | [`logging`], [`stderr`] | logs and messages on stderr |
+//! | | [`exit`] | exit codes, and the mapping from errors to them |
+//! | | [`signals`] | shutdown by a signal or by the end of stdin |
+//! | `local_cluster/` | [`children`], [`ports`] | a cluster of child processes |
+//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
+//! | | [`versions`] | the text of `--version` |
+//! | | [`dash`] | a live picture of a cluster in the terminal |
+//! | `demo/` | [`demo`] | the steps that all demos share, and a demo that its user controls |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod app;
-pub mod backup;
-pub mod certs;
-pub mod children;
-pub mod commands;
+mod cli;
 mod compat;
-pub mod dash;
 pub mod demo;
-pub mod doctor;
-pub mod exit;
-pub mod init;
-pub mod leader;
-pub mod log;
-pub mod logging;
-pub mod members;
-pub mod migrate;
-pub mod options;
-pub mod output;
-pub mod policy;
-pub mod ports;
-pub mod serve;
-pub mod signals;
-pub mod snapshot;
-pub mod status;
-pub mod stderr;
-pub mod timeline;
-pub mod timestamp;
-pub mod versions;
+mod local_cluster;
+mod subcommands;
+
+pub use cli::{app, exit, logging, options, output, policy, signals, stderr, timeline, timestamp};
+pub use local_cluster::{children, ports};
+pub use subcommands::{
+    backup, certs, commands, dash, doctor, init, leader, log, members, migrate, serve, snapshot,
+    status, versions,
+};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -1,8 +1,5 @@
 //! The steps that all demos share: start a cluster, kill its leader under load, and restart it.
 
-mod action;
-pub(crate) mod controls;
-pub(crate) mod cut_off;
 mod play;
 
 use std::time::{Duration, Instant};
@@ -12,14 +9,14 @@ use paxos_actors::Preset;
 use paxos_core::{NodeId, StateMachine};
 use tokio::time::sleep;
 
-use crate::app::poll;
-use crate::children::{Children, Layout};
-use crate::exit::{Exit, Fault};
-use crate::output::Output;
-use crate::status::table;
-use crate::timeline::{Timeline, grouped};
+use crate::cli::app::poll;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
+use crate::cli::timeline::{Timeline, grouped};
+use crate::local_cluster::children::{Children, Layout};
+use crate::subcommands::status::table;
 
-pub use action::{ActionKind, DemoAction};
+pub use crate::local_cluster::action::{ActionKind, DemoAction};
 
 /// Time limit for an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,9 +8,10 @@ use paxos_net::client::Client;
 use ratatui::crossterm::event::KeyCode;
 use tokio::sync::{mpsc, watch};
 
-use crate::dash::Dashboard;
-use crate::demo::controls::REQUEST;
-use crate::demo::{ActionKind, DemoAction, DemoCluster};
+use crate::demo::DemoCluster;
+use crate::local_cluster::action::{ActionKind, DemoAction};
+use crate::local_cluster::controls::REQUEST;
+use crate::subcommands::dash::Dashboard;
 
 /// Maximum number of actions that wait. Further ones are refused.
 const ACTIONS_MAX: usize = 1;

@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::app::{block_on, poll};
-use crate::exit::{Exit, Fault};
-use crate::init::{CreatedFiles, LeaseOption};
-use crate::options::Common;
-use crate::output::Output;
-use crate::snapshot::save;
+use crate::cli::app::{block_on, poll};
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
+use crate::cli::output::Output;
+use crate::subcommands::init::{CreatedFiles, LeaseOption};
+use crate::subcommands::snapshot::save;
 
 #[doc(hidden)]
 pub use crate::compat::in_backup::*;

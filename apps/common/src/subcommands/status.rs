@@ -9,10 +9,10 @@ use paxos_net::client::{ClusterStatus, NodeStatus};
 use paxos_net::credentials::expiry_warning;
 use serde::Serialize;
 
-use crate::exit::{Exit, Fault};
-use crate::options::Common;
-use crate::output::Output;
-use crate::versions::ClusterVersions;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
+use crate::cli::output::Output;
+use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
 pub use crate::compat::in_status::*;

@@ -16,9 +16,9 @@ use paxos_net::credentials::Credentials;
 use paxos_net::protocol::Refused;
 use serde::Serialize;
 
-use crate::app::block_on;
-use crate::exit::{Exit, Fault};
-use crate::output::Output;
+use crate::cli::app::block_on;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
 
 #[doc(hidden)]
 pub use crate::compat::in_options::*;
@@ -344,7 +344,7 @@ pub fn print_read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::Exit;
+    use crate::cli::exit::Exit;
     use clap::Parser;
 
     #[derive(Parser)]
@@ -403,7 +403,7 @@ mod tests {
     #[test]
     fn the_source_of_a_read_has_the_documented_fields() {
         let json = |level, behind_ms| {
-            crate::output::json(&ReadSource { level, next: Slot(10), behind_ms }).unwrap()
+            crate::cli::output::json(&ReadSource { level, next: Slot(10), behind_ms }).unwrap()
         };
         assert_eq!(json(ReadLevel::Lease, None), r#"{"v":1,"read":"lease","slot":9}"#);
         let stale = json(ReadLevel::Stale, Some(30));

@@ -7,9 +7,9 @@ use paxos_net::protocol::MembersReport;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::exit::Exit;
-use crate::options::Common;
-use crate::output::Output;
+use crate::cli::exit::Exit;
+use crate::cli::options::Common;
+use crate::cli::output::Output;
 
 /// Time to wait for a quorum before an unconfirmed membership is shown.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn json_has_the_documented_fields() {
-        let text = crate::output::json(&Listed::of(&report(true), true)).unwrap();
+        let text = crate::cli::output::json(&Listed::of(&report(true), true)).unwrap();
         let start = concat!(
             r#"{"v":1,"from":7,"in_force":true,"settled":true,"phase1":2,"phase2":2,"#,
             r#""members":[{"node":1,"role":"voter","addr":"h1:7400","votes":1},"#

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::children::Children;
+use crate::local_cluster::children::Children;
 
 /// A fault, or its repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

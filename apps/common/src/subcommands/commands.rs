@@ -8,20 +8,20 @@ use paxos_actors::Preset;
 use paxos_actors::http::Routes;
 use paxos_core::StateMachine;
 
-use crate::backup::{BackupCommand, RestoreCommand};
-use crate::certs::CertsCommand;
-use crate::dash::DashCommand;
-use crate::doctor::DoctorCommand;
-use crate::exit::Exit;
-use crate::init::InitCommand;
-use crate::leader::LeaderCommand;
-use crate::log::LogCommand;
-use crate::members::MembersCommand;
-use crate::migrate::MigrateCommand;
-use crate::output::Output;
-use crate::serve::ServeCommand;
-use crate::snapshot::SnapshotCommand;
-use crate::status::StatusCommand;
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
+use crate::subcommands::backup::{BackupCommand, RestoreCommand};
+use crate::subcommands::certs::CertsCommand;
+use crate::subcommands::dash::DashCommand;
+use crate::subcommands::doctor::DoctorCommand;
+use crate::subcommands::init::InitCommand;
+use crate::subcommands::leader::LeaderCommand;
+use crate::subcommands::log::LogCommand;
+use crate::subcommands::members::MembersCommand;
+use crate::subcommands::migrate::MigrateCommand;
+use crate::subcommands::serve::ServeCommand;
+use crate::subcommands::snapshot::SnapshotCommand;
+use crate::subcommands::status::StatusCommand;
 
 const INIT_EXAMPLES: &str = "\
 Examples:

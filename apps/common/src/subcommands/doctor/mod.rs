@@ -14,10 +14,10 @@ use paxos_net::Credentials;
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use tokio::task::JoinSet;
 
-use crate::exit::Exit;
-use crate::options::{Common, with_client};
-use crate::output::Output;
-use crate::versions::ClusterVersions;
+use crate::cli::exit::Exit;
+use crate::cli::options::{Common, with_client};
+use crate::cli::output::Output;
+use crate::subcommands::versions::ClusterVersions;
 use findings::{Answer, Check, Problem, problems_of_cluster};
 
 /// How long a node has to answer.

@@ -7,7 +7,7 @@ use clap::{ArgAction, Args, ValueEnum};
 use paxos_actors::http::Versioned;
 use serde::Serialize;
 
-use crate::stderr;
+use crate::cli::stderr;
 
 #[doc(hidden)]
 pub use crate::compat::in_output::*;

@@ -13,9 +13,9 @@ use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::exit::{Exit, Fault};
-use crate::options::{Common, NodeOptions};
-use crate::output::Output;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::{Common, NodeOptions};
+use crate::cli::output::Output;
 
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;

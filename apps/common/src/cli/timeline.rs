@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::output::{Output, write_line};
+use crate::cli::output::{Output, write_line};
 
 /// Prints events to stdout, each with the time since the start. Prints nothing with `-o json`, so
 /// that stdout contains only the result.

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::exit::Exit;
+use crate::cli::exit::Exit;
 
 /// Receives SIGINT and SIGTERM from the moment it is created.
 pub struct Signals {

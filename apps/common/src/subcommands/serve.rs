@@ -17,13 +17,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::demo::controls;
-use crate::demo::cut_off::CutOff;
-use crate::exit::Exit;
-use crate::migrate;
-use crate::options::NodeOptions;
-use crate::signals::{Signals, stdin_closed};
-use crate::stderr;
+use crate::cli::exit::Exit;
+use crate::cli::options::NodeOptions;
+use crate::cli::signals::{Signals, stdin_closed};
+use crate::cli::stderr;
+use crate::local_cluster::controls;
+use crate::local_cluster::cut_off::CutOff;
+use crate::subcommands::migrate;
 
 #[doc(hidden)]
 pub use crate::compat::in_serve::*;

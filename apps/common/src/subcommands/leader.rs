@@ -8,10 +8,10 @@ use paxos_net::client::{ClientError, ObservedChange};
 use paxos_net::protocol::ChangeRecord;
 use serde::Serialize;
 
-use crate::exit::{Exit, Fault};
-use crate::options::Common;
-use crate::output::Output;
-use crate::timestamp::rfc3339;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
+use crate::cli::output::Output;
+use crate::cli::timestamp::rfc3339;
 
 #[doc(hidden)]
 pub use crate::compat::in_leader::*;
@@ -232,7 +232,7 @@ mod tests {
                 "2023-11-14T22:13:20.058Z  node 3: node 1 leads with 4.n1.1: n1 leads",
             ]
         );
-        let json = crate::output::json(&history).unwrap();
+        let json = crate::cli::output::json(&history).unwrap();
         assert!(json.contains(r#""why":"n2 was silent","detect_ms":251}"#), "{json}");
     }
 }

@@ -7,9 +7,9 @@ use paxos_actors::log::OpenError;
 use paxos_actors::{Migration, StartError};
 use paxos_core::{NodeId, StateMachine};
 
-use crate::exit::{Exit, Fault};
-use crate::options::NodeOptions;
-use crate::output::Output;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::NodeOptions;
+use crate::cli::output::Output;
 
 /// The arguments of `migrate`.
 #[derive(Args, Debug)]

@@ -7,8 +7,8 @@ use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Row, Table, Wrap};
 
-use crate::leader::describe;
-use crate::timeline::grouped;
+use crate::cli::timeline::grouped;
+use crate::subcommands::leader::describe;
 
 /// The number of slots in the column "last slots".
 const SLOTS_SHOWN: u64 = 10;

@@ -14,9 +14,9 @@ use paxos_net::certs::{self, CERTIFICATE_FILE, CertsError};
 use paxos_net::{Authority, CertificateReport, Credentials, Identity, Serial};
 use serde::Serialize;
 
-use crate::exit::{Exit, Fault};
-use crate::options::{ClusterOption, Common};
-use crate::output::Output;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::{ClusterOption, Common};
+use crate::cli::output::Output;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

@@ -15,11 +15,11 @@ use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
 
-use crate::app::poll;
-use crate::certs::load_authority;
-use crate::exit::{Exit, Fault};
-use crate::options::{Common, one_of, with_client};
-use crate::output::Output;
+use crate::cli::app::poll;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::{Common, one_of, with_client};
+use crate::cli::output::Output;
+use crate::subcommands::certs::load_authority;
 
 #[doc(hidden)]
 pub use crate::compat::in_members::*;

@@ -15,10 +15,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, interval, sleep};
 
-use crate::app::block_on;
-use crate::exit::{Exit, Fault};
-use crate::options::Common;
-use crate::signals::unless_stopped;
+use crate::cli::app::block_on;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
+use crate::cli::signals::unless_stopped;
 
 /// The interval between two observations, and between two columns in the time line of leaders.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -9,8 +9,8 @@ use paxos_net::client::ClientError;
 use paxos_net::network::{Sockets, Udp};
 use tokio::time::timeout;
 
-use crate::app::block_on;
-use crate::doctor::findings::{Check, Problem};
+use crate::cli::app::block_on;
+use crate::subcommands::doctor::findings::{Check, Problem};
 
 /// How long the host has to answer a packet.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,9 +22,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::app::poll;
-use crate::options::CLIENT_FOLDER;
-use crate::ports::free_addresses;
+use crate::cli::app::poll;
+use crate::cli::options::CLIENT_FOLDER;
+use crate::local_cluster::ports::free_addresses;
 
 /// Time limit for a node to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);

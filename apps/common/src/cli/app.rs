@@ -11,8 +11,8 @@ use std::time::Duration;
 use clap::{Arg, Command, CommandFactory, Parser};
 use tokio::time::{sleep, timeout};
 
-use crate::exit::Exit;
-use crate::stderr;
+use crate::cli::exit::Exit;
+use crate::cli::stderr;
 
 /// The placeholder for the app's name in help examples.
 const APP: &str = "{app}";
@@ -137,13 +137,13 @@ pub async fn poll<T>(limit: Duration, mut check: impl AsyncFnMut() -> Option<T>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::ClusterCommand;
+    use crate::subcommands::commands::ClusterCommand;
 
     #[derive(Parser)]
     #[command(name = "tally")]
     struct Line {
         #[command(flatten)]
-        _output: crate::output::Output,
+        _output: crate::cli::output::Output,
         #[command(subcommand)]
         _command: ClusterCommand,
     }

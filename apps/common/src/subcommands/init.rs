@@ -9,8 +9,8 @@ use paxos_actors::{InitOptions, Preset};
 use paxos_core::{Membership, StateMachine, format_duration, parse_duration};
 use serde::Serialize;
 
-use crate::exit::Exit;
-use crate::output::Output;
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
 
 #[doc(hidden)]
 pub use crate::compat::in_init::*;

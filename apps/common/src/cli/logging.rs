@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 
 use tracing_subscriber::EnvFilter;
 
-use crate::output::{Output, OutputFormat};
-use crate::stderr::Stderr;
+use crate::cli::output::{Output, OutputFormat};
+use crate::cli::stderr::Stderr;
 
 /// Warnings about the certificate of the user, which every command prints.
 const ALWAYS: &str = "paxos_app::options=warn";

@@ -9,9 +9,9 @@ use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
 use paxos_core::{Record, Slot};
 use serde::Serialize;
 
-use crate::exit::Exit;
-use crate::options::NodeOptions;
-use crate::output::Output;
+use crate::cli::exit::Exit;
+use crate::cli::options::NodeOptions;
+use crate::cli::output::Output;
 
 #[doc(hidden)]
 pub use crate::compat::in_log::*;

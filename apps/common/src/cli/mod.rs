@@ -1,0 +1,13 @@
+//! What every command needs: the entry point, shared options, results on stdout, logs on stderr,
+//! signals and exit codes.
+
+pub mod app;
+pub mod exit;
+pub mod logging;
+pub mod options;
+pub mod output;
+pub mod policy;
+pub mod signals;
+pub mod stderr;
+pub mod timeline;
+pub mod timestamp;
