@@ -1,7 +1,5 @@
 //! Both codecs: decoded messages equal the encoded ones, and the encodings never change.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 

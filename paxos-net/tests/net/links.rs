@@ -1,9 +1,5 @@
 //! Links between nodes.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
-mod support;
-
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,7 +9,8 @@ use paxos_core::{
 };
 use paxos_net::codec::Codec;
 use paxos_net::protocol::{ClientResponse, PeerRefusal, Refused, Relay, Response};
-use support::{Stub, World, address, bind_again, until};
+
+use crate::support::{Stub, World, address, bind_again, until};
 
 const BALLOT: Ballot = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
 

@@ -1,9 +1,7 @@
 //! Endpoints with a stub instead of a node.
 
-#![allow(dead_code, reason = "every test file uses a part of it")]
-
 pub mod raw;
-#[path = "../../../paxos-core/tests/support/sum.rs"]
+#[path = "../../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 
 use std::collections::BTreeMap;

@@ -1,9 +1,5 @@
 //! The client library against nodes with a stub instead of a state machine and a log.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +10,11 @@ use paxos_core::{NodeId, ReadLevel, Rejection, SessionId, Slot};
 use paxos_net::client::{Client, ClientError};
 use paxos_net::codec::Codec;
 use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
-use support::{Behavior, Stub, Sum, World, address, bind_again, encoded, replica, until};
 use tokio::task::JoinSet;
+
+use crate::support::{
+    self, Behavior, Stub, Sum, World, address, bind_again, encoded, replica, until,
+};
 
 /// Starts nodes 1, 2 and 3, which share one state machine.
 fn three_nodes(world: &World) -> (Vec<Arc<Stub>>, Vec<paxos_net::endpoint::Endpoint>) {

@@ -1,9 +1,5 @@
 //! Connections that are refused, and the reasons that the other side receives.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
-mod support;
-
 use paxos_core::{Message, NodeId};
 use paxos_net::authority::Authority;
 use paxos_net::client::{Client, ClientError};
@@ -11,7 +7,8 @@ use paxos_net::credentials::Credentials;
 use paxos_net::endpoint::{BindError, Endpoint};
 use paxos_net::identity::Identity;
 use paxos_net::protocol::VERSION;
-use support::{CLUSTER, OTHER, Stub, World, address, raw, until};
+
+use crate::support::{self, CLUSTER, OTHER, Stub, World, address, raw, until};
 
 fn certificate_error(error: &ClientError) -> String {
     assert!(matches!(error, ClientError::Certificate(_)), "{error}");

@@ -1,9 +1,5 @@
 //! Connections between programs of different releases.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
-mod support;
-
 use paxos_core::{ExtendedMessage, FrameworkVersion, NodeId, Synced, VersionEnvelope};
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
@@ -13,7 +9,8 @@ use paxos_net::{AddressSource, ClientError, Codec, Endpoint, Identity, Protocol}
 use quinn::{Connection, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use support::{CLUSTER, Stub, World, address, raw, until};
+
+use crate::support::{CLUSTER, Stub, World, address, raw, until};
 
 /// A program of another release, connected to a node of this one.
 struct Program {

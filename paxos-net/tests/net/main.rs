@@ -1,0 +1,9 @@
+//! Tests of the network layer through its public API. They share one program, which is linked once.
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+mod clients;
+mod codec;
+mod links;
+mod refusals;
+mod support;
+mod versions;
