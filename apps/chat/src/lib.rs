@@ -17,7 +17,6 @@ pub mod comparison;
 mod compat;
 pub mod cursor;
 pub mod follower;
-mod legacy;
 pub mod load;
 pub mod machine;
 pub mod message;

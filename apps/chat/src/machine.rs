@@ -1,5 +1,7 @@
 //! The chat service: rooms as a deterministic state machine.
 
+mod legacy;
+
 use std::collections::BTreeMap;
 
 use paxos_core::migrated::StoredPart;
@@ -207,7 +209,7 @@ impl StateMachine for Chat {
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        crate::legacy::migrate(part, bytes)
+        legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {

@@ -7,7 +7,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod compat;
-mod legacy;
 mod load_test;
 pub mod machine;
 

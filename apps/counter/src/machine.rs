@@ -1,5 +1,7 @@
 //! The counter service: named counters as a deterministic state machine.
 
+mod legacy;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -151,7 +153,7 @@ impl StateMachine for Counters {
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        crate::legacy::migrate(part, bytes)
+        legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {

@@ -18,7 +18,6 @@ pub mod client_info;
 mod compat;
 pub mod error;
 pub mod event;
-mod legacy;
 pub mod locks;
 pub mod machine;
 pub mod session_times;

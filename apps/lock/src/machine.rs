@@ -3,6 +3,8 @@
 //! The state machine reads no clock. A session expires when replicated time reaches its deadline.
 //! Its locks become free in the same step on every node.
 
+mod legacy;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -251,7 +253,7 @@ impl StateMachine for LockService {
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        crate::legacy::migrate(part, bytes)
+        legacy::migrate(part, bytes)
     }
 
     fn query(&self, query: Query) -> Answer {

@@ -14,7 +14,7 @@ use crate::session_times::{LockSession, SessionTimes, Token};
 use crate::sessions::SessionEntry;
 use crate::starts::StartTable;
 
-pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {
         StoredPart::State => convert(bytes, OldState::convert),
         StoredPart::Command => convert(bytes, OldCommand::convert),
