@@ -6,4 +6,3 @@ pub mod codec;
 pub(crate) mod extension;
 pub mod frame;
 pub mod protocol;
-mod unavailable;
