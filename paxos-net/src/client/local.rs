@@ -8,9 +8,10 @@ use paxos_core::{NodeId, Slot};
 
 use super::Client;
 use super::wire::{Calls, NoResponse};
+use crate::endpoint::Endpoint;
+use crate::endpoint::state::Shared;
 use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};
-use crate::endpoint::{Endpoint, Shared};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
 use crate::wire::protocol::{ClientRequest, ClientWelcome, VERSION};
@@ -61,7 +62,7 @@ impl LocalNode {
 
     /// The addresses of all nodes, and the slot from which their membership governs.
     pub(super) fn addresses(&self) -> Option<(Slot, BTreeMap<NodeId, String>)> {
-        Some(self.endpoint()?.addresses())
+        Some(self.endpoint()?.clients.addresses())
     }
 
     /// The node.
@@ -89,7 +90,7 @@ impl LocalNode {
                 responses.into_iter().for_each(|response| calls.complete(response));
             }
         });
-        let connection = self.endpoint().map_or(0, |endpoint| endpoint.next_connection());
+        let connection = self.endpoint().map_or(0, |endpoint| endpoint.clients.next_connection());
         let identity = self.identity.clone();
         let caller = Caller { identity, connection, peer: false, replies };
         LocalConnection { node: self.clone(), caller }

@@ -26,7 +26,8 @@ impl HalfOpenCounts {
     pub(crate) fn add(
         self: &Arc<Self>,
         source: IpAddr,
-        (max, per_source): (usize, usize),
+        max: usize,
+        per_source: usize,
     ) -> Option<HalfOpen> {
         let (total, sources) = &mut *self.0.lock();
         let count = sources.get(&source).copied().unwrap_or_default();
@@ -59,7 +60,7 @@ mod tests {
     #[test]
     fn one_source_cannot_use_all_places() {
         let counts = Arc::<HalfOpenCounts>::default();
-        let add = |source: u8| counts.add(IpAddr::from([10, 0, 0, source]), (3, 2));
+        let add = |source: u8| counts.add(IpAddr::from([10, 0, 0, source]), 3, 2);
         let first = [add(1), add(1)];
         assert!(first.iter().all(Option::is_some) && add(1).is_none());
         let other = add(2);

@@ -1,5 +1,7 @@
-//! Accepts connections, and serves the peers and clients that have opened them.
+//! Accepts connections. [`admission`] limits the handshakes and checks the role in the certificate.
+//! Then [`peer`] or [`client`] exchanges hellos, and passes what arrives to the service.
 
-pub(super) mod client;
-pub(super) mod half_open;
-pub(super) mod peer;
+pub(super) mod admission;
+mod client;
+mod half_open;
+mod peer;

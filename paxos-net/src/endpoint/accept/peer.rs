@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 
-use crate::endpoint::Shared;
 use crate::endpoint::accept::half_open::HalfOpen;
 use crate::endpoint::dial::link::RELAY;
+use crate::endpoint::state::Shared;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
@@ -50,7 +50,7 @@ pub(crate) async fn serve(
     let result = timeout_at(deadline, exchange_hello(&shared, &connection, codec, from)).await;
     drop(half_open);
     match result {
-        Ok(Ok(incarnation)) => shared.register_peer(from, incarnation, &connection),
+        Ok(Ok(incarnation)) => shared.peers.register(from, incarnation, &connection),
         Ok(Err(None)) | Err(_) => return Close::NO_HELLO.apply(&connection),
         Ok(Err(Some(refusal))) => {
             warn!(target: LOG_TARGET, %from, "refused: {refusal}");
@@ -140,7 +140,7 @@ impl Inbound {
         };
         let reason = close::describe(&ended);
         info!(target: LOG_TARGET, from = %self.from, "peer disconnected: {reason}");
-        self.shared.unregister_peer(self.from, &self.connection);
+        self.shared.peers.unregister(self.from, &self.connection);
     }
 
     /// Reads one lane to its end.

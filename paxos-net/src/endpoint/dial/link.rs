@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info};
 
-use crate::endpoint::Shared;
+use crate::endpoint::state::Shared;
 use crate::pki::credentials::CertificateReport;
 use crate::transport::dial::{self, DialError};
 use crate::transport::limits::Limits;
@@ -96,7 +96,7 @@ impl Link {
         address: String,
     ) -> Link {
         let peer_seen = Arc::new(Notify::new());
-        shared.notify_when_seen(peer, peer_seen.clone());
+        shared.peers.notify_when_seen(peer, peer_seen.clone());
         let state = Arc::new(State {
             peer,
             addresses: Mutex::new([(source, address)].into()),
@@ -230,7 +230,7 @@ async fn keep_dialing(
     let peer = state.peer;
     let mut backoff = Backoff::new(&shared.limits);
     while !shared.is_closing() {
-        let verifiers = shared.verifiers();
+        let verifiers = shared.certificate.verifiers();
         let dialed = tokio::select! {
             biased;
             _ = alive.changed() => break,
@@ -243,7 +243,7 @@ async fn keep_dialing(
             Ok(Dialed { connection, incarnation, version }) => {
                 state.set_connection(&connection, version);
                 let address = connection.remote_address();
-                shared.change_addresses(|addresses| addresses.set_reached(peer, address));
+                shared.clients.change_addresses(|addresses| addresses.set_reached(peer, address));
                 let protocol = version.protocol();
                 info!(target: LOG_TARGET, to = %peer, %address, protocol, "link up");
                 shared.service.link_changed(peer, true);
@@ -335,7 +335,7 @@ async fn wait_for_restart(
     loop {
         let mut seen = pin!(peer_seen.notified());
         seen.as_mut().enable();
-        if shared.has_restarted(peer, incarnation) {
+        if shared.peers.has_restarted(peer, incarnation) {
             return "the peer has restarted".to_owned();
         }
         seen.await;
@@ -369,7 +369,7 @@ struct Dialed {
 async fn dial(shared: &Shared, state: &State) -> Result<Dialed, DialError> {
     let deadline = Instant::now() + shared.limits.hello_deadline;
     let target = (shared.hello.cluster, state.peer);
-    let (config, sockets) = (shared.dialing_config(), &shared.network.sockets);
+    let (config, sockets) = (shared.certificate.dialing_config(), &shared.network.sockets);
     let addresses = state.addresses();
     let connection =
         dial::connect(&shared.quic, sockets, config, target, &addresses, deadline).await?;
@@ -469,7 +469,9 @@ impl Links {
             self.add_address(*peer, AddressSource::Membership, address.clone());
         }
         if let Some(shared) = self.shared.upgrade() {
-            shared.change_addresses(|addresses| addresses.set_members(from, members.clone()));
+            shared
+                .clients
+                .change_addresses(|addresses| addresses.set_members(from, members.clone()));
         }
     }
 
@@ -494,7 +496,7 @@ impl Links {
     pub fn remove(&self, peer: NodeId) {
         self.open.lock().remove(&peer);
         if let Some(shared) = self.shared.upgrade() {
-            shared.disconnect_peer(peer, Close::REMOVED);
+            shared.peers.disconnect(peer, Close::REMOVED);
         }
     }
 
@@ -536,7 +538,7 @@ impl Links {
 
     /// The certificate of this node, unless its endpoint is closed.
     pub fn certificate(&self) -> Option<CertificateReport> {
-        self.shared.upgrade().map(|shared| shared.certificate())
+        self.shared.upgrade().map(|shared| shared.certificate.report())
     }
 
     /// The status of each link.

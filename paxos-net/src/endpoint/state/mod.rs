@@ -1,5 +1,70 @@
-//! The state that all tasks of an endpoint share.
+//! The state that all tasks of an endpoint share: the registries of peers and clients, the current
+//! certificate, counters, and the service that receives what arrives.
 
+pub(super) mod certificate;
+pub(super) mod client_connection;
+pub(super) mod client_registry;
 pub mod counts;
 pub(super) mod node_addresses;
+pub(super) mod peer_registry;
 pub mod service;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::transport::limits::Limits;
+use crate::transport::network::Network;
+use crate::wire::close::Close;
+use crate::wire::codec::Codec;
+use crate::wire::protocol::{ClientWelcome, Hello};
+
+use self::certificate::CurrentCertificate;
+use self::client_registry::ClientRegistry;
+use self::counts::Counts;
+use self::peer_registry::PeerRegistry;
+use self::service::Service;
+
+/// The state shared by all tasks of an endpoint.
+pub(crate) struct Shared {
+    pub(crate) hello: Hello,
+    pub(super) service_name: String,
+    pub(super) codec: Codec,
+    pub(super) limits: Limits,
+    pub(crate) clients: ClientRegistry,
+    pub(crate) service: Arc<dyn Service>,
+    pub(super) quic: quinn::Endpoint,
+    pub(super) certificate: CurrentCertificate,
+    pub(crate) counts: Arc<Counts>,
+    pub(super) network: Network,
+    pub(super) peers: PeerRegistry,
+    pub(super) closing: AtomicBool,
+}
+
+impl Shared {
+    /// The first message to a client, with the negotiated protocol version.
+    pub(crate) fn welcome(&self, version: u32) -> ClientWelcome {
+        let (from, addresses) = self.clients.addresses();
+        ClientWelcome {
+            version,
+            cluster: self.hello.cluster,
+            service: self.service_name.clone(),
+            node: self.hello.node,
+            leader: self.service.leader(),
+            from,
+            addresses,
+            requests: self.limits.requests_per_connection as u64,
+        }
+    }
+
+    /// Whether the endpoint is closing and must not dial any more.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Relaxed)
+    }
+
+    /// Closes all connections, and ends the links.
+    pub(super) fn stop(&self) {
+        self.closing.store(true, Ordering::Relaxed);
+        self.quic.close(Close::STOPPING.code(), Close::STOPPING.reason());
+        self.peers.wake_links();
+    }
+}

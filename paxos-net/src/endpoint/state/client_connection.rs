@@ -1,0 +1,135 @@
+//! The responses that wait for one client, and the number of its requests in flight.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::{NodeId, Slot};
+use tokio::sync::Notify;
+
+use crate::endpoint::state::counts::Counts;
+use crate::endpoint::state::service::Replies;
+use crate::wire::codec::Codec;
+use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
+use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox};
+use crate::wire::protocol::{
+    ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused, Response, Unavailable,
+};
+
+/// The state of a client connection.
+pub(crate) struct ClientConnection {
+    pub(crate) codec: Codec,
+    pub(crate) outbox: Outbox,
+    in_flight: AtomicUsize,
+    overflow: Notify,
+    /// The addresses that were last sent to the client.
+    sent_addresses: Mutex<BTreeMap<NodeId, String>>,
+}
+
+impl ClientConnection {
+    pub(crate) fn new(codec: Codec, outbox: Outbox) -> Self {
+        ClientConnection {
+            codec,
+            outbox,
+            in_flight: AtomicUsize::new(0),
+            overflow: Notify::new(),
+            sent_addresses: Mutex::default(),
+        }
+    }
+
+    /// The size of the responses that wait for the client, in bytes.
+    pub(crate) fn queue_size(&self) -> usize {
+        self.outbox.size()
+    }
+
+    /// Closes the connection, because the client reads too slowly.
+    pub(crate) fn close_as_slow(&self) {
+        self.overflow.notify_one();
+    }
+
+    /// Returns when the connection must be closed because the client reads too slowly.
+    pub(crate) async fn overflowed(&self) {
+        self.overflow.notified().await;
+    }
+
+    /// Sends the first message.
+    pub(crate) fn send_welcome(&self, welcome: ClientWelcome) -> Result<(), NotQueued> {
+        self.sent_addresses.lock().clone_from(&welcome.addresses);
+        self.outbox.push(self.codec, &[welcome], CLIENT_FRAME_MAX)
+    }
+
+    /// Sends the addresses of the nodes if they differ from those sent last.
+    pub(crate) fn send_addresses(&self, from: Slot, addresses: BTreeMap<NodeId, String>) {
+        let mut sent_addresses = self.sent_addresses.lock();
+        if *sent_addresses != addresses {
+            sent_addresses.clone_from(&addresses);
+            let response = Response::AddressesChanged { from, addresses };
+            self.respond(&[ClientResponse { id: NOTIFICATION_ID, leader: None, response }]);
+        }
+    }
+
+    /// The number of requests that the service has not answered yet.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::Relaxed)
+    }
+
+    /// Counts a request until the service answers it.
+    pub(crate) fn request_started(&self) {
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The handle through which the service answers.
+    pub(crate) fn replies(self: &Arc<Self>, counts: Arc<Counts>) -> Replies {
+        let client = self.clone();
+        Replies::to(move |responses| {
+            counts.add_busy(&responses);
+            client.requests_done(responses.len());
+            client.respond(&responses);
+        })
+    }
+
+    /// Sends responses. If the queue is full, the connection is closed.
+    pub(crate) fn respond(&self, responses: &[ClientResponse]) {
+        let push = |responses: &[_]| self.outbox.push(self.codec, responses, CLIENT_FRAME_MAX);
+        let queued = match push(responses) {
+            Err(NotQueued::TooLarge) => responses.iter().try_for_each(|response| {
+                match push(std::slice::from_ref(response)) {
+                    Err(NotQueued::TooLarge) => push(&[too_large(response)]),
+                    queued => queued,
+                }
+            }),
+            queued => queued,
+        };
+        if queued.is_err() {
+            self.overflow.notify_one();
+        }
+    }
+
+    /// Like [`Self::respond`], for an extended call.
+    pub(crate) fn respond_extended(&self, id: u64, response: &ExtendedResponse) {
+        let response = ExtendedFrame::wrap(id, response);
+        if self.outbox.push(self.codec, &[response], CLIENT_FRAME_MAX).is_err() {
+            self.overflow.notify_one();
+        }
+    }
+
+    fn requests_done(&self, count: usize) {
+        let subtract = |in_flight: usize| Some(in_flight.saturating_sub(count));
+        self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).ok();
+    }
+}
+
+/// The replacement for a response that does not fit into a frame. A command may have run
+/// nevertheless.
+fn too_large(response: &ClientResponse) -> ClientResponse {
+    let replacement = match &response.response {
+        Response::Answer { answer, .. } => Response::Refused(Refused::TooLarge {
+            size: answer.len() as u64,
+            limit: COMMAND_MAX as u64,
+        }),
+        _ => Response::Unknown { why: Unavailable::default() },
+    };
+    ClientResponse { response: replacement, ..*response }
+}

@@ -1,0 +1,67 @@
+//! The peers that have connected to an endpoint.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use paxos_core::NodeId;
+use quinn::Connection;
+use tokio::sync::Notify;
+
+use crate::wire::close::Close;
+
+/// The connections from peers, and the links that wait for one.
+#[derive(Default)]
+pub(crate) struct PeerRegistry {
+    /// The incarnation in which each peer connected last.
+    incarnations: Mutex<BTreeMap<NodeId, u64>>,
+    connections: Mutex<BTreeMap<NodeId, Connection>>,
+    /// Wakes the link to a peer when that peer connects.
+    seen: Mutex<BTreeMap<NodeId, Arc<Notify>>>,
+}
+
+impl PeerRegistry {
+    /// Registers the connection of a peer, and closes an older one.
+    pub(crate) fn register(&self, peer: NodeId, incarnation: u64, connection: &Connection) {
+        self.incarnations.lock().insert(peer, incarnation);
+        if let Some(older) = self.connections.lock().insert(peer, connection.clone()) {
+            Close::REPLACED.apply(&older);
+        }
+        // The peer is reachable, so a link that waits to dial it can do so now.
+        if let Some(notify) = self.seen.lock().get(&peer) {
+            notify.notify_waiters();
+        }
+    }
+
+    /// Removes a connection that has ended.
+    pub(crate) fn unregister(&self, peer: NodeId, connection: &Connection) {
+        let mut connections = self.connections.lock();
+        if connections.get(&peer).is_some_and(|own| own.stable_id() == connection.stable_id()) {
+            connections.remove(&peer);
+        }
+    }
+
+    /// Closes the connection from a peer.
+    pub(crate) fn disconnect(&self, peer: NodeId, reason: Close) {
+        if let Some(connection) = self.connections.lock().remove(&peer) {
+            reason.apply(&connection);
+        }
+    }
+
+    /// Whether a peer has connected with a higher incarnation than this one.
+    pub(crate) fn has_restarted(&self, peer: NodeId, incarnation: u64) -> bool {
+        self.incarnations.lock().get(&peer).is_some_and(|seen| *seen > incarnation)
+    }
+
+    /// Registers a notification for the next connection from a peer.
+    pub(crate) fn notify_when_seen(&self, peer: NodeId, notify: Arc<Notify>) {
+        self.seen.lock().insert(peer, notify);
+    }
+
+    /// Wakes the links that wait to dial again, so that they notice a closing endpoint.
+    pub(super) fn wake_links(&self) {
+        for notify in self.seen.lock().values() {
+            notify.notify_waiters();
+        }
+    }
+}
