@@ -16,6 +16,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::wire::codec::Codec;
 
+/// The first byte of a stream between nodes names its lane.
+pub(crate) const CONTROL: u8 = 0;
+pub(crate) const VALUES: u8 = 1;
+pub(crate) const RELAY: u8 = 2;
+pub(crate) const SNAPSHOTS: u8 = 3;
+
 /// The size of the length before each frame, in bytes.
 pub const HEADER: usize = 4;
 

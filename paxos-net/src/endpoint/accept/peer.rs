@@ -12,12 +12,11 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 
 use crate::endpoint::accept::half_open::HalfOpen;
-use crate::endpoint::dial::link::RELAY;
 use crate::endpoint::state::Shared;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
-use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX};
+use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX, RELAY};
 use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
 
 /// The name of this module in the log and in `RUST_LOG`.
