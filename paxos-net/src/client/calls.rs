@@ -15,8 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::wire::{NoResponse, Wire};
-use super::{Client, ClientError, rejected, unexpected};
+use super::error::{ClientError, NoResponse};
+use super::wire::Wire;
+use super::{Client, rejected, unexpected};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
 use crate::wire::protocol::{Call, Refused, Response, Unavailable};

@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over};
-use super::{Client, ClientError, rejected, unexpected};
+use super::error::ClientError;
+use super::{Client, rejected, unexpected};
 use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
 use crate::wire::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
 

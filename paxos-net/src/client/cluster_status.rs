@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use paxos_core::{Ballot, ElectionPhase, MemberRole, NodeId, RoleKind, Slot};
 use serde::Serialize;
 
-use super::ClientError;
+use super::error::ClientError;
 use crate::wire::protocol::{ChangeRecord, LinkReport, NodeReport, Unavailable};
 
 /// The status report of a node, or the reason why there is none.

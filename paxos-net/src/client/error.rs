@@ -202,3 +202,17 @@ fn join(reasons: &BTreeMap<NodeId, String>) -> String {
         reasons.iter().map(|(node, reason)| format!("node {}: {reason}", node.0)).collect();
     if all.is_empty() { "no node has answered yet".to_owned() } else { all.join("; ") }
 }
+
+/// Why a call got no response.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum NoResponse {
+    /// It was not sent.
+    #[error("not sent: {0}")]
+    NotSent(String),
+    /// It does not fit into a frame.
+    #[error("too large for a frame")]
+    TooLarge,
+    /// It was sent, and the node may have processed it.
+    #[error("the connection was lost: {0}")]
+    Lost(String),
+}

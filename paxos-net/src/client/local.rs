@@ -7,14 +7,14 @@ use std::sync::{Arc, Weak};
 use paxos_core::{NodeId, Slot};
 
 use super::Client;
-use super::wire::{Calls, NoResponse};
+use super::error::NoResponse;
 use crate::endpoint::Endpoint;
 use crate::endpoint::state::Shared;
 use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::{ClientRequest, ClientWelcome, VERSION};
+use crate::wire::protocol::{ClientRequest, ClientResponse, ClientWelcome, VERSION};
 
 /// Maximum number of requests in progress at a node in this process, for one identity. Further ones
 /// wait.
@@ -80,15 +80,15 @@ impl LocalNode {
         Ok(ClientWelcome { requests: REQUESTS_MAX, ..endpoint.welcome(VERSION) })
     }
 
-    /// Connects to the node. It answers to `calls`.
-    pub(super) fn connect(&self, calls: &Arc<Calls>) -> LocalConnection {
-        let calls = Arc::downgrade(calls);
+    /// Connects to the node. It passes its responses to `deliver`.
+    pub(super) fn connect(
+        &self,
+        deliver: impl Fn(Vec<ClientResponse>) + Send + Sync + 'static,
+    ) -> LocalConnection {
         let counts = self.endpoint().map(|endpoint| endpoint.counts.clone()).unwrap_or_default();
         let replies = Replies::to(move |responses| {
             counts.add_busy(&responses);
-            if let Some(calls) = calls.upgrade() {
-                responses.into_iter().for_each(|response| calls.complete(response));
-            }
+            deliver(responses);
         });
         let connection = self.endpoint().map_or(0, |endpoint| endpoint.clients.next_connection());
         let identity = self.identity.clone();

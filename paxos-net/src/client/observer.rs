@@ -9,8 +9,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::calls::ask_over;
+use super::cluster_status::{ClusterStatus, ObservedChange};
+use super::error::ClientError;
 use super::wire::Wire;
-use super::{Client, ClientError, ClusterStatus, ObservedChange, unexpected};
+use super::{Client, unexpected};
 use crate::wire::protocol::{Call, ChangeRecord, NodeReport, Response};
 
 /// Time limit for the answer of a node.

@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::calls::FailedCall;
-use super::{Client, ClientError, decode, unexpected};
+use super::error::ClientError;
+use super::{Client, decode, unexpected};
 use crate::wire::protocol::{Call, Response};
 
 /// Time limit for one request. A node without new events answers after this time.

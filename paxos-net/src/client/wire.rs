@@ -9,18 +9,20 @@ use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{ClusterId, FrameworkVersion, NodeId, Slot, VersionEnvelope};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
-use thiserror::Error;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::extension::{ExtendedCall, ExtendedFrame, ExtendedResponse};
-use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox};
+use crate::wire::frame::{
+    self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox,
+};
 use crate::wire::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
     Response, VERSION,
@@ -71,7 +73,7 @@ struct QuicConnection {
 }
 
 /// The calls of a connection.
-pub(super) struct Calls {
+struct Calls {
     next_id: AtomicU64,
     waiting: Mutex<Waiting>,
     latest_addresses: LatestAddresses,
@@ -98,20 +100,6 @@ struct WaitingCall {
     can_move: bool,
     /// Whether the call waits for events, so that no answer is expected soon.
     is_watch: bool,
-}
-
-/// Why a call got no response.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum NoResponse {
-    /// It was not sent.
-    #[error("not sent: {0}")]
-    NotSent(String),
-    /// It does not fit into a frame.
-    #[error("too large for a frame")]
-    TooLarge,
-    /// It was sent, and the node may have processed it.
-    #[error("the connection was lost: {0}")]
-    Lost(String),
 }
 
 /// Everything that is needed to dial a node.
@@ -151,8 +139,13 @@ impl Dialer {
         });
         if let Some(local) = self.local.as_ref().filter(|local| local.node() == node) {
             let welcome = local.welcome()?;
-            let transport = Transport::Local(local.connect(&calls));
-            return Ok(Wire::new(calls, transport, welcome));
+            let weak_calls = Arc::downgrade(&calls);
+            let connection = local.connect(move |responses| {
+                if let Some(calls) = weak_calls.upgrade() {
+                    responses.into_iter().for_each(|response| calls.complete(response));
+                }
+            });
+            return Ok(Wire::new(calls, Transport::Local(connection), welcome));
         }
         let (target, config) = ((self.cluster, node), self.config.lock().clone());
         let connection =
@@ -188,13 +181,8 @@ async fn handshake(
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
     let mut bytes = Vec::new();
-    crate::wire::frame::append(
-        &mut bytes,
-        codec,
-        &ClientHello { version: VERSION },
-        CLIENT_FRAME_MAX,
-    )
-    .map_err(|error: FrameTooLarge| DialError::Failed(error.to_string()))?;
+    frame::append(&mut bytes, codec, &ClientHello { version: VERSION }, CLIENT_FRAME_MAX)
+        .map_err(|error: FrameTooLarge| DialError::Failed(error.to_string()))?;
     if send.write_all(&bytes).await.is_err() {
         return Err(DialError::from_stream(connection, Ended::Lost, address).await);
     }
@@ -432,7 +420,7 @@ impl QuicConnection {
 
 impl Calls {
     /// Passes a response to its call.
-    pub(super) fn complete(&self, response: ClientResponse) {
+    fn complete(&self, response: ClientResponse) {
         if let Response::AddressesChanged { from, addresses } = response.response {
             let mut latest = self.latest_addresses.lock();
             if latest.0 <= from {

@@ -16,12 +16,12 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::pki::certs::{
-    self, AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, CertsError, EARLIER_FILE, KEY_FILE,
-    Leaf,
-};
+use crate::pki::certs::{self, CertsError};
 use crate::pki::credentials::{self, Credentials, Serial};
 use crate::pki::identity::{Identity, IdentityRole, server_name};
+use crate::pki::leaf::{
+    AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
+};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -9,31 +9,12 @@ use thiserror::Error;
 
 use crate::pki::credentials::{self, Serial};
 
+pub use crate::pki::leaf::{
+    AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
+};
+
 #[doc(hidden)]
 pub use crate::compat::in_certs::*;
-
-/// The certificate in a folder written by [`Leaf::save`].
-pub const CERTIFICATE_FILE: &str = "cert.pem";
-/// The former certificates with the same key, newest first. Only folders with a renewed certificate
-/// have it.
-pub const EARLIER_FILE: &str = "earlier-certs.pem";
-/// The private key in a folder written by [`Leaf::save`].
-pub const KEY_FILE: &str = "key.pem";
-/// The authorities that are trusted, and the certificates that are revoked. Every folder has it.
-pub const AUTHORITY_FILE: &str = "ca.pem";
-/// The private keys of the authorities. Only the creation of certificates needs them: keep them off
-/// the nodes.
-pub const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
-
-/// A certificate and its private key, with the trusted authorities.
-pub struct Leaf {
-    /// The certificate.
-    pub certificate: String,
-    /// The private key.
-    pub key: String,
-    /// The contents of [`AUTHORITY_FILE`].
-    pub authority: String,
-}
 
 /// Why certificates could not be created, saved or loaded.
 #[derive(Debug, Error)]

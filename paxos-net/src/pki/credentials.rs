@@ -18,8 +18,8 @@ use thiserror::Error;
 use tokio::task::spawn_blocking;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-use crate::pki::certs::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
 use crate::pki::identity::{Identity, IdentityError};
+use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
 
 /// The certificate and private key of a node or a client, and the authorities that it trusts.
 #[derive(Debug)]

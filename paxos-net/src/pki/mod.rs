@@ -5,3 +5,4 @@ pub mod authority;
 pub mod certs;
 pub mod credentials;
 pub mod identity;
+mod leaf;
