@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::thread;
 
 use clap::{ArgAction, Args, ValueEnum};
 use paxos_actors::http::Versioned;
@@ -98,6 +99,15 @@ pub fn write_line(line: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{line}")?;
     stdout.flush()
+}
+
+/// Writes to stdout from a thread of its own, and ignores errors: a closed stdout or a full pipe
+/// must not stop the node.
+pub(crate) fn announce(text: String) {
+    thread::spawn(move || {
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).ok();
+    });
 }
 
 #[cfg(test)]

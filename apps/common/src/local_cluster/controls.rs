@@ -9,8 +9,8 @@ use paxos_core::ElectionPolicy;
 use serde::Serialize;
 use utoipa::OpenApi;
 
+use crate::cli::output::announce;
 use crate::local_cluster::action::DemoAction;
-use crate::subcommands::serve::announce;
 
 /// The start of a line on stdout with which a node asks the demo for a [`DemoAction`].
 pub const REQUEST: &str = "demo ";

@@ -1,12 +1,10 @@
 //! `serve`: runs a node.
 
 use std::env;
-use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -19,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::cli::exit::Exit;
 use crate::cli::options::NodeOptions;
+use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed};
 use crate::cli::stderr;
 use crate::local_cluster::controls;
@@ -135,15 +134,6 @@ fn ready(graph: &str, node: u64, address: SocketAddr) -> String {
     let graph = graph.trim_end();
     let separator = if graph.is_empty() { "" } else { "\n" };
     format!("{graph}{separator}node {node} ready {address}\n")
-}
-
-/// Writes to stdout from a thread of its own, and ignores errors: a closed stdout or a full pipe
-/// must not stop the node.
-pub(crate) fn announce(text: String) {
-    thread::spawn(move || {
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).ok();
-    });
 }
 
 #[cfg(test)]
