@@ -17,6 +17,7 @@ pub mod comparison;
 mod compat;
 pub mod cursor;
 pub mod follower;
+mod limits;
 pub mod load;
 pub mod machine;
 pub mod message;

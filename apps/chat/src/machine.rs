@@ -12,21 +12,10 @@ use thiserror::Error;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{Digest, Room, RoomPage, Span};
 
+pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
+
 #[doc(hidden)]
 pub use crate::compat::in_machine::*;
-
-/// Maximum length of the name of a room, in bytes.
-pub const NAME_MAX: usize = 64;
-
-/// Maximum number of rooms. Together with [`crate::room::ROOM_BYTES_MAX`] it limits the size of the
-/// state.
-pub const ROOMS_MAX: usize = 64;
-
-/// Maximum length of a name that an author has chosen, in bytes.
-pub const AUTHOR_MAX: usize = 32;
-
-/// Maximum number of messages in one command.
-pub const LINES_MAX: usize = 1_000;
 
 /// Rooms by name. The first message to a room creates it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use paxos_core::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::AUTHOR_MAX;
+use crate::limits::AUTHOR_MAX;
 
 #[doc(hidden)]
 pub use crate::compat::in_message::*;

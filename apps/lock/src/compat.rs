@@ -101,25 +101,6 @@ impl LockServiceError {
     pub const BadTerms: Self = Self::BadTimes;
 }
 
-/// The old hooks of [`LockService`]. A service that contains it calls them from its own hooks, and
-/// with the empty defaults no session would expire.
-macro_rules! old_hooks {
-    () => {
-        fn due(&self) -> Option<paxos_core::Time> {
-            self.next_deadline()
-        }
-
-        fn wake(&mut self, context: &mut paxos_core::Context<'_>) {
-            self.on_timer(context);
-        }
-
-        fn led(&mut self, context: &mut paxos_core::Context<'_>) {
-            self.on_leader_change(context);
-        }
-    };
-}
-pub(crate) use old_hooks;
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

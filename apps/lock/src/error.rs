@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::locks::{LOCKS_MAX, NAME_MAX, QUEUE_MAX};
-use crate::session_times::{LockSession, SessionTimes, Token};
-use crate::sessions::{NAMES_MAX, SESSIONS_MAX};
-use crate::starts::{LastStart, PERIOD_MAX, STARTS_MAX};
+use crate::ids::{LockSession, Token};
+use crate::last_start::LastStart;
+use crate::limits::{
+    LOCKS_MAX, NAME_MAX, NAMES_MAX, PERIOD_MAX, QUEUE_MAX, SESSIONS_MAX, STARTS_MAX, TTL_MAX,
+    TTL_MIN,
+};
 
 /// Why a command was rejected. A rejected command has no effect, with one exception: an `Acquire`
 /// that exceeds a limit still renews its session.
@@ -74,7 +76,7 @@ pub enum LockServiceError {
     /// The ttl or the grace period of the session is out of range.
     #[error(
         "the ttl must be {:?} to {} h, and the grace period must be shorter than the ttl",
-        SessionTimes::TTL_MIN, SessionTimes::TTL_MAX.as_secs() / 3600
+        TTL_MIN, TTL_MAX.as_secs() / 3600
     )]
     BadTimes,
     /// The limit of open sessions is reached.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::{LockSession, Token};
 use crate::locks::LockMode;
-use crate::session_times::{LockSession, Token};
 
 #[doc(hidden)]
 pub use crate::compat::in_event::*;

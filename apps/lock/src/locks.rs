@@ -7,14 +7,9 @@ use paxos_core::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LockServiceError;
-use crate::session_times::{LockSession, Token};
+use crate::ids::{LockSession, Token};
 
-/// Maximum length of a lock name, in bytes.
-pub const NAME_MAX: usize = 200;
-/// Maximum number of locks in the table: held locks, and free locks with a stored last token.
-pub const LOCKS_MAX: usize = 65_536;
-/// Maximum number of sessions in the queue of one lock.
-pub const QUEUE_MAX: usize = 4_096;
+pub use crate::limits::{LOCKS_MAX, NAME_MAX, QUEUE_MAX};
 
 /// All locks.
 ///

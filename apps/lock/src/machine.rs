@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
 use crate::event::{LockEvent, lock_topic, session_topic};
+use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
-use crate::session_times::{LockSession, SessionTimes, Token};
+use crate::session_times::SessionTimes;
 use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
 use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
 
@@ -282,8 +283,6 @@ impl StateMachine for LockService {
         }
     }
 
-    crate::compat::old_hooks!();
-
     fn next_deadline(&self) -> Option<Time> {
         self.sessions.next_deadline()
     }
@@ -302,6 +301,20 @@ impl StateMachine for LockService {
         if !context.is_migrated() {
             self.starts.on_leader_change(context.time);
         }
+    }
+
+    // The hooks of release 24bdc03. A service that contains this one calls them from its own hooks,
+    // and with the empty defaults no session would expire.
+    fn due(&self) -> Option<Time> {
+        self.next_deadline()
+    }
+
+    fn wake(&mut self, context: &mut Context<'_>) {
+        self.on_timer(context);
+    }
+
+    fn led(&mut self, context: &mut Context<'_>) {
+        self.on_leader_change(context);
     }
 }
 

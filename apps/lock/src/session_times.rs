@@ -1,37 +1,17 @@
 //! The time limits of a lock session, session numbers, and fencing tokens.
 
-use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::LockServiceError;
+use crate::limits;
+
+pub use crate::ids::{LockSession, Token};
 
 /// How much faster one clock may run than another, in percent. This is the default drift bound of a
 /// membership.
 const DRIFT_PERCENT: u32 = 5;
-
-/// The number of a lock session.
-///
-/// Invariant: the number comes from a counter in the replicated state, so it is never reused.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(transparent)]
-pub struct LockSession(pub u64);
-
-/// A fencing token: the number of a grant (Kleppmann, *How to do distributed locking*, 2016). The
-/// protected resource stores the highest token that it has seen, and rejects requests with a lower
-/// one.
-///
-/// Invariant: each grant of a lock has a higher token than all earlier grants of that lock. Only
-/// sessions that share the lock have the same token.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(transparent)]
-pub struct Token(pub u64);
 
 /// The time limits of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -46,9 +26,9 @@ pub struct SessionTimes {
 
 impl SessionTimes {
     /// The shortest ttl. With a shorter one, a change of leader would cost locks.
-    pub const TTL_MIN: Duration = Duration::from_millis(500);
+    pub const TTL_MIN: Duration = limits::TTL_MIN;
     /// The longest ttl.
-    pub const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
+    pub const TTL_MAX: Duration = limits::TTL_MAX;
 
     /// Returns the times if they are within the limits.
     ///
@@ -69,34 +49,6 @@ impl SessionTimes {
 impl Default for SessionTimes {
     fn default() -> Self {
         SessionTimes { ttl: Duration::from_secs(10), grace: Duration::from_secs(3) }
-    }
-}
-
-impl fmt::Display for LockSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
-impl fmt::Display for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
-impl FromStr for LockSession {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(LockSession)
-    }
-}
-
-impl FromStr for Token {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Token)
     }
 }
 

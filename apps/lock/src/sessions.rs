@@ -8,12 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
-use crate::session_times::{LockSession, SessionTimes};
+use crate::ids::LockSession;
+use crate::session_times::SessionTimes;
 
-/// Maximum number of open sessions.
-pub const SESSIONS_MAX: usize = 16_384;
-/// Maximum number of locks that one session holds or waits for.
-pub const NAMES_MAX: usize = 64;
+pub use crate::limits::{NAMES_MAX, SESSIONS_MAX};
 
 /// The open sessions.
 ///

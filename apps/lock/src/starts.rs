@@ -7,14 +7,10 @@ use paxos_core::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LockServiceError;
-use crate::session_times::Token;
+use crate::ids::Token;
 
-/// Maximum number of commands with a start in their current period.
-pub const STARTS_MAX: usize = 16_384;
-/// The shortest period.
-pub const PERIOD_MIN: Duration = Duration::from_secs(1);
-/// The longest period.
-pub const PERIOD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+pub use crate::last_start::{LastStart, StartState};
+pub use crate::limits::{PERIOD_MAX, PERIOD_MIN, STARTS_MAX};
 
 /// The last start of each command, by the name of its lock.
 ///
@@ -63,32 +59,6 @@ pub struct StartRequest {
     pub at_ms: u64,
     /// How often the command may start.
     pub period: Period,
-}
-
-/// The last start of a command in an answer, and in JSON output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastStart {
-    /// The time on the clock of its host, in milliseconds since 1970.
-    pub at_ms: u64,
-    /// The replicated time that has passed since then.
-    pub passed_ms: u64,
-    /// Whether the leader has changed since then. Replicated time stands still while there is no
-    /// leader, so more time may have passed.
-    pub leader_changed: bool,
-    /// The state of the command.
-    pub state: StartState,
-}
-
-/// The state of a command that runs once per period.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StartState {
-    /// It holds its lock.
-    Running,
-    /// It has ended by itself.
-    Ended,
-    /// It lost its lock or was killed.
-    Killed,
 }
 
 impl StartRequest {

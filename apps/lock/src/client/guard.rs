@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use crate::client::schedule::{RenewalSchedule, RenewalStep};
 use crate::client::{AcquireError, LockClient, OpenSession};
+use crate::ids::{LockSession, Token};
 use crate::machine::Command;
-use crate::session_times::{LockSession, Token};
 
 /// Longest sleep between two looks at the clock. Timers of the runtime stand still while the
 /// machine is suspended.

@@ -34,9 +34,10 @@ use crate::client::schedule::{RenewalSchedule, RenewalStep};
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
 use crate::event::session_topic;
+use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, LockMode, LockState};
 use crate::machine::{Answer, Command, Done, LockService, LockView, Query, WaiterView};
-use crate::session_times::{LockSession, SessionTimes, Token};
+use crate::session_times::SessionTimes;
 use crate::starts::{Period, StartRequest};
 
 pub use self::guard::{Guard, Loss};

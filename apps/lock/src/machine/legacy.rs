@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
+use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, Waiter};
 use crate::machine::{Command, Done};
-use crate::session_times::{LockSession, SessionTimes, Token};
+use crate::session_times::SessionTimes;
 use crate::sessions::SessionEntry;
 use crate::starts::StartTable;
 

@@ -1,0 +1,14 @@
+//! Limits on rooms and commands.
+
+/// Maximum length of the name of a room, in bytes.
+pub const NAME_MAX: usize = 64;
+
+/// Maximum number of rooms. Together with [`crate::room::ROOM_BYTES_MAX`] it limits the size of the
+/// state.
+pub const ROOMS_MAX: usize = 64;
+
+/// Maximum length of a name that an author has chosen, in bytes.
+pub const AUTHOR_MAX: usize = 32;
+
+/// Maximum number of messages in one command.
+pub const LINES_MAX: usize = 1_000;
