@@ -235,7 +235,8 @@ impl Client {
         let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.addresses().into_keys() {
-            let (client, call) = (self.clone(), call.clone());
+            let client = self.clone();
+            let call = call.clone();
             calls.spawn(async move { (node, client.ask_node(node, call, deadline).await) });
         }
         let responses = calls.join_all().await.into_iter();

@@ -61,7 +61,8 @@ impl Client {
             let client = self.clone();
             calls.spawn(async move { client.ask_node(node, Call::Members, deadline).await });
         }
-        let (mut newest, mut error) = (None::<MembersReport>, unexpected());
+        let mut newest = None::<MembersReport>;
+        let mut error = unexpected();
         while let Ok(Some(answered)) = timeout_at(deadline, calls.join_next()).await {
             match answered {
                 Ok(Ok(Response::Members(report))) => {

@@ -124,7 +124,9 @@ impl ClusterStatus {
 
 impl NodeStatus {
     fn of(report: &NodeReport, leader: Option<u64>) -> Self {
-        let (status, role, reach) = (&report.status, role(report), Unavailable::of(&report.status));
+        let status = &report.status;
+        let role = role(report);
+        let reach = Unavailable::of(&report.status);
         let state = match leader {
             _ if reach.reached < reach.needed => "cut off",
             Some(leader) if leader == report.node.0 => "leads",
@@ -214,13 +216,17 @@ mod tests {
             leader.map(|(round, node)| Ballot { round, node: NodeId(node), incarnation: 1 });
         let status = Status { leader, next: Slot(10), ..Status::default() };
         let address = format!("127.0.0.1:740{node}");
-        let (next, links) = (Slot(10), BTreeMap::new());
-        let (role, hosts) = (Some(MemberRole::Voter), vec![RoleKind::Acceptor, RoleKind::Learner]);
+        let next = Slot(10);
+        let links = BTreeMap::new();
+        let role = Some(MemberRole::Voter);
+        let hosts = vec![RoleKind::Acceptor, RoleKind::Learner];
         let node = NodeId(node);
         let end = SystemTime::now() + Duration::from_secs(100 * 24 * 3600 + 3600);
         let expires_s = end.duration_since(UNIX_EPOCH).unwrap().as_secs();
         let certificate = CertificateReport { expires_s, ..CertificateReport::default() };
-        let (service_version, clock_ms, write_us) = (1, 0, 0);
+        let service_version = 1;
+        let clock_ms = 0;
+        let write_us = 0;
         let report = NodeReport {
             node,
             address,

@@ -35,7 +35,8 @@ impl Endpoint {
     /// The node of this endpoint, for clients in the same process. The process vouches for the
     /// identity, so no certificate is needed.
     pub fn local_node(&self, identity: &str) -> LocalNode {
-        let (node, endpoint) = (self.shared.hello.node, Arc::downgrade(&self.shared));
+        let node = self.shared.hello.node;
+        let endpoint = Arc::downgrade(&self.shared);
         LocalNode { node, endpoint, identity: identity.into() }
     }
 }

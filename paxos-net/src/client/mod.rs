@@ -326,7 +326,8 @@ impl Client {
     /// See [`ClientError`]. A query never has an effect.
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
-        let (mut call, deadline) = (Call::Query { query, level, next }, self.deadline());
+        let mut call = Call::Query { query, level, next };
+        let deadline = self.deadline();
         let mut answer = self.ask(&call, deadline).await;
         // A local client cannot move to another node, but a witness relays the stronger reads.
         if let Err(FailedCall { error: ClientError::Refused(Refused::NoState { .. }), .. }) = answer

@@ -58,7 +58,8 @@ impl ClusterObserver {
         let addresses = self.client.inner.nodes.addresses();
         let mut asked = JoinSet::new();
         for number in addresses.keys().copied() {
-            let (client, node) = (self.client.clone(), self.nodes.remove(&number));
+            let client = self.client.clone();
+            let node = self.nodes.remove(&number);
             asked.spawn(async move {
                 let mut node = node.unwrap_or_default();
                 let report = node.ask(&client, number).await;

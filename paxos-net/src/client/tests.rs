@@ -84,7 +84,8 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
     let network = Network::default();
     let quic = super::bind(&network).unwrap();
     let latest_addresses = Arc::default();
-    let (codec, cluster) = (Codec::Binary, CLUSTER);
+    let codec = Codec::Binary;
+    let cluster = CLUSTER;
     let dialer = Dialer {
         local: None,
         quic,

@@ -121,7 +121,8 @@ impl Watcher {
 
     /// One page of events, or `None` if no node answered.
     async fn page(&self) -> Result<Option<Page>, ClientError> {
-        let (topics, after) = (self.topics.clone(), self.after);
+        let topics = self.topics.clone();
+        let after = self.after;
         let call = Call::Watch { topics, after, max: EVENTS_MAX };
         match self.client.ask(&call, Instant::now() + POLL_TIMEOUT).await {
             Ok((Response::Watched(page), _)) => Ok(Some(page)),

@@ -147,9 +147,10 @@ impl Dialer {
             });
             return Ok(Wire::new(calls, Transport::Local(connection), welcome));
         }
-        let (target, config) = ((self.cluster, node), self.config.lock().clone());
+        let config = self.config.lock().clone();
+        let sockets = &self.network.sockets;
         let connection =
-            dial::connect(&self.quic, &self.network.sockets, config, target, addresses, deadline)
+            dial::connect(&self.quic, sockets, config, self.cluster, node, addresses, deadline)
                 .await?;
         let address = connection.remote_address().to_string();
         let silent = || DialError::Silent { address: address.clone() };
@@ -346,7 +347,8 @@ impl QuicConnection {
             }
         };
         // The writer has its own task. Otherwise, every request would also wake the reader.
-        let (writer, mut writing) = (self.clone(), JoinSet::new());
+        let writer = self.clone();
+        let mut writing = JoinSet::new();
         writing.spawn(async move { writer.outbox.drain_into(&mut send, Duration::MAX).await });
         let reason = tokio::select! {
             biased;
@@ -366,7 +368,9 @@ impl QuicConnection {
     /// detects a crashed node before the idle timeout of QUIC.
     async fn detect_silence(&self) -> String {
         let received = || self.connection.stats().udp_rx.datagrams;
-        let (mut before, mut since, mut pinged) = (received(), Instant::now(), None);
+        let mut before = received();
+        let mut since = Instant::now();
+        let mut pinged = None;
         loop {
             let (expects_packets, interval) = self.next_check();
             let start = Instant::now();
@@ -375,11 +379,14 @@ impl QuicConnection {
             let was_suspended = start.elapsed() > interval + self.patience;
             let now = received();
             if now != before || !expects_packets || was_suspended {
-                (before, since, pinged) = (now, Instant::now(), None);
+                before = now;
+                since = Instant::now();
+                pinged = None;
                 self.calls.waiting.lock().silent = false;
                 continue;
             }
-            let (silence, round_trip) = (since.elapsed(), self.connection.rtt());
+            let silence = since.elapsed();
+            let round_trip = self.connection.rtt();
             let unanswered = pinged.get_or_insert_with(Instant::now).elapsed();
             if unanswered >= self.patience && silence >= LOST_AFTER * self.patience.max(round_trip)
             {

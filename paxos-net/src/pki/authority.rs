@@ -176,7 +176,8 @@ impl Authority {
         self.update_trust(folder)?;
         let certificate = self.certificate(credentials.identity(), life, &key)?;
         // If the key is stolen, the earlier certificates have to be revoked too.
-        let (path, earlier) = (folder.join(CERTIFICATE_FILE), folder.join(EARLIER_FILE));
+        let path = folder.join(CERTIFICATE_FILE);
+        let earlier = folder.join(EARLIER_FILE);
         let known = if earlier.exists() { certs::read(&earlier)? } else { String::new() };
         certs::replace(&earlier, &(certs::read(&path)? + &known), 0o644)?;
         certs::replace(&path, &certificate, 0o644)
@@ -359,7 +360,8 @@ mod tests {
     #[test]
     fn only_the_owner_can_read_keys() {
         let root = tempfile::tempdir().unwrap();
-        let (ca, node) = (root.path().join("ca"), root.path().join("node-1"));
+        let ca = root.path().join("ca");
+        let node = root.path().join("node-1");
         let authority = Authority::create(CLUSTER).unwrap();
         authority.save(&ca).unwrap();
         authority.issue(&Identity::peer(CLUSTER, NodeId(1))).unwrap().save(&node).unwrap();

@@ -116,13 +116,16 @@ pub(crate) async fn connect(
     quic: &Endpoint,
     sockets: &Arc<dyn Sockets>,
     config: ClientConfig,
-    (cluster, node): (ClusterId, NodeId),
+    cluster: ClusterId,
+    node: NodeId,
     addresses: &[String],
     deadline: Instant,
 ) -> Result<Connection, DialError> {
     let name = server_name(cluster, node);
     let attempts = addresses.iter().map(|address| {
-        let (quic, sockets, config) = (quic.clone(), sockets.clone(), config.clone());
+        let quic = quic.clone();
+        let sockets = sockets.clone();
+        let config = config.clone();
         connect_to_host(quic, sockets, config, name.clone(), address.clone())
     });
     let mut error = DialError::Silent { address: addresses.join(" or ") };
@@ -140,8 +143,11 @@ async fn connect_to_host(
     address: String,
 ) -> Result<Connection, DialError> {
     let attempts = resolve(&quic, &address).await?.into_iter().map(|target| {
-        let (quic, config) = (quic.clone(), config.clone());
-        let (name, address, sockets) = (name.clone(), address.clone(), sockets.clone());
+        let quic = quic.clone();
+        let config = config.clone();
+        let name = name.clone();
+        let address = address.clone();
+        let sockets = sockets.clone();
         async move {
             let connecting = quic
                 .connect_with(config, target, &name)

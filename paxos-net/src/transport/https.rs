@@ -106,7 +106,8 @@ impl HttpsClient {
 }
 
 fn load(credentials: &Credentials) -> Result<(Arc<CertifiedKey>, Verifier), TlsError> {
-    let (chain, key) = (credentials.chain().to_vec(), credentials.key().clone_key());
+    let chain = credentials.chain().to_vec();
+    let key = credentials.key().clone_key();
     let key = CertifiedKey::from_der(chain, key, &tls::provider())?;
     Ok((Arc::new(key), tls::verifier(credentials)?))
 }
@@ -199,8 +200,8 @@ mod tests {
     #[test]
     fn new_connections_use_replaced_certificates() {
         let (old, new) = (Authority::create(CLUSTER).unwrap(), Authority::create(CLUSTER).unwrap());
-        let (node, ada) =
-            (Identity::peer(CLUSTER, NodeId(1)), Identity::client(CLUSTER, "ada").unwrap());
+        let node = Identity::peer(CLUSTER, NodeId(1));
+        let ada = Identity::client(CLUSTER, "ada").unwrap();
         let first = credentials(&old, &node);
         let server = HttpsCertificate::new(&first, false).unwrap();
         let client = credentials(&old, &ada);

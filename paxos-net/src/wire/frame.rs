@@ -144,7 +144,8 @@ pub(crate) enum Ended {
 
 impl FrameReader {
     pub(crate) fn new(stream: RecvStream, limit: usize) -> Self {
-        let (decoder, chunks) = (FrameDecoder::new(limit), vec![Bytes::new(); CHUNKS_MAX]);
+        let decoder = FrameDecoder::new(limit);
+        let chunks = vec![Bytes::new(); CHUNKS_MAX];
         FrameReader { stream, decoder, chunks, incomplete: None }
     }
 
@@ -210,7 +211,8 @@ pub(crate) struct IncompleteTotal {
 impl IncompleteTotal {
     /// A total with a limit in bytes.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
-        let (bytes, count) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let bytes = AtomicUsize::new(0);
+        let count = AtomicUsize::new(0);
         Arc::new(IncompleteTotal { limit, bytes, count })
     }
 }
@@ -298,7 +300,8 @@ impl Outbox {
 
     /// An empty queue for up to `limit` bytes that counts towards a total.
     pub(crate) fn within(limit: usize, total: &Arc<OutboxTotal>) -> Self {
-        let (waiting, bytes) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
+        let waiting = Mutex::new(Vec::new());
+        let bytes = AtomicUsize::new(0);
         Outbox { waiting, wake: Notify::new(), limit, bytes, total: total.clone() }
     }
 
@@ -310,8 +313,10 @@ impl Outbox {
         values: &[T],
         frame_max: usize,
     ) -> Result<(), NotQueued> {
-        let (mut waiting, bytes) = (self.waiting.lock(), self.size());
-        let (before, mut added) = (waiting.len(), 0);
+        let mut waiting = self.waiting.lock();
+        let bytes = self.size();
+        let before = waiting.len();
+        let mut added = 0;
         for value in values {
             let result = match append(&mut waiting, codec, value, frame_max) {
                 Err(_) => Err(NotQueued::TooLarge),

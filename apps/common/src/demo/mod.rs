@@ -190,7 +190,8 @@ impl DemoCluster {
         while count() == before && start.elapsed() < PART_MAX {
             sleep(POLL_INTERVAL).await;
         }
-        let (millis, node) = (killed.at.elapsed().as_millis(), killed.node.0);
+        let millis = killed.at.elapsed().as_millis();
+        let node = killed.node.0;
         Ok(self.timeline.print(format_args!(
             "{operations} continue {millis} ms after the kill; node {node} is still down"
         ))?)
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn demo_fails_if_a_guarantee_is_violated_or_a_minimum_is_missed() {
-        let (count, after) = ((100, 100), (30, 30));
+        let count = (100, 100);
+        let after = (30, 30);
         let good = DemoResult { broken: None, done: "grants", count, after, changed: true };
         assert_eq!(good.exit(), Ok(Exit::Done));
         for (bad, words) in [

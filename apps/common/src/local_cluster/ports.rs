@@ -22,7 +22,8 @@ pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
     static START: OnceLock<u32> = OnceLock::new();
     let random = getrandom::u32().map_err(io::Error::other)?;
     let start = *START.get_or_init(|| random);
-    let (width, first) = (u32::from(RANGE.end - RANGE.start), u32::from(RANGE.start));
+    let width = u32::from(RANGE.end - RANGE.start);
+    let first = u32::from(RANGE.start);
     // All sockets stay open until the search ends, so no port is returned twice.
     let mut held = Vec::with_capacity(count);
     for _ in 0..width {

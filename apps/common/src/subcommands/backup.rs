@@ -403,7 +403,8 @@ mod tests {
             assert_eq!(Exit::of(&error), Exit::Disk);
             format!("{error:#}")
         };
-        let (version, cluster) = (VERSION, ClusterId(7));
+        let version = VERSION;
+        let cluster = ClusterId(7);
         let manifest = Manifest { version, cluster, slot: 9, bytes: 3, complete: true };
         fs::write(folder.path().join(MANIFEST), serde_json::to_vec(&manifest).unwrap()).unwrap();
         assert!(damage().contains("state.snap is damaged"));

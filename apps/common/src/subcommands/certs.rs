@@ -177,7 +177,8 @@ impl CertsCommand {
         match &self.action {
             Action::Show { common } => show(common, output)?,
             Action::New { kind, name, validity, at } => {
-                let (beside, file) = (beside(&at.path()), ClusterFile::load(&at.path())?);
+                let beside = beside(&at.path());
+                let file = ClusterFile::load(&at.path())?;
                 let cluster = file.cluster;
                 let (identity, folder) = match kind {
                     Kind::Client => (Identity::client(cluster, name), user_folder(&beside, name)?),
@@ -350,8 +351,8 @@ fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
     for (node, report) in reports {
         match report {
             Ok(report) => {
-                let (place, name) =
-                    (format!("running node {}", node.0), format!("peer/{}", node.0));
+                let place = format!("running node {}", node.0);
+                let name = format!("peer/{}", node.0);
                 print_line(output, &place, None, name, &report.certificate)?;
                 if own.as_ref().is_ok_and(|own| own.trust != report.certificate.trust) {
                     output.message(format_args!(
@@ -368,7 +369,8 @@ fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
 
 fn print(output: &Output, folder: &Path) -> anyhow::Result<()> {
     let credentials = Credentials::load(folder)?;
-    let (identity, report) = (credentials.identity().name(), credentials.report());
+    let identity = credentials.identity().name();
+    let report = credentials.report();
     print_line(output, &folder.display().to_string(), Some(folder), identity, &report)
 }
 
@@ -379,7 +381,8 @@ fn print_line(
     identity: String,
     report: &CertificateReport,
 ) -> anyhow::Result<()> {
-    let (days_left, serial) = (report.days_left(SystemTime::now()), report.serial.to_string());
+    let days_left = report.days_left(SystemTime::now());
+    let serial = report.serial.to_string();
     let left = match days_left {
         0.. => format!("{days_left} days left"),
         _ => "expired".to_owned(),

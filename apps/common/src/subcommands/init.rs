@@ -193,8 +193,8 @@ mod tests {
     #[test]
     fn text_lists_the_cluster_file_and_each_node_folder() {
         let node = CreatedNode { node: 1, addr: "h1:7400".into(), folder: "d/node-1".into() };
-        let (cluster, file, nodes) = ("feed".into(), "d/cluster.toml".into(), vec![node]);
-        let text = CreatedFiles { cluster, file, nodes }.text();
+        let file = "d/cluster.toml".into();
+        let text = CreatedFiles { cluster: "feed".into(), file, nodes: vec![node] }.text();
         assert!(text.starts_with("d/cluster.toml  cluster feed\nd/node-1  node 1 at h1:7400"));
     }
 }

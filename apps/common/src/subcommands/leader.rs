@@ -184,7 +184,9 @@ pub fn describe(change: &ObservedChange) -> String {
         ("T_ready", change.ready_ms),
     ];
     let took = parts.iter().find_map(|(name, took)| Some(format!(", {name} {} ms", (*took)?)));
-    let (at, node, why) = (rfc3339(change.at_ms), change.node, &change.why);
+    let at = rfc3339(change.at_ms);
+    let node = change.node;
+    let why = &change.why;
     format!("{at}  node {node}: {leader}: {why}{}", took.unwrap_or_default())
 }
 

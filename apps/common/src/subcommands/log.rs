@@ -86,7 +86,9 @@ impl Dump {
             if let Some(report) = report {
                 let selected = report.found.iter().filter(|found| self.is_selected(&found.record));
                 for LocatedRecord { offset, group, record } in selected {
-                    let (segment, offset, group) = (report.number, *offset, *group);
+                    let segment = report.number;
+                    let offset = *offset;
+                    let group = *group;
                     let line = Line { segment, offset, group, record };
                     output.result(&line, &line)?;
                 }
@@ -225,6 +227,7 @@ impl fmt::Display for Summary {
 }
 
 fn torn(report: &SegmentReport) -> String {
-    let (path, end) = (report.path.display(), report.end);
+    let path = report.path.display();
+    let end = report.end;
     format!("{path}: a torn tail at offset {end}: no damage, the next start removes it")
 }

@@ -127,7 +127,8 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
             Some(node) => vec![NodeId(node)],
             None => client.members_at(needed).await?.membership.replicas().collect(),
         };
-        let (mut lines, mut missed) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut missed = Vec::new();
         for node in nodes {
             match save(client, node, needed, common.timeout, output).await {
                 Ok(end) => lines.push(SavedLine { node: node.0, saved: end.0 - 1 }),
@@ -171,7 +172,8 @@ pub async fn save(
     output: &Output,
 ) -> anyhow::Result<Slot> {
     let began = Instant::now();
-    let (mut deadline, mut next_message) = (began + timeout, began + PROGRESS_INTERVAL);
+    let mut deadline = began + timeout;
+    let mut next_message = began + PROGRESS_INTERVAL;
     let mut last_check = began;
     let mut requested = false;
     loop {

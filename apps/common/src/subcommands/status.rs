@@ -145,7 +145,8 @@ pub fn table(status: &ClusterStatus) -> String {
         ));
     }
     for node in status.nodes.iter().filter(|node| node.alarms > 0) {
-        let (node, alarms) = (node.node, node.alarms);
+        let alarms = node.alarms;
+        let node = node.node;
         text.push_str(&format!("\nnode {node} has raised {alarms} alarms: see its log"));
     }
     for node in &status.nodes {

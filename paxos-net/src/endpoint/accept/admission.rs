@@ -88,7 +88,8 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, guard: HalfOpen) {
         // The other future ends because the connection is closed.
         pending().await
     };
-    let (own, connection) = (shared.clone(), connection.clone());
+    let own = shared.clone();
+    let connection = connection.clone();
     let serving = async {
         match (protocol, role) {
             (Protocol::Peer, IdentityRole::Peer(peer)) => {

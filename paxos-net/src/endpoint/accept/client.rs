@@ -114,7 +114,8 @@ async fn serve_requests(
         }
     };
     // The writer has its own task. Otherwise, every response would also wake the reader.
-    let (writer, patience) = (client.clone(), shared.limits.response_deadline);
+    let writer = client.clone();
+    let patience = shared.limits.response_deadline;
     let mut writing = JoinSet::new();
     writing.spawn(async move { writer.outbox.drain_into(&mut send, patience).await });
     let reason = tokio::select! {
@@ -142,7 +143,8 @@ fn accept_requests(
     frames: &[Bytes],
 ) -> Result<(), Close> {
     let in_flight_max = shared.limits.requests_per_connection;
-    let (mut accepted, mut answered) = (Vec::with_capacity(frames.len()), Vec::new());
+    let mut accepted = Vec::with_capacity(frames.len());
+    let mut answered = Vec::new();
     for frame in frames {
         let request: ClientRequest = match client.codec.decode(frame) {
             Ok(request) => request,

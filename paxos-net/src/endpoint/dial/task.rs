@@ -120,7 +120,8 @@ pub(super) async fn keep_dialing(
 /// progress for some time. The first packets of that dial were probably lost because the peer was
 /// not running yet, and QUIC may not repeat them for seconds.
 async fn connected_during_old_dial(state: &LinkState, peer_seen: &Notify) {
-    let (began, addresses) = (Instant::now(), state.addresses());
+    let began = Instant::now();
+    let addresses = state.addresses();
     loop {
         peer_seen.notified().await;
         if began.elapsed() > DIAL_RESTART_AFTER || state.addresses() != addresses {
@@ -185,11 +186,13 @@ struct Dialed {
 /// Dials a peer, and negotiates a version.
 async fn dial(shared: &Shared, state: &LinkState) -> Result<Dialed, DialError> {
     let deadline = Instant::now() + shared.limits.hello_deadline;
-    let target = (shared.hello.cluster, state.peer);
-    let (config, sockets) = (shared.certificate.dialing_config(), &shared.network.sockets);
+    let cluster = shared.hello.cluster;
+    let config = shared.certificate.dialing_config();
+    let sockets = &shared.network.sockets;
     let addresses = state.addresses();
     let connection =
-        dial::connect(&shared.quic, sockets, config, target, &addresses, deadline).await?;
+        dial::connect(&shared.quic, sockets, config, cluster, state.peer, &addresses, deadline)
+            .await?;
     let address = connection.remote_address().to_string();
     let hello = timeout_at(deadline, exchange_hello(shared, state, &connection, &address)).await;
     let silent = || DialError::Silent { address };

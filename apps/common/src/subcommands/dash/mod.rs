@@ -89,7 +89,8 @@ impl Dashboard {
         let (key_sender, keys) = mpsc::channel(KEYS_MAX);
         let terminal = ratatui::try_init()?;
         thread::spawn(move || read_keys(&key_sender));
-        let (samples, leaders) = (interval(INTERVAL), VecDeque::new());
+        let samples = interval(INTERVAL);
+        let leaders = VecDeque::new();
         Ok(Dashboard { terminal, keys, observations, samples, leaders, _observing: observing })
     }
 

@@ -193,7 +193,9 @@ fn problems_of_node(report: &NodeReport, membership: Option<&Membership>) -> Vec
     }
     let member = membership.and_then(|membership| membership.members.get(&report.node));
     if let Some(member) = member.filter(|member| member.address != report.address) {
-        let (now, before, node) = (&report.address, &member.address, report.node.0);
+        let now = &report.address;
+        let before = &member.address;
+        let node = report.node.0;
         let text = format!(
             "it has moved from {before} to {now}: run `members move {node} {now}`, so that \
              all nodes and clients store it"

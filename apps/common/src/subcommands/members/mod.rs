@@ -229,7 +229,8 @@ impl MembersCommand {
 
 impl Add {
     fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let (role, address) = (self.role, self.address.clone());
+        let role = self.role;
+        let address = self.address.clone();
         let plan = |known: &MembersReport| Ok(known.membership.added(role, address)?);
         let changed = change_with_new_node(&self.common, &self.address, plan)?;
         let node = changed.node.unwrap_or_default();
@@ -278,8 +279,10 @@ fn check_caught_up(common: &Common, node: NodeId) -> anyhow::Result<()> {
 
 impl Move {
     fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let (MemberOptions { node, common }, address) = (&self.member, &self.address);
-        let (id, path) = (NodeId(*node), common.cluster_path());
+        let MemberOptions { node, common } = &self.member;
+        let address = &self.address;
+        let id = NodeId(*node);
+        let path = common.cluster_path();
         if !self.force {
             self.check_answer()?;
         }
@@ -306,7 +309,8 @@ impl Move {
 
     /// Fails if the node does not answer at the new address, which may be mistyped.
     fn check_answer(&self) -> anyhow::Result<()> {
-        let (MemberOptions { node, common }, address) = (&self.member, &self.address);
+        let MemberOptions { node, common } = &self.member;
+        let address = &self.address;
         let nodes = [(NodeId(*node), address.clone())].into();
         let config = ClientConfig { nodes, via: None, ..common.client_config()? };
         with_client(config, async |client| {
@@ -416,7 +420,8 @@ fn change_with_new_node(
     let authority = load_authority(&beside)?;
     common.with_client(async |client| {
         let known = client.members().await?;
-        let (next, node) = (plan(&known)?, known.membership.next_id);
+        let next = plan(&known)?;
+        let node = known.membership.next_id;
         check_replica_count(&known.membership, &next)?;
         let folder = paxos_actors::node_folder(&beside, node);
         // The node that is replaced, or the rest of an attempt with an unknown outcome.
