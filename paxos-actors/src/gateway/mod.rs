@@ -4,6 +4,7 @@
 
 mod command_queue;
 mod fair_queue;
+mod options;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -28,10 +29,11 @@ use paxos_net::protocol::{
 };
 use tokio::sync::oneshot;
 
+pub use options::GatewayOptions;
 pub use pending::Source;
 use quorum_log::QuorumLog;
+pub use request_table::RequestTable;
 use request_table::{CommandCheck, GatewayAction};
-pub use request_table::{GatewayOptions, RequestTable};
 
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::runtime::failure::Failure;

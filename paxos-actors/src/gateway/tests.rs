@@ -16,8 +16,8 @@ use paxos_net::protocol::{
 };
 use paxos_net::{Caller, Replies};
 
-use super::request_table::{GatewayAction, GatewayOptions, RequestTable};
-use super::{CHANGES_MAX, Source, remember};
+use super::request_table::{GatewayAction, RequestTable};
+use super::{CHANGES_MAX, GatewayOptions, Source, remember};
 use crate::runtime::messages::AppliedBatch;
 
 #[path = "../../../paxos-core/tests/support/sum.rs"]
