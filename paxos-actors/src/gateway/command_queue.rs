@@ -7,9 +7,6 @@ use paxos_core::Time;
 use super::fair_queue::FairQueue;
 use super::pending::Pending;
 
-/// Commands from this size in bytes on are large.
-const LARGE: usize = 64 << 10;
-
 /// After a batch of large commands, the next one waits this many times as long as the batch took.
 const PAUSE_FACTOR: u32 = 24;
 
@@ -37,11 +34,6 @@ pub(super) struct CommandQueue {
     small_until: Time,
     /// The end of the pause of the large commands.
     paused_until: Time,
-}
-
-/// Whether a command of this size in bytes is large.
-pub(super) fn is_large(size: usize) -> bool {
-    size >= LARGE
 }
 
 impl CommandQueue {

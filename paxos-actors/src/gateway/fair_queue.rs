@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use paxos_core::NodeId;
-
-use super::pending::Pending;
+use super::pending::{Connection, Pending};
 
 /// The cost of a command in addition to its size.
 const COMMAND_COST: u64 = 256;
@@ -31,15 +29,6 @@ pub(super) struct FairQueue {
 struct Connections {
     turns: Turns<Connection>,
     commands: BTreeMap<Connection, VecDeque<Pending>>,
-}
-
-/// A connection of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Connection {
-    /// A connection to this node.
-    Direct(u64),
-    /// A connection to another node, which relays the commands.
-    Relayed(NodeId, u64),
 }
 
 /// The order in which identities, or the connections of an identity, are served.
@@ -156,7 +145,8 @@ impl FairQueue {
         let connection = *connections.turns.next()?;
         let commands = connections.commands.get_mut(&connection)?;
         let pending = commands.pop_front()?;
-        let (cost, waits) = (pending.call.size() as u64 + COMMAND_COST, !commands.is_empty());
+        let cost = pending.call.size() as u64 + COMMAND_COST;
+        let waits = !commands.is_empty();
         if !waits {
             connections.commands.remove(&connection);
         }
@@ -205,14 +195,15 @@ impl FairQueue {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use paxos_core::{Operation, SessionId, Time};
+    use paxos_core::{NodeId, Operation, SessionId, Time};
     use paxos_net::protocol::Call;
 
     use crate::gateway::pending::Source;
 
     /// A command of an identity over one of its connections.
     fn command(id: u64, identity: &str, connection: u64, size: usize) -> Pending {
-        let (session, command) = (SessionId(1), Bytes::from(vec![0; size]));
+        let session = SessionId(1);
+        let command = Bytes::from(vec![0; size]);
         Pending {
             source: Source::Peer(NodeId(1)),
             connection: Connection::Direct(connection),

@@ -1,14 +1,13 @@
-//! Requests that wait at a gateway, and how they are combined into proposals.
+//! Requests that wait at a gateway.
 
 use std::sync::Arc;
 
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{Membership, NodeId, Origin, Proposal, ReadLevel, Reconfigure, Rejection, Time};
+use paxos_core::{NodeId, ReadLevel, Time};
 use paxos_net::protocol::{Call, ClientRequest, Forwarded, Refused, Response, Unavailable};
 use paxos_net::{Caller, is_admin};
 
-use super::command_queue::is_large;
-use super::fair_queue::{Connection, FairQueue};
+/// Commands from this size in bytes on are large.
+const LARGE: usize = 64 << 10;
 
 /// The sender of a request, which receives the response.
 #[derive(Clone, Debug)]
@@ -17,6 +16,15 @@ pub enum Source {
     Client(Arc<Caller>),
     /// The gateway of another node.
     Peer(NodeId),
+}
+
+/// A connection of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Connection {
+    /// A connection to this node.
+    Direct(u64),
+    /// A connection to another node, which relays the commands.
+    Relayed(NodeId, u64),
 }
 
 /// A request that waits for its response.
@@ -44,10 +52,15 @@ impl Pending {
         matches!(self.source, Source::Client(_)) && is_admin(&self.identity)
     }
 
+    /// Whether the gateway of another node has relayed the request.
+    pub(super) fn is_from_peer(&self) -> bool {
+        matches!(self.source, Source::Peer(_))
+    }
+
     /// The size that counts towards the share of its identity. Each gateway relays only few large
     /// commands at a time. If the leader refused them, they would have been sent for nothing.
     pub(super) fn share_size(&self) -> usize {
-        let is_limited_by_peer = matches!(self.source, Source::Peer(_)) && self.is_large_command();
+        let is_limited_by_peer = self.is_from_peer() && self.is_large_command();
         if is_limited_by_peer { 0 } else { self.call.size() }
     }
 
@@ -59,6 +72,11 @@ impl Pending {
     /// Whether the client of this node that sent the request has disconnected.
     pub(super) fn is_disconnected(&self) -> bool {
         matches!(&self.source, Source::Client(caller) if caller.replies.is_closed())
+    }
+
+    /// The same request, after an attempt to log it with an unknown outcome.
+    pub(super) fn possibly_logged(self) -> Self {
+        Pending { may_be_logged: true, ..self }
     }
 
     /// Converts the request for a relay. The timeout is the time that remains.
@@ -88,60 +106,7 @@ impl Pending {
     }
 }
 
-/// Takes the next proposal from the waiting requests, and returns it with the requests that it
-/// contains. A batch holds up to `batch_bytes` bytes, or one larger command. A membership change is
-/// proposed alone. Returns `None` if nothing waits.
-///
-/// Requests with a command that fails `check` go to `rejected` instead.
-pub(super) fn gather(
-    waiting: &mut FairQueue,
-    origin: Origin,
-    batch_bytes: usize,
-    check: impl Fn(&[u8]) -> Result<(), Rejection>,
-    rejected: &mut Vec<(Pending, Rejection)>,
-) -> Option<(Proposal, Vec<Option<Pending>>)> {
-    if let Call::Reconfigure { base, membership } = &waiting.front()?.call {
-        let (base, membership) = (*base, Membership::clone(membership));
-        let first = waiting.pop_front()?;
-        let by = first.identity.to_string();
-        let change = Reconfigure { base, membership, origin, by };
-        return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
-    }
-    let (mut pending, mut bytes) = (Vec::new(), 0);
-    while let Some(next) = waiting.front() {
-        let Call::Operate(operation) = &next.call else { break };
-        if let Some(command) = operation.command()
-            && let Err(rejection) = check(command)
-        {
-            rejected.extend(waiting.pop_front().map(|pending| (pending, rejection)));
-            continue;
-        }
-        bytes += next.call.size();
-        if !pending.is_empty() && bytes > batch_bytes {
-            break;
-        }
-        pending.push(waiting.pop_front());
-    }
-    if pending.is_empty() {
-        // All were rejected. Only a membership change can follow them.
-        return gather(waiting, origin, batch_bytes, check, rejected);
-    }
-    let mut identities = Vec::new();
-    let entries = pending.iter().flatten().filter_map(|pending| {
-        let Call::Operate(operation) = &pending.call else { return None };
-        let identity = identity_index(&mut identities, &pending.identity);
-        Some(Entry { identity, operation: operation.borrowed() })
-    });
-    let entries = entries.collect();
-    let identities = identities.iter().map(ToString::to_string).collect();
-    let commands = Commands { origin, identities, entries };
-    Some((Proposal::Commands(commands.encode()), pending))
-}
-
-fn identity_index(identities: &mut Vec<Arc<str>>, identity: &Arc<str>) -> u32 {
-    let found = identities.iter().position(|known| known == identity);
-    found.unwrap_or_else(|| {
-        identities.push(identity.clone());
-        identities.len() - 1
-    }) as u32
+/// Whether a command of this size in bytes is large.
+pub(super) fn is_large(size: usize) -> bool {
+    size >= LARGE
 }

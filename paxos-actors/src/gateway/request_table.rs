@@ -1,29 +1,53 @@
 //! The requests that wait at a gateway. Pure, like a role: time is an argument.
+//!
+//! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
+//! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
+//! to the queues. Each part owns its state; the table moves requests between the parts and creates
+//! the actions.
 
+mod batches;
+mod freshness;
+mod leader_view;
+mod proposals;
+mod queues;
+mod quota;
 mod reads;
 mod relays;
-mod timeouts;
 mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{Effect, LocalMessage, NodeId, Origin, Outcome, ReadLevel, Rejection, Slot, Time};
+use paxos_core::{
+    Effect, LeaderChange, LocalMessage, NodeId, Origin, Outcome, ReadLevel, Rejection, Slot, Time,
+};
 use paxos_net::Caller;
 use paxos_net::protocol::{
     Call, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response, Unavailable,
 };
 
-use super::command_queue::{CommandQueue, is_large};
-use super::fair_queue::Connection;
 use super::options::GatewayOptions;
-use super::pending::{Pending, Source, gather};
+use super::pending::{Connection, Pending, Source};
 use crate::runtime::messages::{AppliedBatch, QueryRequest, WatchRequest};
 use crate::runtime::router::LogCapacity;
-use reads::{Freshness, Reads};
-use relays::Relayed;
+use batches::Batches;
+use freshness::Freshness;
+use leader_view::{LeaderContact, LeaderView};
+pub use proposals::CommandCheck;
+use proposals::ProposalBuilder;
+use queues::RequestQueues;
+use quota::RequestQuota;
+use reads::Reads;
+use relays::{RelayBuilder, Relays};
+use transfers::Transfers;
+
+/// The lower bits of a ticket count within a run of the node, the bits above hold the run.
+const RUN_SHIFT: u32 = 40;
+
+/// Maximum waiting time of a request in ms.
+const TIMEOUT_MAX_MS: u64 = 60_000;
 
 /// What the actor has to do for the request table.
 #[derive(Debug)]
@@ -45,76 +69,29 @@ pub enum GatewayAction {
     Serve(Arc<Caller>, u64, Call),
 }
 
-/// A proposed batch, with those of its requests that are not answered yet.
-#[derive(Debug)]
-struct Batch {
-    slot: Option<Slot>,
-    proposed: Time,
-    /// The size of its proposal.
-    bytes: usize,
-    pending: Vec<Option<Pending>>,
-}
-
-impl Batch {
-    /// Whether it consists of large commands. A batch has only large or only small ones.
-    fn is_large(&self) -> bool {
-        is_large(self.bytes / self.pending.len())
-    }
-}
-
-/// Checks an encoded command against a version of the service.
-pub type CommandCheck = fn(&[u8], u32) -> Result<(), Rejection>;
-
 /// The state of a gateway.
 #[derive(Debug)]
 pub struct RequestTable {
     me: NodeId,
     incarnation: u64,
-    options: GatewayOptions,
     /// The nodes that store the state, if this node does not.
     remote_replicas: Option<Vec<NodeId>>,
-    /// Checks that every replica can apply a command in this version of the service.
-    check_command: CommandCheck,
-    /// The version of the service that the cluster runs, as far as this node knows.
-    service_version: u32,
-    leader: Option<NodeId>,
-    /// Since when no leader has been known.
-    leaderless_since: Option<Time>,
-    /// When the leader's gateway last answered, or when nothing was requested from it.
-    leader_answered: Time,
-    /// Whether watchers are rejected, because this node reaches no leader.
-    rejects_watchers: bool,
-    reach: Unavailable,
-    commands: CommandQueue,
-    queries: VecDeque<Pending>,
-    batches: BTreeMap<u64, Batch>,
-    reads: BTreeMap<u64, Reads>,
-    relayed: BTreeMap<u64, Relayed>,
-    /// Requests relayed by other gateways: the node, and the id that it gave the request.
-    relayed_by_peers: BTreeSet<(NodeId, u64)>,
-    /// The ticket of the reads that the state machine started to answer last.
-    answering: u64,
-    /// Read confirmations in flight, by level.
-    confirming: BTreeMap<ReadLevel, usize>,
+    leader: LeaderView,
+    quota: RequestQuota,
+    queues: RequestQueues,
+    proposals: ProposalBuilder,
+    batches: Batches,
+    reads: Reads,
     freshness: Freshness,
-    /// Requests for a transfer of leadership that this node has started.
-    transfers: Vec<Pending>,
-    /// The number and the size of the waiting requests of each identity.
-    waiting_by_identity: BTreeMap<Arc<str>, (usize, usize)>,
-    waiting: usize,
-    bytes: usize,
+    relays: Relays,
+    transfers: Transfers,
+    /// Batches, reads and relays share one sequence of tickets.
     last_ticket: u64,
-    relay_after: Time,
+    /// No request expires before this time.
     expires: Option<Time>,
-    /// What the log of this node accepts, and since when its disk has been full.
-    log_capacity: LogCapacity,
-    full_since: Option<Time>,
     /// The time of the last input, if waiting requests were not sent since.
     /// [`RequestTable::actions`] sends them.
     unsent: Option<Time>,
-    /// The time from proposal to application of each batch since the last call of
-    /// [`RequestTable::commit_times`].
-    commit_times: Vec<Duration>,
     actions: Vec<GatewayAction>,
 }
 
@@ -124,36 +101,20 @@ impl RequestTable {
         RequestTable {
             me,
             incarnation,
-            options,
             remote_replicas: None,
-            check_command: |_, _| Ok(()),
-            service_version: 1,
-            leader: None,
-            leaderless_since: None,
-            leader_answered: Time(0),
-            rejects_watchers: false,
-            reach: Unavailable::default(),
-            commands: CommandQueue::default(),
-            queries: VecDeque::new(),
-            batches: BTreeMap::new(),
-            reads: BTreeMap::new(),
-            relayed: BTreeMap::new(),
-            relayed_by_peers: BTreeSet::new(),
-            answering: 0,
-            confirming: BTreeMap::new(),
+            leader: LeaderView::new(options.leader_timeout),
+            quota: RequestQuota::new(options.requests_max, options.bytes_max),
+            queues: RequestQueues::default(),
+            proposals: ProposalBuilder::new(options.batch_bytes, options.leader_timeout),
+            batches: Batches::new(options.batches_in_flight, options.batch_bytes),
+            reads: Reads::new(options.reads_in_flight),
             freshness: Freshness::default(),
-            transfers: Vec::new(),
-            waiting_by_identity: BTreeMap::new(),
-            waiting: 0,
-            bytes: 0,
+            relays: Relays::default(),
+            transfers: Transfers::default(),
             // Tickets are unique across restarts, so that a response to an earlier run is ignored.
             last_ticket: incarnation << RUN_SHIFT,
-            relay_after: Time(0),
             expires: None,
-            log_capacity: LogCapacity::Open,
-            full_since: None,
             unsent: None,
-            commit_times: Vec::new(),
             actions: Vec::new(),
         }
     }
@@ -168,7 +129,7 @@ impl RequestTable {
     /// Adds a check of commands. While this node leads, it refuses commands that fail the check,
     /// because a chosen command that cannot be decoded stops every replica.
     pub fn with_command_check(mut self, check_command: CommandCheck) -> Self {
-        self.check_command = check_command;
+        self.proposals.set_command_check(check_command);
         self
     }
 
@@ -177,17 +138,22 @@ impl RequestTable {
     /// Invariant: the version never decreases, so a command that passes the check now can be
     /// applied in every later slot.
     pub fn set_service_version(&mut self, version: u32) {
-        self.service_version = version;
+        self.proposals.set_service_version(version);
+    }
+
+    /// Sets what the log of this node accepts now.
+    pub fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
+        self.proposals.set_log_capacity(now, log_capacity);
     }
 
     /// The current leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
-        self.leader
+        self.leader.node()
     }
 
     /// The number of waiting requests.
     pub fn waiting(&self) -> usize {
-        self.waiting
+        self.quota.waiting()
     }
 
     /// Takes the actions that the actor has to perform now. The actor calls this after all inputs
@@ -202,12 +168,12 @@ impl RequestTable {
     /// Takes the time from proposal to application of each batch that was applied since the last
     /// call.
     pub fn commit_times(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.commit_times)
+        self.batches.take_commit_times()
     }
 
     /// Sets how many nodes this node reaches. Refusals include these numbers.
     pub fn set_reach(&mut self, reach: Unavailable) {
-        self.reach = reach;
+        self.leader.set_reach(reach);
     }
 
     /// Handles requests of a client.
@@ -216,7 +182,7 @@ impl RequestTable {
         let connection = Connection::Direct(caller.connection);
         let source = Source::Client(Arc::new(caller));
         for request in requests {
-            self.admit(now, (source.clone(), connection), identity.clone(), request);
+            self.admit(now, source.clone(), connection, identity.clone(), request);
         }
         self.unsent = Some(now);
     }
@@ -227,33 +193,164 @@ impl RequestTable {
             Relay::Requests(forwarded) => {
                 for Forwarded { identity, connection, request } in forwarded {
                     // Gateways repeat unanswered requests. That must not add work for the leader.
-                    if self.relayed_by_peers.contains(&(from, request.id)) {
+                    if self.quota.contains_relayed(from, request.id) {
                         continue;
                     }
                     let connection = Connection::Relayed(from, connection);
-                    self.admit(now, (Source::Peer(from), connection), identity.into(), request);
+                    self.admit(now, Source::Peer(from), connection, identity.into(), request);
                 }
             }
             Relay::Responses(responses) => {
-                if self.leader == Some(from) {
-                    self.leader_answered = now;
-                }
+                self.leader.on_response(now, from);
                 responses.into_iter().for_each(|response| self.on_response(now, response));
             }
         }
         self.unsent = Some(now);
     }
 
+    /// The link was down or full, so nothing of this relay was sent.
+    pub fn relay_failed(&mut self, now: Time, relay: Relay) {
+        self.relays.pause(now);
+        let Relay::Requests(forwarded) = relay else { return };
+        let mut unsent = Vec::new();
+        for Forwarded { request, .. } in forwarded {
+            unsent.extend(self.relays.take(request.id));
+            unsent.extend(self.reads.take(request.id));
+        }
+        self.queues.requeue(unsent);
+    }
+
+    /// The link to a node went up or down. If it is down, responses may be lost.
+    pub fn link_changed(&mut self, now: Time, peer: NodeId, up: bool) {
+        if !up {
+            self.requeue_sent_to(|to| to == peer);
+        }
+        self.unsent = Some(now);
+    }
+
+    /// Handles an effect of a role on this node that concerns clients.
+    pub fn on_effect(&mut self, now: Time, effect: Effect) {
+        match effect {
+            Effect::Proposed { ticket, slot } => self.batches.set_slot(ticket, slot),
+            Effect::Refuse { ticket, .. } => {
+                // Nothing was logged. The requests wait for a new leader.
+                self.queues.requeue(self.batches.take(ticket));
+                self.queues.requeue(self.reads.take(ticket));
+            }
+            Effect::ReadReady { ticket, next, level } => self.on_confirmation(ticket, next, level),
+            Effect::LeaderChanged(change) => self.on_leader_change(now, &change),
+            _ => {}
+        }
+    }
+
+    /// Every slot below `next` is applied, including these batches of this gateway.
+    pub fn applied(&mut self, now: Time, applied: Vec<AppliedBatch>, next: Slot) {
+        self.freshness.applied(next);
+        for AppliedBatch { origin, outcomes } in applied {
+            let requests = self.batches.take_applied(now, origin.number, self.queues.commands());
+            for (pending, outcome) in requests.into_iter().zip(outcomes) {
+                let Some(pending) = pending else { continue };
+                let response = match outcome {
+                    Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
+                    done => Response::Done(done),
+                };
+                self.finish(pending, response);
+            }
+        }
+        // Another value was chosen in the slot of these batches, so they were not applied.
+        self.queues.requeue(self.batches.take_below(next));
+        self.unsent = Some(now);
+    }
+
+    /// The state was replaced by a snapshot that covers every slot below `next`. Batches in these
+    /// slots may have been applied, but their outcomes are unknown here. Sessions make it safe to
+    /// send them again.
+    pub fn restored(&mut self, now: Time, next: Slot) {
+        let covered = self.batches.take_below(next);
+        self.queues.requeue(covered.into_iter().map(Pending::possibly_logged).collect());
+        self.unsent = Some(now);
+    }
+
+    /// Asks the leader for its latest slot, unless this was done recently. The answer shows how old
+    /// the state of this node is.
+    pub fn ask_progress(&mut self, now: Time) {
+        let Some(leader) = self.leader.node() else { return };
+        if !self.freshness.asked_recently(now) {
+            let ticket = self.next_ticket();
+            self.freshness.on_question(now, ticket);
+            self.request_confirmation(ticket, ReadLevel::Lease, leader);
+        }
+    }
+
+    /// The state machine has started to answer the reads of this ticket.
+    pub fn answering(&mut self, ticket: u64) {
+        self.reads.set_answering(ticket);
+    }
+
+    /// The queue of the state machine is full, so the queries of this ticket are refused.
+    pub fn queries_refused(&mut self, ticket: u64) {
+        for pending in self.reads.take(ticket) {
+            self.finish(pending, Response::Refused(Refused::Busy));
+        }
+    }
+
+    /// Handles answers of the state machine: all answers of a ticket, or the next ones, in order.
+    pub fn answered(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        next: Slot,
+        answers: Vec<Result<Bytes, Rejection>>,
+    ) {
+        let Some((answered, level)) = self.reads.take_answered(ticket, answers.len()) else {
+            return;
+        };
+        let behind_ms = self.freshness.age_ms(now, next).filter(|_| level == ReadLevel::Stale);
+        for (pending, answer) in answered.into_iter().zip(answers) {
+            let Some(pending) = pending else { continue };
+            let response = match answer {
+                Ok(answer) => Response::Answer { answer, level, next, behind_ms },
+                Err(rejection) => Response::Refused(Refused::Rejected(rejection)),
+            };
+            self.finish(pending, response);
+        }
+        self.unsent = Some(now);
+    }
+
+    /// Answers expired requests, and retries what waited for a link.
+    pub fn tick(&mut self, now: Time) {
+        if self.expires.is_some_and(|expires| expires <= now) {
+            self.refuse_waiting(|pending| pending.deadline <= now);
+        }
+        self.refuse_without_leader(now);
+        for (to, relay) in self.relays.repeat_overdue(now) {
+            self.actions.push(GatewayAction::Relay(to, relay));
+        }
+        self.queues.requeue(self.reads.take_overdue(now));
+        self.unsent = Some(now);
+    }
+
+    /// Drops the waiting requests of clients that have disconnected.
+    pub fn drop_disconnected(&mut self) {
+        let mut dropped = self.remove_unrelayed(Pending::is_disconnected);
+        // The leader still has the large commands that were relayed. They count until it answers.
+        // Otherwise, clients could fill its memory by disconnecting.
+        dropped.extend(self.relays.remove(|it| it.is_disconnected() && !it.is_large_command()));
+        self.refuse_removed(dropped);
+    }
+
     fn admit(
         &mut self,
         now: Time,
-        (source, connection): (Source, Connection),
+        source: Source,
+        connection: Connection,
         identity: Arc<str>,
         request: ClientRequest,
     ) {
         let ClientRequest { id, timeout_ms, call } = request;
         if call.payload_size() > COMMAND_MAX {
-            let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
+            let size = call.payload_size() as u64;
+            let limit = COMMAND_MAX as u64;
             return self.reply(source, id, Response::Refused(Refused::TooLarge { size, limit }));
         }
         let deadline = now.after(Duration::from_millis(timeout_ms.min(TIMEOUT_MAX_MS)));
@@ -269,8 +366,9 @@ impl RequestTable {
                 let ask = self.remote_replicas.clone().unwrap_or_default();
                 return self.answer(pending, Response::Refused(Refused::NoState { ask }));
             }
-            Call::Watch { .. } if self.rejects_watchers => {
-                return self.answer(pending, Response::Refused(Refused::Unavailable(self.reach)));
+            Call::Watch { .. } if self.leader.rejects_watchers() => {
+                let why = Refused::Unavailable(self.leader.reach());
+                return self.answer(pending, Response::Refused(why));
             }
             _ if pending.call.is_for_called_node() => {
                 // Gateways do not relay these requests.
@@ -291,33 +389,243 @@ impl RequestTable {
             }
             _ => {}
         }
-        let size = pending.call.size();
-        let share = self.waiting_by_identity.get(&pending.identity).copied().unwrap_or_default();
-        // Large commands leave half of the share to small ones.
-        let share_max = self.options.bytes_max / if pending.is_large_command() { 8 } else { 4 };
-        if self.waiting >= self.options.requests_max
-            || share.0 >= self.options.requests_max.div_ceil(4)
-            || self.bytes + size > self.options.bytes_max
-            || share.1 + pending.share_size() > share_max
-        {
+        if !self.quota.try_add(&pending) {
             return self.answer(pending, Response::Refused(Refused::Busy));
         }
-        if let Source::Peer(peer) = pending.source {
-            self.relayed_by_peers.insert((peer, id));
-        }
-        self.waiting += 1;
-        let share = self.waiting_by_identity.entry(pending.identity.clone()).or_default();
-        *share = (share.0 + 1, share.1 + pending.share_size());
-        self.bytes += size;
         self.expires = Some(self.expires.map_or(deadline, |known| known.min(deadline)));
-        match pending.call {
-            Call::Query { level: ReadLevel::Stale, next, .. } => {
-                self.read_local(next, pending);
-                self.ask_progress(now);
-            }
-            _ if pending.call.is_logged() => self.commands.push_back(pending),
-            _ => self.queries.push_back(pending),
+        if let Call::Query { level: ReadLevel::Stale, next, .. } = pending.call {
+            let ticket = self.next_ticket();
+            self.actions.push(GatewayAction::Query(self.reads.add_stale(ticket, next, pending)));
+            self.ask_progress(now);
+        } else {
+            self.queues.push(pending);
         }
+    }
+
+    /// Proposes, confirms or relays the waiting requests, as far as possible.
+    fn send_waiting(&mut self, now: Time) {
+        let Some(leader) = self.leader.node() else { return };
+        self.start_transfers(leader);
+        if leader == self.me {
+            self.propose(now);
+            self.start_reads(now, leader);
+        } else if !self.relays.is_paused(now) {
+            if self.remote_replicas.is_none() {
+                // As in `relay`, the requests of peers are not passed on.
+                for pending in self.queues.remove_queries(Pending::is_from_peer) {
+                    self.finish(pending, Response::Refused(Refused::Busy));
+                }
+                self.start_reads(now, leader);
+            }
+            self.relay(now, leader);
+        }
+    }
+
+    /// Answers the requested transfers that are complete. Starts the others if this node leads;
+    /// otherwise they stay queued for a relay.
+    fn start_transfers(&mut self, leader: NodeId) {
+        let is_complete = |pending: &Pending| transfers::is_complete(pending, leader);
+        let requests = match leader == self.me {
+            true => self.queues.remove_queries(transfers::is_transfer),
+            false => self.queues.remove_queries(is_complete),
+        };
+        for pending in requests {
+            match pending.call {
+                Call::Transfer { to, .. } if !is_complete(&pending) => {
+                    self.actions.push(GatewayAction::Send(self.transfers.start(pending, to)));
+                }
+                _ => self.finish(pending, Response::Leader { leader }),
+            }
+        }
+    }
+
+    fn propose(&mut self, now: Time) {
+        if self.proposals.is_out_of_space(now) {
+            for pending in self.queues.commands().remove(|_| true) {
+                self.finish(pending, Response::Refused(Refused::NoSpace));
+            }
+        }
+        if !self.proposals.is_log_open() {
+            return;
+        }
+        while let Some(queue) = self.batches.next_queue(now, self.queues.commands()) {
+            let ticket = self.last_ticket + 1;
+            let origin = Origin { node: self.me, incarnation: self.incarnation, number: ticket };
+            let mut rejected = Vec::new();
+            let gathered = self.proposals.gather(queue, origin, &mut rejected);
+            for (pending, rejection) in rejected {
+                self.finish(pending, Response::Refused(Refused::Rejected(rejection)));
+            }
+            let Some((proposal, requests)) = gathered else { continue };
+            self.last_ticket = ticket;
+            self.batches.add(now, ticket, requests);
+            self.actions.push(GatewayAction::Send(LocalMessage::Propose { ticket, proposal }));
+        }
+    }
+
+    /// Groups the queued reads of each level, so that one confirmation serves all of them.
+    fn start_reads(&mut self, now: Time, leader: NodeId) {
+        let asked_node = (leader != self.me).then_some(leader);
+        for level in [ReadLevel::Linearizable, ReadLevel::Lease] {
+            if !self.reads.has_room(level) {
+                continue;
+            }
+            let requests = self.queues.remove_queries(|it| reads::level(it) == Some(level));
+            if !requests.is_empty() {
+                let ticket = self.next_ticket();
+                self.reads.add_group(now, ticket, level, asked_node, requests);
+                self.request_confirmation(ticket, level, leader);
+            }
+        }
+    }
+
+    /// Requests a read index from the roles of this node, or from the leader's gateway.
+    fn request_confirmation(&mut self, ticket: u64, level: ReadLevel, leader: NodeId) {
+        self.actions.push(match leader == self.me {
+            true => GatewayAction::Send(LocalMessage::Read { ticket, level }),
+            false => GatewayAction::Relay(leader, reads::index_request(self.me, ticket, level)),
+        });
+    }
+
+    /// Relays the waiting requests to the leader; reads only if this node has no state. Admins must
+    /// ask the leader themselves. Requests that a peer relayed here are refused. Otherwise, two
+    /// gateways that each take the other for the leader would relay them back and forth.
+    fn relay(&mut self, now: Time, leader: NodeId) {
+        let is_stateless = self.remote_replicas.is_some();
+        let queries = self.queues.remove_queries(|it| is_stateless || transfers::is_transfer(it));
+        let commands = self.queues.commands().take_for_relay(|| self.relays.large_bytes());
+        let mut builder = RelayBuilder::default();
+        for pending in commands.into_iter().chain(queries) {
+            if pending.is_from_peer() {
+                self.finish(pending, Response::Refused(Refused::Busy));
+            } else if pending.call.needs_admin() {
+                self.finish(pending, Response::Refused(Refused::NotLeader { leader }));
+            } else {
+                let id = self.next_ticket();
+                if let Some(full) = builder.push(self.relays.add(now, id, leader, pending)) {
+                    self.actions.push(GatewayAction::Relay(leader, full));
+                }
+            }
+        }
+        if let Some(last) = builder.take() {
+            self.actions.push(GatewayAction::Relay(leader, last));
+        }
+    }
+
+    /// Another gateway has answered a relayed request, or a request for a read index.
+    fn on_response(&mut self, now: Time, response: ClientResponse) {
+        let ClientResponse { id, response, .. } = response;
+        if let Some(pending) = self.relays.take(id) {
+            if relays::should_retry(now, &pending, &response) {
+                self.relays.pause(now);
+                self.queues.requeue(vec![pending]);
+            } else {
+                self.finish(pending, response);
+            }
+        } else if let Response::Index { next, level } = response {
+            self.on_confirmation(id, next, level);
+        } else if self.reads.awaits_index(id) {
+            self.relays.pause(now);
+            self.queues.requeue(self.reads.take(id));
+        }
+    }
+
+    /// Reads are confirmed: a state that has applied every slot below `next` contains everything
+    /// that was acknowledged before the question was asked.
+    fn on_confirmation(&mut self, ticket: u64, next: Slot, level: ReadLevel) {
+        if let Some(asked) = self.freshness.asked_at(ticket) {
+            return self.freshness.record(next, asked);
+        }
+        let Some(group) = self.reads.confirm(ticket, next, level) else { return };
+        self.freshness.record(next, group.asked);
+        for pending in group.index_requests {
+            self.finish(pending, Response::Index { next, level });
+        }
+        self.actions.extend(group.query.map(GatewayAction::Query));
+    }
+
+    fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
+        self.leader.on_change(now, change.leader.map(|ballot| ballot.node));
+        self.unsent = Some(now);
+        let Some(leader) = self.leader.node() else { return };
+        for pending in self.transfers.remove(|_| true) {
+            match transfers::outcome(self.me, leader, change) {
+                Some(response) => self.finish(pending, response),
+                None => self.queues.push(pending),
+            }
+        }
+        self.requeue_sent_to(|to| to != leader);
+    }
+
+    /// Queues requests again that wait for a response of a matching node. They may have been logged
+    /// already; sessions make it safe to send them again.
+    fn requeue_sent_to(&mut self, is_lost: impl Fn(NodeId) -> bool) {
+        self.queues.requeue(self.reads.take_sent_to(&is_lost));
+        self.queues.requeue(self.relays.take_sent_to(&is_lost));
+    }
+
+    /// Refuses requests that need a leader if no leader has answered for too long.
+    fn refuse_without_leader(&mut self, now: Time) {
+        let is_awaited = self.leader.node() != Some(self.me) && self.waits_for_leader();
+        let contact = self.leader.tick(now, is_awaited);
+        if contact != LeaderContact::Recent {
+            // Commands wait for disks, but the leader answers this question at once if it is alive.
+            self.ask_progress(now);
+        }
+        if contact == LeaderContact::Lost {
+            self.refuse_waiting(Pending::needs_leader);
+            if self.leader.start_rejecting_watchers() {
+                self.actions.push(GatewayAction::RejectWatchers(self.leader.reach()));
+            }
+        }
+    }
+
+    /// Whether a request waits for another node that leads. This includes batches that this node
+    /// proposed while it led.
+    fn waits_for_leader(&self) -> bool {
+        !self.queues.is_empty()
+            || !self.relays.is_empty()
+            || self.reads.awaits_any_index()
+            || self.batches.iter().next().is_some()
+    }
+
+    /// Refuses all waiting requests that match.
+    fn refuse_waiting(&mut self, selected: impl Fn(&Pending) -> bool) {
+        let mut refused = self.remove_unrelayed(&selected);
+        refused.extend(self.relays.remove(&selected));
+        self.refuse_removed(refused);
+    }
+
+    fn remove_unrelayed(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+        let mut removed = self.queues.remove(&selected);
+        removed.extend(self.batches.remove(&selected));
+        removed.extend(self.reads.remove(&selected));
+        removed.extend(self.transfers.remove(&selected));
+        removed
+    }
+
+    /// Refuses requests that have left their parts. Those that may have been logged are answered
+    /// "unknown".
+    fn refuse_removed(&mut self, removed: Vec<Pending>) {
+        self.expires = self.earliest_deadline();
+        for pending in removed {
+            // A large command waited for small ones. Another node could not help.
+            let is_busy = self.leader.node() == Some(self.me) && pending.is_large_command();
+            let why =
+                if is_busy { Refused::Busy } else { Refused::Unavailable(self.leader.reach()) };
+            self.finish(pending, Response::Refused(why));
+        }
+    }
+
+    fn earliest_deadline(&self) -> Option<Time> {
+        self.queues
+            .iter()
+            .chain(self.batches.iter())
+            .chain(self.reads.iter())
+            .chain(self.relays.iter())
+            .chain(self.transfers.iter())
+            .map(|pending| pending.deadline)
+            .min()
     }
 
     fn next_ticket(&mut self) -> u64 {
@@ -326,7 +634,7 @@ impl RequestTable {
     }
 
     fn reply(&mut self, source: Source, id: u64, response: Response) {
-        let response = ClientResponse { id, leader: self.leader, response };
+        let response = ClientResponse { id, leader: self.leader.node(), response };
         self.actions.push(GatewayAction::Reply(source, response));
     }
 
@@ -334,192 +642,10 @@ impl RequestTable {
         self.reply(pending.source, pending.id, response);
     }
 
+    /// Answers a request that counts towards the quota.
     fn finish(&mut self, pending: Pending, response: Response) {
-        let response = pending.certain_response(response, self.reach);
-        if let Some(share) = self.waiting_by_identity.get_mut(&pending.identity) {
-            *share = (share.0 - 1, share.1 - pending.share_size());
-            if share.0 == 0 {
-                self.waiting_by_identity.remove(&pending.identity);
-            }
-        }
-        if let Source::Peer(peer) = pending.source {
-            self.relayed_by_peers.remove(&(peer, pending.id));
-        }
-        self.waiting -= 1;
-        self.bytes -= pending.call.size();
+        let response = pending.certain_response(response, self.leader.reach());
+        self.quota.remove(&pending);
         self.answer(pending, response);
     }
-
-    fn requeue(&mut self, pending: Pending) {
-        match pending.call.is_logged() {
-            true => self.commands.push_front(pending),
-            false => self.queries.push_front(pending),
-        }
-    }
-
-    /// Proposes, confirms or relays the waiting requests, as far as possible.
-    fn send_waiting(&mut self, now: Time) {
-        let Some(leader) = self.leader else { return };
-        self.transfer(leader);
-        if leader == self.me {
-            if self.may_propose(now) {
-                self.propose(now);
-            }
-            self.read(now);
-        } else if now >= self.relay_after {
-            if self.remote_replicas.is_none() {
-                self.read_via_leader(now, leader);
-            }
-            self.relay(now, leader);
-        }
-    }
-
-    /// Sets what the log of this node accepts now.
-    pub fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
-        self.log_capacity = log_capacity;
-        match log_capacity {
-            LogCapacity::Short | LogCapacity::Full => {
-                self.full_since.get_or_insert(now);
-            }
-            LogCapacity::Open | LogCapacity::Stalled => self.full_since = None,
-        }
-    }
-
-    /// Whether this node, which leads, may propose commands. While its disk stalls, commands wait
-    /// for the disk or for the next leader. If the disk is full and no other node becomes leader in
-    /// time, they are refused.
-    fn may_propose(&mut self, now: Time) -> bool {
-        // Long enough for a leadership transfer, but shorter than the timeout of a relay. After a
-        // relay is repeated, a refusal would no longer be certain.
-        let leader_timeout = self.options.leader_timeout * 3 / 2;
-        if self.full_since.is_some_and(|since| since.after(leader_timeout) <= now) {
-            for pending in self.commands.remove(|_| true) {
-                self.finish(pending, Response::Refused(Refused::NoSpace));
-            }
-        }
-        self.log_capacity == LogCapacity::Open
-    }
-
-    fn propose(&mut self, now: Time) {
-        // Large commands get their own batches. They must not delay the commands after them by more
-        // than full batches do.
-        let bytes_max = self.options.batches_in_flight * self.options.batch_bytes;
-        let mut in_flight: usize = self.batches.values().map(|batch| batch.bytes).sum();
-        while self.batches.len() < self.options.batches_in_flight && in_flight < bytes_max {
-            let number = self.last_ticket + 1;
-            let origin = Origin { node: self.me, incarnation: self.incarnation, number };
-            let mut rejected = Vec::new();
-            let (check_command, version) = (self.check_command, self.service_version);
-            let check = |command: &[u8]| check_command(command, version);
-            let bytes = self.options.batch_bytes;
-            let large = self.batches.values().filter(|batch| batch.is_large()).count();
-            let (small_in_flight, large_in_flight) = (self.batches.len() > large, large > 0);
-            let next = self.commands.next(now, small_in_flight, large_in_flight);
-            let Some(queue) = next else { break };
-            let gathered = gather(queue, origin, bytes, check, &mut rejected);
-            for (pending, rejection) in rejected {
-                self.finish(pending, Response::Refused(Refused::Rejected(rejection)));
-            }
-            let Some((proposal, pending)) = gathered else { continue };
-            self.last_ticket = number;
-            let bytes = pending.iter().flatten().map(|pending| pending.call.size()).sum();
-            in_flight += bytes;
-            self.batches.insert(number, Batch { slot: None, proposed: now, bytes, pending });
-            let message = LocalMessage::Propose { ticket: number, proposal };
-            self.actions.push(GatewayAction::Send(message));
-        }
-    }
-
-    /// Handles an effect of a role on this node that concerns clients.
-    pub fn on_effect(&mut self, now: Time, effect: Effect) {
-        match effect {
-            Effect::Proposed { ticket, slot } => {
-                if let Some(batch) = self.batches.get_mut(&ticket) {
-                    batch.slot = Some(slot);
-                }
-            }
-            Effect::Refuse { ticket, .. } => self.refused(ticket),
-            Effect::ReadReady { ticket, next, level } => {
-                self.confirm_reads(ticket, next, level);
-            }
-            Effect::LeaderChanged(change) => {
-                self.leader = change.leader.map(|ballot| ballot.node);
-                self.answer_transfers(&change);
-                if let Some(leader) = self.leader {
-                    (self.leaderless_since, self.rejects_watchers) = (None, false);
-                    self.leader_answered = now;
-                    self.requeue_sent_to(|to| to != leader);
-                }
-                self.unsent = Some(now);
-            }
-            _ => {}
-        }
-    }
-
-    /// The proposer refused a batch or reads, so they were not logged: they wait for a new leader.
-    fn refused(&mut self, ticket: u64) {
-        if let Some(batch) = self.batches.remove(&ticket) {
-            batch.pending.into_iter().rev().flatten().for_each(|pending| self.requeue(pending));
-        }
-        self.requeue_reads(ticket);
-    }
-
-    /// Every slot below `next` is applied, including these batches of this gateway.
-    pub fn applied(&mut self, now: Time, applied: Vec<AppliedBatch>, next: Slot) {
-        self.freshness.applied(next);
-        for AppliedBatch { origin, outcomes } in applied {
-            let Some(batch) = self.batches.remove(&origin.number) else { continue };
-            let took = now.since(batch.proposed);
-            self.commands.applied(now, batch.is_large(), took);
-            self.commit_times.push(took);
-            for (pending, outcome) in batch.pending.into_iter().zip(outcomes) {
-                let Some(pending) = pending else { continue };
-                let response = match outcome {
-                    Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
-                    done => Response::Done(done),
-                };
-                self.finish(pending, response);
-            }
-        }
-        // Another value was chosen in the slot of these batches, so they were not applied.
-        let lost = self.batches_below(next);
-        lost.into_iter().rev().for_each(|ticket| self.refused(ticket));
-        self.unsent = Some(now);
-    }
-
-    fn batches_below(&self, next: Slot) -> Vec<u64> {
-        let passed = |batch: &Batch| batch.slot.is_some_and(|slot| slot < next);
-        let batches = self.batches.iter().filter(|(_, batch)| passed(batch));
-        batches.map(|(ticket, _)| *ticket).collect()
-    }
-
-    /// The state was replaced by a snapshot that covers every slot below `next`. Batches in these
-    /// slots may have been applied, but their outcomes are unknown here. Sessions make it safe to
-    /// send them again.
-    pub fn restored(&mut self, now: Time, next: Slot) {
-        for ticket in self.batches_below(next).into_iter().rev() {
-            let Some(batch) = self.batches.remove(&ticket) else { continue };
-            for pending in batch.pending.into_iter().rev().flatten() {
-                self.requeue(Pending { may_be_logged: true, ..pending });
-            }
-        }
-        self.unsent = Some(now);
-    }
-
-    /// Answers expired requests, and retries what waited for a link.
-    pub fn tick(&mut self, now: Time) {
-        if self.expires.is_some_and(|expires| expires <= now) {
-            self.refuse_waiting(|pending| pending.deadline <= now);
-        }
-        self.refuse_without_leader(now);
-        self.repeat_relays(now);
-        self.repeat_read_indexes(now);
-        self.unsent = Some(now);
-    }
 }
-
-/// The lower bits of a ticket count within a run of the node, the bits above hold the run.
-const RUN_SHIFT: u32 = 40;
-
-/// Maximum waiting time of a request in ms.
-const TIMEOUT_MAX_MS: u64 = 60_000;

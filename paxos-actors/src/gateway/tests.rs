@@ -61,7 +61,8 @@ fn read(id: u64) -> ClientRequest {
 
 /// A read of a state that has applied every slot below `next`.
 fn read_at(id: u64, level: ReadLevel, next: u64) -> ClientRequest {
-    let (query, next) = (Bytes::from_static(b"q"), Slot(next));
+    let query = Bytes::from_static(b"q");
+    let next = Slot(next);
     ClientRequest { id, timeout_ms: 1000, call: Call::Query { query, level, next } }
 }
 
@@ -133,7 +134,8 @@ fn membership() -> Membership {
 #[test]
 fn a_membership_change_is_proposed_alone_and_requires_an_admin() {
     let mut table = table(GatewayOptions::default());
-    let (base, membership) = (Slot(1), Box::new(membership()));
+    let base = Slot(1);
+    let membership = Box::new(membership());
     let change = |id| {
         let call = Call::Reconfigure { base, membership: membership.clone() };
         ClientRequest { id, timeout_ms: 1000, call }
@@ -439,10 +441,8 @@ fn b21_a_command_lost_on_its_way_to_the_leader_is_sent_again_and_runs_once() {
     // 0: nothing is lost, 1: the request is lost, 2: the answer is lost.
     for lost in 0..3 {
         let mut replica = Replica::<Sum>::new(Configurations::genesis(membership()));
-        let (mut near, mut far) = (
-            table(GatewayOptions::default()),
-            RequestTable::new(OTHER, 1, GatewayOptions::default()),
-        );
+        let mut near = table(GatewayOptions::default());
+        let mut far = RequestTable::new(OTHER, 1, GatewayOptions::default());
         near.on_effect(Time(0), led_by(Some(OTHER)));
         far.on_effect(Time(0), led_by(Some(OTHER)));
         let open = ClientRequest { id: 1, timeout_ms: 5000, call: Call::Operate(Operation::Open) };

@@ -19,12 +19,14 @@ fn leaderless(reach: Unavailable) -> RequestTable {
 }
 
 fn watch(id: u64) -> ClientRequest {
-    let (topics, after) = (vec![TopicFilter::Prefix(String::new())], Default::default());
+    let topics = vec![TopicFilter::Prefix(String::new())];
+    let after = Default::default();
     ClientRequest { id, timeout_ms: 10_000, call: Call::Watch { topics, after, max: 10 } }
 }
 
 fn stale(id: u64) -> ClientRequest {
-    let (query, level) = (Bytes::from_static(b"q"), ReadLevel::Stale);
+    let query = Bytes::from_static(b"q");
+    let level = ReadLevel::Stale;
     let call = Call::Query { query, level, next: Slot(9) };
     ClientRequest { id, timeout_ms: 10_000, call }
 }
@@ -123,7 +125,8 @@ fn a_leader_with_a_stalled_disk_is_not_given_up() {
         // The leader answers other questions without its disk.
         for id in relayed(&mut table).into_iter().filter(|id| !asked.contains(id)) {
             questions += 1;
-            let (next, level) = (Slot(1), ReadLevel::Lease);
+            let next = Slot(1);
+            let level = ReadLevel::Lease;
             table.relayed(Time(at + 1), OTHER, relayed_reply(id, Response::Index { next, level }));
         }
         assert!(answers(&mut table).is_empty(), "at {at}");

@@ -130,7 +130,8 @@ fn c11_a_stale_read_waits_for_its_slot_and_reports_its_age() {
         panic!("one query and one question to the leader: {actions:?}")
     };
     assert_eq!(query.next, Slot(6));
-    let (ticket, question) = (query.ticket, forwarded[0].request.id);
+    let ticket = query.ticket;
+    let question = forwarded[0].request.id;
     assert_eq!(answer_here(&mut table, 1000, ticket, 6), [(ReadLevel::Stale, None)]);
     // The question was sent at time 0, and the answer names slot 7. So a state with every slot
     // below 7 applied was up to date at time 0. For slot 6, the age is unknown.

@@ -27,7 +27,8 @@ fn reads_are_relayed_to_the_leader_like_commands() {
         .map(|forwarded| forwarded.request)
         .collect();
     assert_eq!(asked.len(), 3);
-    let (answer, level) = (Bytes::from_static(b"a"), ReadLevel::Linearizable);
+    let answer = Bytes::from_static(b"a");
+    let level = ReadLevel::Linearizable;
     let answer = Response::Answer { answer, level, next: Slot(7), behind_ms: None };
     table.relayed(Time(1), OTHER, relayed_reply(asked[1].id, answer.clone()));
     assert_eq!(answers(&mut table), [(2, answer)]);

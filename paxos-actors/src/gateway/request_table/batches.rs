@@ -1,0 +1,121 @@
+//! The batches that this node has proposed, until they are applied or lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxos_core::{Slot, Time};
+
+use crate::gateway::command_queue::CommandQueue;
+use crate::gateway::fair_queue::FairQueue;
+use crate::gateway::pending::{Pending, is_large};
+
+/// The batches in flight.
+#[derive(Debug)]
+pub(super) struct Batches {
+    /// The batches, by ticket.
+    in_flight: BTreeMap<u64, Batch>,
+    count_max: usize,
+    bytes_max: usize,
+    /// The time from proposal to application of each batch, until it is taken.
+    commit_times: Vec<Duration>,
+}
+
+/// A proposed batch, with those of its requests that are not answered yet.
+#[derive(Debug)]
+struct Batch {
+    slot: Option<Slot>,
+    proposed: Time,
+    /// The size of its proposal.
+    bytes: usize,
+    pending: Vec<Option<Pending>>,
+}
+
+impl Batches {
+    pub(super) fn new(count_max: usize, batch_bytes: usize) -> Self {
+        // Large commands get their own batches. They must not delay the commands after them by more
+        // than full batches do.
+        let bytes_max = count_max.saturating_mul(batch_bytes);
+        Batches { in_flight: BTreeMap::new(), count_max, bytes_max, commit_times: Vec::new() }
+    }
+
+    /// The queue that fills the next batch; `None` if no further batch may be proposed now.
+    pub(super) fn next_queue<'a>(
+        &self,
+        now: Time,
+        commands: &'a mut CommandQueue,
+    ) -> Option<&'a mut FairQueue> {
+        let bytes: usize = self.in_flight.values().map(|batch| batch.bytes).sum();
+        if self.in_flight.len() >= self.count_max || bytes >= self.bytes_max {
+            return None;
+        }
+        let large = self.in_flight.values().filter(|batch| batch.is_large()).count();
+        let small = self.in_flight.len() - large;
+        commands.next(now, small > 0, large > 0)
+    }
+
+    /// Adds a batch that is proposed now.
+    pub(super) fn add(&mut self, now: Time, ticket: u64, pending: Vec<Option<Pending>>) {
+        let bytes = pending.iter().flatten().map(|pending| pending.call.size()).sum();
+        self.in_flight.insert(ticket, Batch { slot: None, proposed: now, bytes, pending });
+    }
+
+    /// The proposer has assigned a batch to a slot.
+    pub(super) fn set_slot(&mut self, ticket: u64, slot: Slot) {
+        if let Some(batch) = self.in_flight.get_mut(&ticket) {
+            batch.slot = Some(slot);
+        }
+    }
+
+    /// Removes an applied batch, and reports its commit time to `commands`. Returns the request of
+    /// each outcome; `None` if it has its response already.
+    pub(super) fn take_applied(
+        &mut self,
+        now: Time,
+        ticket: u64,
+        commands: &mut CommandQueue,
+    ) -> Vec<Option<Pending>> {
+        let Some(batch) = self.in_flight.remove(&ticket) else { return Vec::new() };
+        let took = now.since(batch.proposed);
+        commands.applied(now, batch.is_large(), took);
+        self.commit_times.push(took);
+        batch.pending
+    }
+
+    /// Removes a batch, and returns its requests.
+    pub(super) fn take(&mut self, ticket: u64) -> Vec<Pending> {
+        self.in_flight.remove(&ticket).into_iter().flat_map(Batch::into_requests).collect()
+    }
+
+    /// Removes the batches in the slots below `next`, and returns their requests.
+    pub(super) fn take_below(&mut self, next: Slot) -> Vec<Pending> {
+        let is_below = |_: &u64, batch: &mut Batch| batch.slot.is_some_and(|slot| slot < next);
+        let batches = self.in_flight.extract_if(.., is_below);
+        batches.flat_map(|(_, batch)| batch.into_requests()).collect()
+    }
+
+    pub(super) fn take_commit_times(&mut self) -> Vec<Duration> {
+        std::mem::take(&mut self.commit_times)
+    }
+
+    /// Removes all requests that match. Their batches stay in flight, so they may be logged.
+    pub(super) fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+        let places = self.in_flight.values_mut().flat_map(|batch| &mut batch.pending);
+        let removed = places.filter_map(|place| place.take_if(|pending| selected(pending)));
+        removed.map(Pending::possibly_logged).collect()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
+        self.in_flight.values().flat_map(|batch| batch.pending.iter().flatten())
+    }
+}
+
+impl Batch {
+    /// Whether it consists of large commands. A batch has only large or only small ones.
+    fn is_large(&self) -> bool {
+        is_large(self.bytes / self.pending.len())
+    }
+
+    fn into_requests(self) -> impl Iterator<Item = Pending> {
+        self.pending.into_iter().flatten()
+    }
+}

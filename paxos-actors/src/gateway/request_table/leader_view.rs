@@ -1,0 +1,103 @@
+//! What a gateway knows about the leader, and how long requests wait for one.
+
+use std::time::Duration;
+
+use paxos_core::{NodeId, Time};
+use paxos_net::protocol::Unavailable;
+
+/// The leader, as far as this node knows, and whether it answers.
+#[derive(Debug)]
+pub(super) struct LeaderView {
+    /// How long requests wait for a leader.
+    timeout: Duration,
+    node: Option<NodeId>,
+    /// Since when no leader has been known.
+    leaderless_since: Option<Time>,
+    /// When the leader's gateway last answered, or when nothing was requested from it.
+    answered: Time,
+    rejects_watchers: bool,
+    reach: Unavailable,
+}
+
+impl LeaderView {
+    pub(super) fn new(timeout: Duration) -> Self {
+        LeaderView {
+            timeout,
+            node: None,
+            leaderless_since: None,
+            answered: Time(0),
+            rejects_watchers: false,
+            reach: Unavailable::default(),
+        }
+    }
+
+    /// The node that leads.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        self.node
+    }
+
+    /// How many nodes this node reaches.
+    pub(super) fn reach(&self) -> Unavailable {
+        self.reach
+    }
+
+    pub(super) fn set_reach(&mut self, reach: Unavailable) {
+        self.reach = reach;
+    }
+
+    pub(super) fn on_change(&mut self, now: Time, leader: Option<NodeId>) {
+        self.node = leader;
+        if leader.is_some() {
+            self.leaderless_since = None;
+            self.rejects_watchers = false;
+            self.answered = now;
+        }
+    }
+
+    /// The gateway of another node has answered.
+    pub(super) fn on_response(&mut self, now: Time, from: NodeId) {
+        if self.node == Some(from) {
+            self.answered = now;
+        }
+    }
+
+    /// Advances the timeout. The silence of a leader counts only while it `is_awaited`.
+    pub(super) fn tick(&mut self, now: Time, is_awaited: bool) -> LeaderContact {
+        if self.node.is_none() {
+            let alone = self.reach.reached < self.reach.needed;
+            let timeout = if alone { Duration::ZERO } else { self.timeout };
+            let timed_out = self.leaderless_since.get_or_insert(now).after(timeout) <= now;
+            if timed_out { LeaderContact::Lost } else { LeaderContact::Recent }
+        } else if !is_awaited {
+            self.answered = now;
+            LeaderContact::Recent
+        } else if self.answered.after(self.timeout) <= now {
+            LeaderContact::Lost
+        } else if self.answered.after(self.timeout / 2) <= now {
+            LeaderContact::Overdue
+        } else {
+            LeaderContact::Recent
+        }
+    }
+
+    /// Whether watchers are rejected, because this node reaches no leader.
+    pub(super) fn rejects_watchers(&self) -> bool {
+        self.rejects_watchers
+    }
+
+    /// If no leader is known, rejects watchers until there is one. Returns whether this is new.
+    pub(super) fn start_rejecting_watchers(&mut self) -> bool {
+        self.node.is_none() && !std::mem::replace(&mut self.rejects_watchers, true)
+    }
+}
+
+/// How long ago there was a sign of a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaderContact {
+    /// Requests keep waiting.
+    Recent,
+    /// The leader has not answered for half of the timeout.
+    Overdue,
+    /// The timeout has expired.
+    Lost,
+}

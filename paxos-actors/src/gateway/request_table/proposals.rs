@@ -1,0 +1,132 @@
+//! Combines waiting commands into proposals, if the service and the log accept them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::{Membership, Origin, Proposal, Reconfigure, Rejection, Time};
+use paxos_net::protocol::Call;
+
+use crate::gateway::fair_queue::FairQueue;
+use crate::gateway::pending::Pending;
+use crate::router::LogCapacity;
+
+/// Checks an encoded command against a version of the service.
+pub type CommandCheck = fn(&[u8], u32) -> Result<(), Rejection>;
+
+/// Decides what this node may propose while it leads.
+#[derive(Debug)]
+pub(super) struct ProposalBuilder {
+    batch_bytes: usize,
+    /// Checks that every replica can apply a command in this version of the service.
+    check_command: CommandCheck,
+    /// The version of the service that the cluster runs, as far as this node knows.
+    service_version: u32,
+    log_capacity: LogCapacity,
+    /// Since when the disk of this node has been full.
+    full_since: Option<Time>,
+    /// How long commands wait for another leader while the disk is full.
+    full_timeout: Duration,
+}
+
+impl ProposalBuilder {
+    pub(super) fn new(batch_bytes: usize, leader_timeout: Duration) -> Self {
+        ProposalBuilder {
+            batch_bytes,
+            check_command: |_, _| Ok(()),
+            service_version: 1,
+            log_capacity: LogCapacity::Open,
+            full_since: None,
+            // Long enough for a leadership transfer, but shorter than the timeout of a relay. After
+            // a relay is repeated, a refusal would no longer be certain.
+            full_timeout: leader_timeout.saturating_mul(3) / 2,
+        }
+    }
+
+    pub(super) fn set_command_check(&mut self, check_command: CommandCheck) {
+        self.check_command = check_command;
+    }
+
+    pub(super) fn set_service_version(&mut self, version: u32) {
+        self.service_version = version;
+    }
+
+    pub(super) fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
+        self.log_capacity = log_capacity;
+        match log_capacity {
+            LogCapacity::Short | LogCapacity::Full => {
+                self.full_since.get_or_insert(now);
+            }
+            LogCapacity::Open | LogCapacity::Stalled => self.full_since = None,
+        }
+    }
+
+    /// Whether the log accepts new values. If not, commands wait for the disk or the next leader.
+    pub(super) fn is_log_open(&self) -> bool {
+        self.log_capacity == LogCapacity::Open
+    }
+
+    /// Whether the disk is full, and no other node has become leader in time.
+    pub(super) fn is_out_of_space(&self, now: Time) -> bool {
+        self.full_since.is_some_and(|since| since.after(self.full_timeout) <= now)
+    }
+
+    /// Takes the next proposal from the waiting requests, and returns it with the requests that it
+    /// contains. A batch holds up to `batch_bytes` bytes, or one larger command. A membership
+    /// change is proposed alone. Returns `None` if nothing waits.
+    ///
+    /// Requests with a command that fails the check go to `rejected` instead.
+    pub(super) fn gather(
+        &self,
+        waiting: &mut FairQueue,
+        origin: Origin,
+        rejected: &mut Vec<(Pending, Rejection)>,
+    ) -> Option<(Proposal, Vec<Option<Pending>>)> {
+        if let Call::Reconfigure { base, membership } = &waiting.front()?.call {
+            let base = *base;
+            let membership = Membership::clone(membership);
+            let first = waiting.pop_front()?;
+            let by = first.identity.to_string();
+            let change = Reconfigure { base, membership, origin, by };
+            return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
+        }
+        let mut pending = Vec::new();
+        let mut bytes = 0;
+        while let Some(next) = waiting.front() {
+            let Call::Operate(operation) = &next.call else { break };
+            if let Some(command) = operation.command()
+                && let Err(rejection) = (self.check_command)(command, self.service_version)
+            {
+                rejected.extend(waiting.pop_front().map(|pending| (pending, rejection)));
+                continue;
+            }
+            bytes += next.call.size();
+            if !pending.is_empty() && bytes > self.batch_bytes {
+                break;
+            }
+            pending.push(waiting.pop_front());
+        }
+        if pending.is_empty() {
+            // All were rejected. Only a membership change can follow them.
+            return self.gather(waiting, origin, rejected);
+        }
+        let mut identities = Vec::new();
+        let entries = pending.iter().flatten().filter_map(|pending| {
+            let Call::Operate(operation) = &pending.call else { return None };
+            let identity = identity_index(&mut identities, &pending.identity);
+            Some(Entry { identity, operation: operation.borrowed() })
+        });
+        let entries = entries.collect();
+        let identities = identities.iter().map(ToString::to_string).collect();
+        let commands = Commands { origin, identities, entries };
+        Some((Proposal::Commands(commands.encode()), pending))
+    }
+}
+
+fn identity_index(identities: &mut Vec<Arc<str>>, identity: &Arc<str>) -> u32 {
+    let found = identities.iter().position(|known| known == identity);
+    found.unwrap_or_else(|| {
+        identities.push(identity.clone());
+        identities.len() - 1
+    }) as u32
+}

@@ -1,0 +1,64 @@
+//! The requests that are admitted, but not yet proposed, confirmed or relayed.
+
+use std::collections::VecDeque;
+
+use crate::gateway::command_queue::CommandQueue;
+use crate::gateway::pending::Pending;
+
+/// One queue for the requests that need a slot, and one for all others.
+#[derive(Debug, Default)]
+pub(super) struct RequestQueues {
+    commands: CommandQueue,
+    /// Reads, and requests for a leadership transfer.
+    queries: VecDeque<Pending>,
+}
+
+impl RequestQueues {
+    /// Adds a request at the end of its queue.
+    pub(super) fn push(&mut self, pending: Pending) {
+        match pending.call.is_logged() {
+            true => self.commands.push_back(pending),
+            false => self.queries.push_back(pending),
+        }
+    }
+
+    /// Returns requests to the front of their queues. They keep their order.
+    pub(super) fn requeue(&mut self, requests: Vec<Pending>) {
+        for pending in requests.into_iter().rev() {
+            match pending.call.is_logged() {
+                true => self.commands.push_front(pending),
+                false => self.queries.push_front(pending),
+            }
+        }
+    }
+
+    /// The requests that need a slot.
+    pub(super) fn commands(&mut self) -> &mut CommandQueue {
+        &mut self.commands
+    }
+
+    /// Removes the matching requests among those that need no slot.
+    pub(super) fn remove_queries(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+        if !self.queries.iter().any(&selected) {
+            return Vec::new();
+        }
+        let (removed, remaining): (Vec<_>, Vec<_>) = self.queries.drain(..).partition(selected);
+        self.queries = remaining.into();
+        removed
+    }
+
+    /// Removes all requests that match.
+    pub(super) fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+        let mut removed = self.commands.remove(&selected);
+        removed.extend(self.remove_queries(selected));
+        removed
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty() && self.queries.is_empty()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
+        self.commands.iter().chain(&self.queries)
+    }
+}
