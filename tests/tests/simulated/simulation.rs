@@ -6,9 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use paxos_core::{MemberRole, NodeId, Quorums, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
+use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{
-    FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, run, run_traced, run_with,
+    FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, Settings, Situation, run, run_traced,
+    run_with,
 };
 
 /// Number of seeds in every test run.
@@ -19,6 +22,9 @@ const CHATS: u64 = 100;
 
 /// Number of seeds with a lock service.
 const LOCKS: u64 = 120;
+
+/// Maximum number of seeds in the search for a situation.
+const SEARCHED_SEEDS: u64 = 200;
 
 /// Runs all seeds on two threads. Returns the reports, or all failures.
 fn all(change: impl Fn(Plan) -> Plan + Sync) -> Result<Vec<Report>, Vec<String>> {
@@ -85,70 +91,212 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(run(1).unwrap().hash, run(2).unwrap().hash);
 }
 
-/// Seed 3029434549 failed at 09998cc because a client paused too long.
-#[test]
-fn clients_with_long_pauses_finish_soon_after_all_faults_end() {
-    let think_time = Duration::from_secs(30);
-    run_with(3_029_434_549, |plan| Plan { think_time, ..plan }).unwrap();
+/// Runs a plan with one seed after the other, until a run contains the situation. Every run must
+/// pass all checks.
+#[track_caller]
+fn first_run_with(situation: Situation, change: impl Fn(Plan) -> Plan) -> Report {
+    for seed in 0..SEARCHED_SEEDS {
+        let report =
+            run_with(seed, &change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        if report.situations.contains(&situation) {
+            return report;
+        }
+    }
+    panic!("{situation:?} occurs in none of {SEARCHED_SEEDS} seeds: make it likelier in the plan");
 }
 
-/// A witness trimmed slots that only one replica had in a snapshot, and that replica lost its disk.
-/// Two of three nodes were left, and acknowledged writes were lost.
-#[test]
-fn seed_418_a_witness_trims_only_slots_that_survive_the_loss_of_a_disk() {
-    run(418).unwrap();
-}
-
-/// A leader had a promise from a node that lost its disk later. Only that node knew which slots it
-/// had trimmed. The leader kept leading without these slots.
-#[test]
-fn seed_2493992979_a_leader_that_lacks_trimmed_slots_gives_up() {
-    run(2_493_992_979).unwrap();
-}
-
-/// Faults continued until the end, so there was no leader when a leadership transfer was due. At
-/// the end of the fault period, only kinds of faults that are still missing are injected.
-#[test]
-fn seeds_1795900660_and_1795902424_every_run_transfers_leadership() {
-    for seed in [1_795_900_660, 1_795_902_424] {
-        let report = run(seed).unwrap();
-        assert!(report.faults.counts.contains_key(&FaultKind::LeadershipTransfer), "seed {seed}");
+/// A short run of voters with default settings and without faults.
+fn short(plan: Plan, voters: u64) -> Plan {
+    Plan {
+        clients: 3,
+        operations: 60,
+        think_time: Duration::from_millis(200),
+        fault_period: Duration::from_secs(5),
+        reordering: 0,
+        roles_change: false,
+        settings: Settings::default(),
+        ..plan.only_reordering().of_voters(voters).with_lease(Duration::ZERO, 0)
     }
 }
 
-/// A leader was elected by a quorum of an old membership. An acceptor granted it a lease, although
-/// its lease to the leader of the current membership was still valid.
-#[test]
-fn seed_1306577757_an_acceptor_grants_no_second_lease_before_the_first_expires() {
-    run(1_306_577_757).unwrap();
+fn rate(interval_ms: u64, duration_ms: u64) -> FaultRate {
+    FaultRate {
+        interval: Duration::from_millis(interval_ms),
+        duration: Duration::from_millis(duration_ms),
+    }
 }
 
-/// An old leader had a lease that is valid under the current membership, but lacked promises from
-/// that membership. It may not read, so its lease does not count.
-#[test]
-fn seed_4210781006_of_locks_a_lease_counts_only_if_its_holder_may_read() {
-    run_with(4_210_781_006, |plan| plan.with_service(Service::Lock)).unwrap();
+/// The two nodes of three that do not lead.
+fn followers(leader: u64) -> [u64; 2] {
+    [leader % 3 + 1, (leader + 1) % 3 + 1]
 }
 
-/// A partitioned leader stamped batches by its clock, which had run on during the leaderless
-/// period. These batches followed those of its successor and moved replicated time too far.
 #[test]
-fn seed_817398678_of_locks_the_clock_of_an_older_leader_expires_no_session() {
-    run_with(817_398_678, |plan| plan.with_service(Service::Lock)).unwrap();
+fn clients_with_long_pauses_finish_soon_after_all_faults_end() {
+    let think_time = Duration::from_secs(30);
+    first_run_with(Situation::LongPausesRemain, |plan| Plan { think_time, ..plan });
 }
 
-/// A node joined as a voter, and the next change removed it again. It learned of both changes from
-/// one snapshot and hosted no acceptor, but was needed for the slots in between.
+/// If the witness trimmed the slots of the lost snapshot, acknowledged writes would be lost,
+/// although two of three nodes are left.
 #[test]
-fn seed_337344058_of_locks_a_node_hosts_an_acceptor_as_long_as_it_is_needed() {
-    run_with(337_344_058, |plan| plan.with_service(Service::Lock)).unwrap();
+fn a_witness_trims_only_slots_that_survive_the_loss_of_a_disk() {
+    first_run_with(Situation::OnlySnapshotIsLost, |plan| {
+        let mut plan = short(plan, 3);
+        plan.membership.members.get_mut(&NodeId(3)).unwrap().role = MemberRole::Witness;
+        plan.settings.snapshots.every_bytes = 64;
+        plan.faults.insert(FaultKind::Crash, rate(1000, 2000));
+        plan.faults.insert(FaultKind::DiskLost, rate(2500, 0));
+        plan
+    });
 }
 
-/// The run of a single-node cluster ended although the node did not know yet that the last slot
-/// before a crash was chosen.
+/// The nodes that have the trimmed slots may never return, so the leader must not wait for them.
 #[test]
-fn seed_817402761_of_locks_a_run_ends_when_every_node_knows_all_chosen_slots() {
-    run_with(817_402_761, |plan| plan.with_service(Service::Lock)).unwrap();
+fn a_leader_that_lacks_trimmed_slots_gives_up() {
+    // Nodes 1 to 3 are witnesses, and nodes 4 to 6 store the state.
+    let mut cluster = Cluster::planned(3, 1, |plan| plan.with_separate_roles(3, 3));
+    cluster.crash(6);
+    let all_trimmed = |cluster: &Cluster| (1..=3).all(|node| cluster.trimmed(node) > 1);
+    cluster.run_until("the witnesses have trimmed slots", Duration::from_secs(60), all_trimmed);
+    cluster.crash(4);
+    cluster.crash(5);
+    cluster.restart(6);
+    cluster.run_until_situation(Situation::LeaderLacksTrimmedSlots);
+    cluster.finish();
+}
+
+/// Crashes prevent every election. After the fault period, only the kinds of faults that are still
+/// missing are injected, so a leader is elected and the transfer takes place.
+#[test]
+fn a_planned_transfer_occurs_even_if_the_fault_period_has_no_leader() {
+    let report = first_run_with(Situation::OverdueTransferFindsNoLeader, |plan| {
+        let mut plan = short(plan, 3).with_lease(Duration::from_secs(1), 0);
+        plan.faults.insert(FaultKind::CrashAll, rate(20, 20));
+        plan.faults.insert(FaultKind::LeadershipTransfer, rate(1000, 0));
+        plan
+    });
+    assert!(report.faults.counts.contains_key(&FaultKind::LeadershipTransfer));
+}
+
+/// A cluster that has grown from three to five voters, two of which form a phase 2 quorum. Its
+/// leader holds a lease. The two other old nodes reach only each other. One of them has missed the
+/// change, and campaigns under the old membership. Returns the cluster and that candidate.
+fn campaign_under_an_old_membership() -> (Cluster, u64) {
+    let mut cluster = Cluster::planned(3, 1, |mut plan| {
+        plan.settings.snapshots.keep = 8;
+        plan.with_window(4)
+    });
+    let leader = cluster.run_until_led();
+    // Nodes trim below their oldest snapshot, so the slots of the change will stay in the log.
+    cluster.run_until("there is a snapshot", Duration::from_secs(60), |it| it.trimmed(leader) > 1);
+    cluster.run_until_more(10);
+    let [lagging, other] = followers(leader);
+    cluster.stop_clients();
+    cluster.isolate(lagging);
+    cluster.cut(lagging, 4);
+    cluster.cut(lagging, 5);
+    cluster.change_membership(leader, |three| {
+        let four = three.added(MemberRole::Voter, "n4:1".to_owned())?;
+        let mut five = four.added(MemberRole::Voter, "n5:1".to_owned())?;
+        five.quorums = Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
+        Ok(five)
+    });
+    cluster.run_until_settled(1);
+    cluster.run_for(Duration::from_secs(5));
+    // The lease that `other` has granted expires.
+    cluster.isolate(other);
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.has_lease(leader));
+    cluster.keep_only(&[(leader, 4), (leader, 5), (4, 5), (lagging, other)]);
+    cluster.campaign(lagging);
+    (cluster, lagging)
+}
+
+/// The second leader has the higher ballot, and requests a lease from the acceptor of the first.
+#[test]
+fn an_acceptor_grants_no_second_lease_before_the_first_expires() {
+    let (mut cluster, candidate) = campaign_under_an_old_membership();
+    let leader = cluster.leader().unwrap();
+    let [_, other] = followers(leader);
+    cluster.keep_only(&[(leader, 4), (leader, 5), (candidate, other), (candidate, leader)]);
+    cluster.cut_one_way(leader, candidate);
+    cluster.run_until_situation(Situation::HigherBallotGetsNoLease);
+    cluster.finish();
+}
+
+/// The second leader gets a lease from a phase 2 quorum of the current membership, but lacks its
+/// promises. It may not read, so its lease does not count.
+#[test]
+fn a_lease_counts_only_if_its_holder_may_read() {
+    let (mut cluster, candidate) = campaign_under_an_old_membership();
+    cluster.run_until_situation(Situation::SecondLeaseLacksPromises);
+    let confirmed = cluster.confirmed_reads(candidate);
+    cluster.read_at(candidate, ReadLevel::Lease);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(cluster.confirmed_reads(candidate), confirmed);
+    cluster.finish();
+}
+
+/// A partitioned leader stamps batches by its clock, which runs on while replicated time stands
+/// still. If these batches follow those of its successor, replicated time jumps.
+#[test]
+fn the_clock_of_an_older_leader_expires_no_lock_session() {
+    let mut cluster =
+        Cluster::planned(3, 1, |plan| Plan { clients: 16, ..plan.with_service(Service::Lock) });
+    cluster.run_for(Duration::from_secs(3));
+    let old = cluster.leader().unwrap();
+    let [one, other] = followers(old);
+    cluster.keep_only(&[]);
+    // After the pause, the leader proposes all commands that have arrived meanwhile.
+    cluster.pause(old, Duration::from_secs(5));
+    cluster.run_until("the leader resigns", Duration::from_secs(10), |it| !it.leads(old));
+    // The successor fills only the first of the slots in which the old leader has proposed.
+    let known = cluster.applied(old);
+    cluster.keep_only(&[(one, other)]);
+    let has_advanced = |cluster: &Cluster| cluster.applied(one) > known + 4;
+    cluster.run_until("the successor stamps the log", Duration::from_secs(10), has_advanced);
+    cluster.crash(cluster.leader().unwrap());
+    cluster.heal();
+    cluster.run_until_situation(Situation::LateBatchPassesDeadline);
+    cluster.finish();
+}
+
+/// A node joins as a voter, and the next change removes it again. It learns of both changes from
+/// one snapshot, and the slots before its removal need its vote.
+#[test]
+fn a_node_hosts_an_acceptor_as_long_as_it_is_needed() {
+    let mut cluster = Cluster::planned(3, 1, |mut plan| {
+        plan.settings.snapshots.every_bytes = 1;
+        plan.settings.proposer.in_flight_max = 1;
+        plan.with_window(256)
+    });
+    let leader = cluster.run_until_led();
+    cluster.crash(4);
+    cluster.change_membership(leader, |it| it.added(MemberRole::Voter, "n4:1".to_owned()));
+    cluster.run_until_settled(1);
+    cluster.change_membership(leader, |it| it.without(NodeId(4)));
+    cluster.run_until("the removal is chosen", Duration::from_secs(10), |it| it.changes() == 2);
+    let removal = cluster.applied(leader) + 1;
+    let is_trimmed = |cluster: &Cluster| (1..=3).all(|node| cluster.trimmed(node) > removal);
+    cluster.run_until("the removal is trimmed", Duration::from_secs(10), is_trimmed);
+    // Two of the four voters are no quorum.
+    cluster.crash(followers(leader)[0]);
+    cluster.run_until("no node leads", Duration::from_secs(10), |it| it.leader().is_none());
+    cluster.restart(4);
+    cluster.run_until_situation(Situation::FormerVoterNeedsAcceptor);
+    cluster.run_until_settled(2);
+    cluster.finish();
+}
+
+/// After a crash, a single node does not know that its last slot is chosen until it leads again.
+#[test]
+fn a_run_ends_when_every_node_knows_all_chosen_slots() {
+    first_run_with(Situation::LastChosenSlotIsUnknown, |plan| {
+        let mut plan = short(plan, 1).with_service(Service::Lock);
+        plan.faults.insert(FaultKind::Crash, rate(2500, 5000));
+        Plan { operations: 3, service_timers: false, ..plan }
+    });
 }
 
 #[test]

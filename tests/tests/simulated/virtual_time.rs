@@ -66,7 +66,8 @@ fn a_slower_machine_prints_the_same_trace() {
         let other = run_on(Machine { clock_step_s: 1, ..Machine::default() });
         let difference = one.lines().zip(other.lines()).find(|(one, other)| one != other);
         assert_eq!(difference, None, "seed {seed}");
-        assert!(one.contains(codec) && one == other, "seed {seed}: the traces differ");
+        assert!(one.contains(codec), "replace seed {seed}: `virtual SEED` must print {codec:?}");
+        assert!(one == other, "seed {seed}: the traces differ");
         let hash = format!("trace hash {:016x} passed", run(seed, Printed::Nothing).hash);
         assert_eq!(one.lines().last(), Some(hash.as_str()));
     }

@@ -21,6 +21,7 @@ pub struct Leases {
     promised: BTreeMap<NodeId, (Ballot, BTreeSet<NodeId>)>,
     /// The highest ballot that each node has given up.
     ended: BTreeMap<NodeId, Ballot>,
+    ignored_an_overlap: bool,
 }
 
 /// A lease: its ballot, its end by the clock of the holder, and the acceptors that granted it.
@@ -43,8 +44,19 @@ struct Requests {
 impl Leases {
     /// A checker for a cluster with leases of this length.
     pub fn new(duration: Duration) -> Self {
-        let (requested, held, ended) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Leases { duration, requested, held, promised: BTreeMap::new(), ended }
+        Leases {
+            duration,
+            requested: BTreeMap::new(),
+            held: BTreeMap::new(),
+            promised: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            ignored_an_overlap: false,
+        }
+    }
+
+    /// Whether a lease overlapped a valid one, and only a lack of promises made it invalid.
+    pub fn has_ignored_an_overlap(&self) -> bool {
+        self.ignored_an_overlap
     }
 
     /// A leader requests a lease. `clock` is the time on its own clock, and `chosen` is the first
@@ -129,11 +141,14 @@ impl Leases {
                     .is_some_and(|it| it.is_phase1(promised) && it.is_phase2(&held.by))
         };
         let lease = HeldLease { ballot, reads_from, until, by };
+        let other = self.held.values().find(|held| held.ballot.node != ballot.node && valid(held));
         if !valid(&lease) {
+            self.ignored_an_overlap |= other.is_some()
+                && clock_of(ballot).is_some_and(|now| now < until)
+                && quorums_of(ballot.node, reads_from).is_some_and(|it| it.is_phase2(&lease.by));
             return Ok(());
         }
-        let others = self.held.values().filter(|held| held.ballot.node != ballot.node);
-        if let Some(other) = others.into_iter().find(|other| valid(other)) {
+        if let Some(other) = other {
             let other = other.ballot;
             return Err(format!("leases: {ballot} gets a lease while the one of {other} is valid"));
         }

@@ -85,6 +85,12 @@ impl Snapshots {
         *known = end.max(*known);
     }
 
+    /// Whether a node has a newer snapshot than every other node.
+    pub fn is_ahead_of_all(&self, node: NodeId) -> bool {
+        let Some(own) = self.stored.get(&node) else { return false };
+        self.stored.iter().all(|(other, end)| *other == node || end < own)
+    }
+
     /// A node has synced a record.
     ///
     /// # Errors

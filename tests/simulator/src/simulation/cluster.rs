@@ -19,6 +19,7 @@ use super::plan::{FaultCounts, Plan, Settings};
 use super::planted_bug::NoPlantedBug;
 use super::report::Report;
 use super::services::{Service, Services};
+use super::situations::Situation;
 use super::world::{PROGRESS_WITHIN, World};
 
 /// The key of the links that the scenario cuts, among all partitions.
@@ -151,6 +152,17 @@ impl Cluster {
         let expected = self.answered() + operations;
         let what = format!("{operations} more operations are answered");
         self.run_until(&what, PROGRESS_WITHIN, |cluster| cluster.answered() >= expected);
+    }
+
+    /// Runs the cluster until a situation has occurred.
+    ///
+    /// # Panics
+    /// If this takes longer than [`PROGRESS_WITHIN`].
+    #[track_caller]
+    pub fn run_until_situation(&mut self, situation: Situation) {
+        self.run_until(&format!("{situation:?} occurs"), PROGRESS_WITHIN, |cluster| {
+            cluster.world.situations.occurred().contains(&situation)
+        });
     }
 
     /// Simulates a power failure of a node. It stays down until [`Cluster::restart`].

@@ -4,14 +4,15 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use paxos_actors::log::DiskOperation;
-use paxos_core::{Applied, Envelope, Input, Message, NodeId, RoleKind, StateMachine, Time};
+use paxos_core::{Applied, Envelope, Input, Message, NodeId, RoleKind, Slot, StateMachine, Time};
 
 use super::events::Event;
 use super::network;
 use super::node::{Host, ROLE_KINDS, Running};
 use super::plan::FaultKind;
 use super::services::Services;
-use super::world::{FAULT_EXTENSION_MAX, World};
+use super::situations::Situation;
+use super::world::{FAULT_EXTENSION_MAX, PROGRESS_WITHIN, World};
 use crate::checkers::recovery;
 
 /// How the process of a node ends.
@@ -241,6 +242,11 @@ impl World<'_> {
         }
         // All records are marked as synced first, so that the log can detect the loss.
         self.stop(node, StopKind::Shutdown);
+        let is_trimmed_witness =
+            |host: &Host| !host.role.learns() && host.durable.trimmed > Slot::FIRST;
+        if self.snapshots.is_ahead_of_all(node) && self.hosts.values().any(is_trimmed_witness) {
+            self.situations.record(Situation::OnlySnapshotIsLost);
+        }
         self.snapshots.disk_lost(node);
         let random = &mut self.random;
         let Some(host) = self.hosts.get_mut(&node) else { return false };
@@ -373,6 +379,11 @@ impl World<'_> {
             return Ok(());
         }
         self.healed = Some(self.now);
+        let pauses = self.clients.iter().map(|client| client.operations_left).max().unwrap_or(0);
+        let average_pause = self.plan.think_time / 2;
+        if average_pause.as_micros() * u128::from(pauses) > PROGRESS_WITHIN.as_micros() {
+            self.situations.record(Situation::LongPausesRemain);
+        }
         self.stop_removed_nodes();
         self.finish_upgrades();
         self.finish_framework_upgrade();

@@ -8,6 +8,7 @@ use paxos_core::{
 };
 
 use super::node::Running;
+use super::situations::Situation;
 use super::world::World;
 
 /// How long a leader of this membership may use a lease, by its own clock.
@@ -59,7 +60,11 @@ impl World<'_> {
             let next = running.get(&node).and_then(Running::next).unwrap_or_default();
             (next >= least).then(|| memberships.at(next).quorums.clone())
         };
-        self.leases.granted(envelope.from, ballot, round, clock_of, quorums_of)
+        self.leases.granted(envelope.from, ballot, round, clock_of, quorums_of)?;
+        if self.leases.has_ignored_an_overlap() {
+            self.situations.record(Situation::SecondLeaseLacksPromises);
+        }
+        Ok(())
     }
 
     /// Starts a leadership transfer to a random node, or to one that the leader chooses. Returns
@@ -69,7 +74,12 @@ impl World<'_> {
             let leader = self.running.get(node).and_then(|running| running.status().leader);
             leader.is_some_and(|ballot| ballot.node == *node)
         };
-        let Some(leader) = self.replica_nodes.iter().copied().find(leads) else { return false };
+        let Some(leader) = self.replica_nodes.iter().copied().find(leads) else {
+            if self.now >= Time(0).after(self.plan.fault_period) {
+                self.situations.record(Situation::OverdueTransferFindsNoLeader);
+            }
+            return false;
+        };
         let index = self.random.below(self.replica_nodes.len() as u64 + 1) as usize;
         let to = self.replica_nodes.get(index).copied();
         self.transfer_to(leader, to);

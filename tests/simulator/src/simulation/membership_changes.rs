@@ -14,6 +14,7 @@ use super::faults::StopKind;
 use super::node::Host;
 use super::plan::FaultKind;
 use super::services::Services;
+use super::situations::Situation;
 use super::world::World;
 
 /// Maximum number of members.
@@ -157,6 +158,9 @@ impl World<'_> {
             );
             running.membership_status = Some(membership_status);
             if !roles_match {
+                if !newest.quorums.contains(node) {
+                    self.situations.record(Situation::FormerVoterNeedsAcceptor);
+                }
                 let delay = self.random_duration(Duration::from_millis(200));
                 self.schedule(delay, Event::ChangeRoles(node, incarnation));
             }

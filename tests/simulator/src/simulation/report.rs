@@ -1,6 +1,6 @@
 //! The report of a run: checks memory limits, detects the end of the run, and checks its results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use paxos_core::{NodeId, Time};
 
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, SnapshotSettings};
+use super::situations::Situation;
 use super::world::World;
 use crate::checkers::counter_history;
 use crate::checkers::locks::LockCounts;
@@ -49,6 +50,8 @@ pub struct Report {
     pub rollbacks: u64,
     /// Whether the cluster switched to the latest version of the framework.
     pub switched: bool,
+    /// The rare situations that occurred.
+    pub situations: BTreeSet<Situation>,
     /// The virtual duration of the run.
     pub duration: Duration,
 }
@@ -71,15 +74,26 @@ impl World<'_> {
 
     /// Whether all clients have their replies and every node that can run knows all chosen slots.
     pub(super) fn is_done(&self) -> bool {
+        self.is_at_rest() && self.all_know_the_chosen_slots()
+    }
+
+    /// Whether every running learner knows all chosen slots.
+    pub(super) fn all_know_the_chosen_slots(&self) -> bool {
+        let next_slot = self.agreement.next_slot();
+        self.running.values().filter_map(Running::next).all(|next| next == next_slot)
+    }
+
+    /// Whether all clients have their replies and every node that can run knows the same slots.
+    pub(super) fn is_at_rest(&self) -> bool {
         let is_up = |host: &Host| host.lost || self.running.contains_key(&host.me);
         let mut next_slots = self.running.values().filter_map(Running::next);
-        let next_slot = self.agreement.next_slot();
+        let first = next_slots.next();
         self.clients.iter().all(|client| client.operations_left == 0)
             && self.hosts.values().all(is_up)
             && self.is_upgraded()
             && self.has_latest_framework()
             && self.followers_are_done()
-            && next_slots.all(|next| next == next_slot)
+            && next_slots.all(|next| Some(next) == first)
             && self.running.values().all(|running| !running.busy)
             && (!self.plan.service_timers || self.running.values().all(is_idle))
     }
@@ -156,6 +170,7 @@ impl World<'_> {
             snapshots: self.snapshots_taken,
             restored: self.restored,
             resumed: self.resumed,
+            situations: self.situations.occurred().clone(),
             duration: self.now.since(Time(0)),
         })
     }

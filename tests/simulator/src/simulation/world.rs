@@ -25,6 +25,7 @@ use super::node::{Host, Running};
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};
 use super::report::Report;
+use super::situations::{Situation, Situations};
 use super::state_machine::StateMachineTask;
 use crate::checkers::agreement::Agreement;
 use crate::checkers::followers::Followers;
@@ -137,6 +138,7 @@ pub(super) struct World<'a> {
     pub(super) holders: Holders,
     pub(super) faults: FaultCounts,
     pub(super) leaders: BTreeSet<paxos_core::Ballot>,
+    pub(super) situations: Situations,
     /// Extra conditions of a scenario; see [`super::cluster`].
     pub(super) conditions: Conditions,
     /// When the fault period ended.
@@ -201,6 +203,7 @@ impl<'a> World<'a> {
             holders: Holders::new(plan.clocks_are_accurate()),
             faults: FaultCounts::default(),
             leaders: BTreeSet::new(),
+            situations: Situations::default(),
             conditions: Conditions::default(),
             healed: None,
             memory_checked: Time(0),
@@ -226,8 +229,11 @@ impl<'a> World<'a> {
                 self.memory_checked = self.now;
                 self.check_memory().map_err(|violation| format!("at {}: {violation}", self.now))?;
             }
-            if self.healed.is_some() && self.is_done() {
-                return self.finish();
+            if self.healed.is_some() && self.is_at_rest() {
+                if self.all_know_the_chosen_slots() {
+                    return self.finish();
+                }
+                self.situations.record(Situation::LastChosenSlotIsUnknown);
             }
             if self.healed.is_some_and(|healed| self.now > healed.after(PROGRESS_WITHIN)) {
                 return Err(format!(
@@ -449,6 +455,9 @@ impl<'a> World<'a> {
                 self.trace(node, || format!("applies {slot} {value}"));
                 self.agreement.applied(node, slot, &value)?;
                 self.replication.applies(node, slot, &value)?;
+                if let Some(running) = self.running.get(&node) {
+                    self.situations.on_apply(&running.replica, slot, &value);
+                }
                 self.submit_task(node, StateMachineTask::Apply(slot, value))
             }
             Effect::Restore { next } => {
@@ -496,6 +505,7 @@ impl<'a> World<'a> {
         window::check(&envelope, next, self.plan.membership.alpha)?;
         self.leadership.sent(self.now, &envelope)?;
         self.record_lease_request(&envelope);
+        self.situations.on_send(&envelope, &self.leaders);
         if let Message::Local(LocalMessage::Propose { proposal, .. }) = &envelope.message {
             // The leader proposes a higher version of the service or the framework.
             self.replication.submitted(proposal);
