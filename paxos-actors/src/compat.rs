@@ -39,7 +39,7 @@ pub(crate) mod in_bootstrap {
 }
 
 pub(crate) mod in_gateway {
-    pub use crate::gateway::Source as Asker;
+    pub use crate::actors::gateway::Source as Asker;
 }
 
 pub(crate) mod in_log {

@@ -73,7 +73,6 @@
 mod actors;
 mod compat;
 mod config;
-pub mod gateway;
 mod graph;
 pub mod http;
 mod legacy;
@@ -81,6 +80,7 @@ pub mod log;
 mod node;
 mod runtime;
 
+pub use actors::gateway;
 pub use config::cluster_file;
 pub use node::bootstrap;
 pub use runtime::{clock, messages};

@@ -1,6 +1,7 @@
 //! The actors of a node. They know each other only through the router; `graph` connects them.
 
 pub(crate) mod apply;
+pub mod gateway;
 pub(crate) mod ingress;
 pub(crate) mod log;
 pub(crate) mod role;

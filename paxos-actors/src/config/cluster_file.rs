@@ -15,8 +15,8 @@ use thiserror::Error;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
+use crate::config::gateway_options::GatewayOptions;
 use crate::config::{old_keys, setting_ranges};
-use crate::gateway::GatewayOptions;
 use crate::log::{LogOptions, SnapshotOptions};
 
 /// The version of the cluster file format that this crate reads and writes.

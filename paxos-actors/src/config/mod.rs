@@ -2,6 +2,7 @@
 
 pub mod cluster_file;
 pub(crate) mod folders;
+pub(crate) mod gateway_options;
 mod node_sections;
 pub(crate) mod old_keys;
 mod setting_ranges;

@@ -7,7 +7,7 @@ use paxos_core::{
 
 use super::GraphConfig;
 use super::recovery::Run;
-use crate::gateway::GatewayOptions;
+use crate::config::gateway_options::GatewayOptions;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
     let options = AcceptorOptions {

@@ -18,7 +18,7 @@ use paxos_net::{Authority, Identity, IdentityRole};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
-use crate::gateway::GatewayOptions;
+use crate::config::gateway_options::GatewayOptions;
 use crate::legacy;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,

@@ -7,9 +7,9 @@ use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{Membership, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::Call;
 
-use crate::gateway::fair_queue::FairQueue;
-use crate::gateway::pending::Pending;
-use crate::router::LogCapacity;
+use crate::actors::gateway::fair_queue::FairQueue;
+use crate::actors::gateway::pending::Pending;
+use crate::runtime::router::LogCapacity;
 
 /// Checks an encoded command against a version of the service.
 pub type CommandCheck = fn(&[u8], u32) -> Result<(), Rejection>;

@@ -4,7 +4,6 @@
 
 mod command_queue;
 mod fair_queue;
-mod options;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -29,7 +28,7 @@ use paxos_net::protocol::{
 };
 use tokio::sync::oneshot;
 
-pub use options::GatewayOptions;
+pub use crate::config::gateway_options::GatewayOptions;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;

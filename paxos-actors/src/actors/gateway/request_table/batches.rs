@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use paxos_core::{Slot, Time};
 
-use crate::gateway::command_queue::CommandQueue;
-use crate::gateway::fair_queue::FairQueue;
-use crate::gateway::pending::{Pending, is_large};
+use crate::actors::gateway::command_queue::CommandQueue;
+use crate::actors::gateway::fair_queue::FairQueue;
+use crate::actors::gateway::pending::{Pending, is_large};
 
 /// The batches in flight.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use paxos_core::{NodeId, Time};
 use paxos_net::protocol::{Forwarded, Refused, Relay, Response};
 
-use crate::gateway::pending::Pending;
+use crate::actors::gateway::pending::Pending;
 
 /// A relay that the leader's gateway did not accept is retried after this time.
 const RELAY_RETRY_DELAY: Duration = Duration::from_millis(10);

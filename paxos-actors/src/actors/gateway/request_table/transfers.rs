@@ -3,7 +3,7 @@
 use paxos_core::{ElectionPhase, LeaderChange, LocalMessage, NodeId};
 use paxos_net::protocol::{Call, Refused, Response};
 
-use crate::gateway::pending::Pending;
+use crate::actors::gateway::pending::Pending;
 
 /// The transfers that this node has started. They wait for the next leader change.
 #[derive(Debug, Default)]

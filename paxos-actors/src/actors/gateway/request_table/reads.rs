@@ -7,7 +7,7 @@ use paxos_core::{NodeId, ReadLevel, Slot, Time};
 use paxos_net::protocol::{Call, ClientRequest, Forwarded, Relay};
 
 use super::relays::RELAY_TIMEOUT;
-use crate::gateway::pending::Pending;
+use crate::actors::gateway::pending::Pending;
 use crate::runtime::messages::QueryRequest;
 
 /// Timeout of a request for a read index at the leader's gateway.

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::gateway::command_queue::CommandQueue;
-use crate::gateway::pending::Pending;
+use crate::actors::gateway::command_queue::CommandQueue;
+use crate::actors::gateway::pending::Pending;
 
 /// One queue for the requests that need a slot, and one for all others.
 #[derive(Debug, Default)]

@@ -198,7 +198,7 @@ mod tests {
     use paxos_core::{NodeId, Operation, SessionId, Time};
     use paxos_net::protocol::Call;
 
-    use crate::gateway::pending::Source;
+    use crate::actors::gateway::pending::Source;
 
     /// A command of an identity over one of its connections.
     fn command(id: u64, identity: &str, connection: u64, size: usize) -> Pending {

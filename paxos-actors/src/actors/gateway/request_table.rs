@@ -28,8 +28,8 @@ use paxos_net::protocol::{
     Call, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response, Unavailable,
 };
 
-use super::options::GatewayOptions;
 use super::pending::{Connection, Pending, Source};
+use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::messages::{AppliedBatch, QueryRequest, WatchRequest};
 use crate::runtime::router::LogCapacity;
 use batches::Batches;

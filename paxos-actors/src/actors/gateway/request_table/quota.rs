@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use paxos_core::NodeId;
 
-use crate::gateway::pending::{Pending, Source};
+use crate::actors::gateway::pending::{Pending, Source};
 
 /// Counts each request from its admission to its response, wherever it waits.
 #[derive(Debug)]

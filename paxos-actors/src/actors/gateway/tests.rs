@@ -20,7 +20,7 @@ use super::request_table::{GatewayAction, RequestTable};
 use super::{CHANGES_MAX, GatewayOptions, Source, remember};
 use crate::runtime::messages::AppliedBatch;
 
-#[path = "../../../paxos-core/tests/support/sum.rs"]
+#[path = "../../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 
 use sum::Sum;
