@@ -43,6 +43,9 @@ use crate::runtime::router::{LogCapacity, SharedRouter};
 #[doc(hidden)]
 pub use crate::compat::in_gateway::*;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::gateway";
+
 /// How often the gateway looks for expired requests.
 const TICK: Duration = Duration::from_millis(10);
 
@@ -267,7 +270,7 @@ impl GatewayActor {
     /// Records a leader change. Returns false if it only reports that the same leader is ready.
     fn record_leader_change(&mut self, change: &LeaderChange) -> bool {
         let leader = change.leader.map(|ballot| ballot.node);
-        tracing::info!("leadership changed: {change}");
+        tracing::info!(target: LOG_TARGET, "leadership changed: {change}");
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
         self.router.load.count_leader_change(change);

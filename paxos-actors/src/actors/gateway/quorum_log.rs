@@ -6,6 +6,9 @@ use std::time::Duration;
 use paxos_core::{NodeId, Time};
 use paxos_net::protocol::{LinkReport, Unavailable};
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::gateway::quorum_log";
+
 /// A shorter loss is not logged: it ends by itself, as after a restart of a node.
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -33,11 +36,14 @@ impl QuorumLog {
         if reach.total == 0 || reach.reached >= reach.needed {
             if let (Some(lost_at), Some(_)) = (self.lost_at, self.pause) {
                 let seconds = now.since(lost_at).as_secs();
-                tracing::info!("this node reaches a quorum again, after {seconds} s");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    "this node reaches a quorum again, after {seconds} s"
+                );
             }
             *self = QuorumLog::default();
         } else if let Some(warning) = self.warning(now, reach, links) {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: LOG_TARGET, "{warning}");
         }
     }
 
