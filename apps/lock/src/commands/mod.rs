@@ -10,6 +10,7 @@ pub mod fence;
 pub mod list;
 pub mod lock_json;
 pub mod once;
+mod period_options;
 pub mod process_group;
 pub mod processes;
 pub mod program;

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::commands::acquire_options::LockOptions;
 use crate::commands::control_group::ControlGroup;
-use crate::commands::once::PeriodOptions;
+use crate::commands::period_options::PeriodOptions;
 use crate::commands::process_group::ProcessGroup;
 use crate::commands::program::{self, NOT_EXECUTABLE};
 use crate::commands::shared::{HELD, check_wait_ends, fault, not_acquired, show_holder_later};
