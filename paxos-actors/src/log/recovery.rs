@@ -95,7 +95,7 @@ fn first_segment(
         if let Some(first) = first {
             return Ok(first);
         }
-        if bytes.iter().any(|byte| *byte != 0) {
+        if !is_zero(&bytes) {
             written = *number;
         }
     }
@@ -234,7 +234,7 @@ impl Reader {
         let (end, trouble) = self.frames(bytes, report);
         // There is no early exit, so that the compiler can check many bytes at a time. The loop
         // runs over most of a segment.
-        let clean = bytes[end..].iter().fold(0, |any, byte| any | byte) == 0;
+        let clean = is_zero(&bytes[end..]);
         report.torn = !clean;
         let follows = if clean { None } else { self.scan(number, bytes, end) };
         // The very first frame was synced before the directory had an identity, so it cannot be
@@ -309,6 +309,11 @@ impl Reader {
         let mut found = None;
         let mut offset = from;
         while offset + HEADER < bytes.len() {
+            // A header is never zero, and most of a segment with a torn tail is.
+            if bytes[offset] == 0 && bytes[offset..].starts_with(&ZEROS) {
+                offset += ZEROS.len() - HEADER;
+                continue;
+            }
             match frame::parse(self.checksum, number, bytes, offset) {
                 Ok((header, body)) if self.group == 0 || plausible.contains(&header.group) => {
                     self.mark = self.mark.max(header.mark);
@@ -320,6 +325,13 @@ impl Reader {
         }
         found
     }
+}
+
+static ZEROS: [u8; 512] = [0; 512];
+
+/// A comparison of slices is also fast in a build without optimisation.
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk))
 }
 
 /// The slot of a record, if it has one.
