@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 /// The time limit for every wait in these tests.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval between two checks.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval between two checks grows from the first duration to the second. Most checks start a
+/// process, which takes processor time from the nodes that they wait for.
+const POLL_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(10), Duration::from_millis(150));
 
 /// Calls `check` until it returns a value, and returns that value.
 ///
@@ -20,6 +22,6 @@ pub fn until<T>(condition: &str, mut check: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         assert!(start.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {condition}");
-        thread::sleep(POLL_INTERVAL);
+        thread::sleep((start.elapsed() / 2).clamp(POLL_INTERVALS.0, POLL_INTERVALS.1));
     }
 }
