@@ -1,15 +1,12 @@
 //! Runs the fuzz targets without a fuzzer: on valid inputs, on damaged ones, and on those that have
 //! made a target fail.
 
-#[path = "../../fuzz/src/targets/mod.rs"]
-mod targets;
-
 use std::fs;
 use std::path::Path;
 
+use fuzz::targets::{TARGETS, seeds};
 use proptest::prelude::*;
 use proptest::sample::Index;
-use targets::{TARGETS, seeds};
 
 #[test]
 fn every_parser_accepts_valid_inputs() {

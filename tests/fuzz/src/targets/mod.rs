@@ -2,7 +2,7 @@
 //! files. They return whether a parser accepted the bytes. They panic if the parser panics, or if
 //! the stated property does not hold.
 //!
-//! `tests/fuzz/run` starts the fuzzer. A plain test includes this module and runs the seeds and the
+//! `tests/fuzz/run` starts the fuzzer. A plain test runs the seeds and the
 //! inputs in `tests/fuzz/corpus`.
 
 use std::fmt::Debug;
