@@ -4,4 +4,5 @@ pub mod in_memory;
 pub mod processes;
 pub mod seeds;
 
+/// The earlier path of that crate.
 pub use paxos_virtual as virtual_time;

@@ -10,6 +10,9 @@ use tracing::warn;
 
 use crate::log::SEGMENT_BYTES_MAX;
 
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::setting_ranges";
+
 const TERABYTE: u64 = 1 << 40;
 
 /// Section, name and range of each number.
@@ -58,7 +61,10 @@ pub fn clamp(file: &mut DeTable<'_>) {
         let Some(value) = section.get_mut(name).map(Spanned::get_mut) else { continue };
         if let Some(given) = number(value).filter(|given| *given > 0 && !range.contains(given)) {
             let nearest = if given < *range.start() { smallest } else { largest };
-            warn!("{name} = {given} in the cluster file is out of range: using {nearest}");
+            warn!(
+                target: LOG_TARGET,
+                "{name} = {given} in the cluster file is out of range: using {nearest}"
+            );
             *value = DeValue::parse(nearest).expect("a number is valid TOML").into_inner();
         }
     }

@@ -232,8 +232,6 @@ impl Reader {
             }
         }
         let (end, trouble) = self.frames(bytes, report);
-        // There is no early exit, so that the compiler can check many bytes at a time. The loop
-        // runs over most of a segment.
         let clean = is_zero(&bytes[end..]);
         report.torn = !clean;
         let follows = if clean { None } else { self.scan(number, bytes, end) };
