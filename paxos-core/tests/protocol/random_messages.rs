@@ -226,7 +226,14 @@ impl SingleNode {
 }
 
 fn cases() -> ProptestConfig {
-    ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() }
+    // The default generator would take most of the time.
+    let rng_algorithm = prop::test_runner::RngAlgorithm::XorShift;
+    ProptestConfig {
+        cases: 2000,
+        rng_algorithm,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 proptest! {

@@ -178,6 +178,10 @@ impl Cluster {
     /// If a node does not become ready.
     pub fn started_app_with_layout(app: &'static str, layout: RoleLayout) -> Cluster {
         let mut cluster = Cluster::create(app, layout, &["init"]);
+        // Each node fills its segments with zeros, and most tests write only a few kilobytes.
+        let segment =
+            ClusterFile::load(&cluster.file()).expect("the file is valid").log.segment_bytes;
+        cluster.edit(&format!("segment_bytes = {segment}"), "segment_bytes = 2097152");
         cluster.start_all();
         cluster.await_caught_up();
         cluster

@@ -118,7 +118,7 @@ fn each_checker_detects_a_canary() {
 }
 
 #[test]
-#[ignore = "many seeds: .ci/run 'long sweeps'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn plans_and_scenarios_of_canaries_pass_without_the_bugs() {
     let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
     for canary in all() {

@@ -10,6 +10,7 @@ use paxos_simulator::model::{BugSearch, Configuration, LeaseBug, Leases, NoBug, 
 const TINY: Configuration = Configuration::FLEXIBLE;
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn the_roles_keep_all_rules_in_all_small_histories() {
     let crashes = Configuration { crashes: true, unsynced: 1, ..TINY };
     let learners = Configuration { learners: true, ..TINY };
@@ -21,6 +22,7 @@ fn the_roles_keep_all_rules_in_all_small_histories() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn r2_each_slot_is_chosen_by_its_own_membership_in_all_small_histories() {
     for configuration in [Configuration::REPLACED, Configuration::JOINED, Configuration::RIVALS] {
         let verdict = check(configuration, Arc::new(NoBug), &Rule::ALL, 1);
@@ -30,6 +32,7 @@ fn r2_each_slot_is_chosen_by_its_own_membership_in_all_small_histories() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn c12_reads_are_linearizable_during_membership_changes_in_all_small_histories() {
     let verdict = check(Configuration::READS, Arc::new(NoBug), &Rule::ALL, 2);
     assert!(verdict.passed(), "{verdict:#?}");

@@ -319,7 +319,7 @@ fn a_failed_run_has_a_reproducible_trace() {
 
 /// Followers of a chat get every message exactly once and in order, under the same faults as above.
 #[test]
-#[ignore = "many seeds: .ci/run 'long sweeps'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn d15_simulated_followers_get_every_message_once() {
     let (mut heard, mut moved, mut lagged) = (0, 0, 0);
     for seed in 0..CHATS {
@@ -336,7 +336,7 @@ fn d15_simulated_followers_get_every_message_once() {
 /// Under the same faults as above, a lock has one holder at a time, both by replicated time and by
 /// the clocks of the holders. Its tokens rise, and the queue is served in order.
 #[test]
-#[ignore = "many seeds: .ci/run 'long sweeps'"]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn f2_simulated_locks_have_one_holder_at_a_time() {
     let mut locks = LockCounts::default();
     for seed in 0..LOCKS {

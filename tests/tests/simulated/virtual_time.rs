@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 const SEEDS: std::ops::Range<u64> = 0..12;
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn seeds_pass_all_checks_and_are_reproducible() {
     let mut faults = BTreeMap::<String, u64>::new();
     let (mut stale, mut lease_reads) = (0, 0);
@@ -53,6 +54,7 @@ fn seeds_pass_all_checks_and_are_reproducible() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_slower_machine_prints_the_same_trace() {
     for (seed, codec) in [(5, "codec: Json"), (7, "codec: Binary")] {
         let run_on = |machine: Machine| {

@@ -202,6 +202,7 @@ fn proc2_the_leader_stays_if_all_nodes_were_paused_together() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn proc6_a_leader_is_elected_soon_after_many_restarts() {
     for rule in rules() {
         for (seed, together) in [(1, true), (2, true), (3, false), (4, false)] {
