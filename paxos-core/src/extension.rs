@@ -3,9 +3,13 @@
 //! [`Message`](crate::Message) and [`Value`](crate::Value) are frozen. These enums grow instead. A
 //! new variant goes to the end and names its version in `since`. A released variant never changes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::announcement::Announcement;
+use crate::divergence::Digests;
 use crate::migrated::MigratedBatch;
 use crate::version::{FrameworkVersion, VersionEnvelope};
 
@@ -27,13 +31,19 @@ pub enum ExtendedMessage {
         /// The version that the cluster requires of its members, as far as the sender knows.
         required: FrameworkVersion,
     },
+    /// The time since 1970 by the clock of the sender. It is sent every second.
+    Date(Duration),
+    /// What the replica of the sender has computed. It is sent every second.
+    Digests(Digests),
 }
 
 impl ExtendedMessage {
     /// The first version that has this message.
     pub fn since(&self) -> FrameworkVersion {
         match self {
-            Self::AskVersions { .. } | Self::Versions { .. } => FrameworkVersion::V2,
+            Self::AskVersions { .. } | Self::Versions { .. } | Self::Date(_) | Self::Digests(_) => {
+                FrameworkVersion::V2
+            }
         }
     }
 }
@@ -48,6 +58,9 @@ pub enum ExtendedEntry {
     Upgrade(FrameworkVersion),
     /// A batch from a log of release 24bdc03. Only a migration creates this entry.
     Migrated(MigratedBatch),
+    /// The date and the types for the next commands. A leader proposes it only if the cluster
+    /// requires [`FrameworkVersion::V2`], so it also switches the log to that version.
+    Announce(Announcement),
 }
 
 impl ExtendedEntry {
@@ -55,7 +68,7 @@ impl ExtendedEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
-            Self::Migrated(_) => FrameworkVersion::V2,
+            Self::Migrated(_) | Self::Announce(_) => FrameworkVersion::V2,
         }
     }
 

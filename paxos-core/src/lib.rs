@@ -93,9 +93,13 @@
 //! `ids`, `value`, `message`, `effect`, `quorums`, `roles/acceptor`, `roles/proposer`,
 //! `roles/learner`. Paragraphs that begin with "Invariant:" state the rules that safety depends on.
 
+mod announcement;
+mod announcer;
 mod compat;
+mod divergence;
 pub mod duration;
 pub mod effect;
+pub mod encoding;
 mod extension;
 pub mod ids;
 pub mod local;
@@ -116,10 +120,14 @@ mod upgrader;
 pub mod value;
 mod version;
 
+pub use announcement::{Announcement, ServiceTypes};
+pub use announcer::Announcer;
+pub use divergence::{Digests, DivergedPart, Divergence, DivergenceCheck, LogDigest, StateDigest};
 pub use duration::{format_duration, parse_duration};
 pub use effect::{
     Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist, Refusal, Role,
 };
+pub use encoding::{Encoding, EncodingError};
 pub use extension::{ExtendedEntry, ExtendedMessage};
 pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
 pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
@@ -145,7 +153,7 @@ pub use service::batch::Undecodable;
 pub use service::event_buffer::{EventBuffer, EventBufferOptions, Page};
 pub use service::events::{Event, Position, TopicFilter};
 pub use service::rejection::Rejection;
-pub use service::replica::{Applied, Outcome, Replica};
+pub use service::replica::{AcceptedEncodings, Applied, Outcome, Replica};
 pub use service::snapshot_schedule::SnapshotSchedule;
 pub use service::state_machine::{Context, RestoreError, StateMachine};
 pub use status::Status;

@@ -42,7 +42,7 @@ pub struct Status {
     /// From the roles: the number of invalid messages dropped.
     pub dropped: u64,
     /// From the roles: the number of contradictions found, which need an operator. One ballot
-    /// proposed two values for a slot, a peer knows another chosen value, or the snapshots of two
-    /// nodes differ. The driver adds 1 while the service cannot decode its own snapshots.
+    /// proposed two values for a slot, or a peer knows another chosen value. The driver adds its
+    /// own: replicas that differ, an unreadable snapshot, a blocked state machine.
     pub alarms: u64,
 }

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::encoding::compact;
 use crate::ids::{IdempotencyKey, Origin, SessionId, Slot};
 use crate::payload::{self, Payload};
 
@@ -143,11 +144,14 @@ pub(crate) enum Decoded<'a, C> {
     Open,
     Run { session: SessionId, sequence: u64, bytes: &'a [u8], command: C },
     Close { session: SessionId },
-    RunOnce { key: IdempotencyKey, command: C },
+    RunOnce { key: IdempotencyKey, bytes: &'a [u8], command: C },
 }
 
-impl<'a, C: DeserializeOwned> Decoded<'a, C> {
-    pub(crate) fn of(operation: Operation<&'a [u8]>) -> Option<Self> {
+impl<'a, C> Decoded<'a, C> {
+    pub(crate) fn of(
+        operation: Operation<&'a [u8]>,
+        decode: impl Fn(&[u8]) -> Option<C>,
+    ) -> Option<Self> {
         Some(match operation {
             Operation::Open => Decoded::Open,
             Operation::Close { session } => Decoded::Close { session },
@@ -156,18 +160,15 @@ impl<'a, C: DeserializeOwned> Decoded<'a, C> {
                 Decoded::Run { session, sequence, bytes, command }
             }
             Operation::RunOnce { key, command } => {
-                Decoded::RunOnce { key, command: decode(command)? }
+                Decoded::RunOnce { key, bytes: command, command: decode(command)? }
             }
         })
     }
 }
 
-/// Encodes plain data, such as a command or a whole state, into a vector of exactly the right
-/// capacity. A vector that grows is slower, and needs up to three times as much memory.
+/// Encodes data of the framework. Values of a service can fail to encode.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
-    size.and_then(|size| postcard::to_extend(value, Vec::with_capacity(size)))
-        .expect("plain data always encodes")
+    compact::encode_checked(value).expect("plain data always encodes")
 }
 
 /// Decodes a command or a query; `None` if the bytes are not valid or if some are left over. These

@@ -8,6 +8,6 @@ pub mod keyed_replies;
 pub mod rejection;
 pub mod replica;
 pub mod sessions;
-mod skipped_fields;
 pub mod snapshot_schedule;
 pub mod state_machine;
+pub mod values;

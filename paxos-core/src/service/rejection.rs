@@ -69,6 +69,10 @@ pub enum Rejection {
     /// The membership change is invalid.
     #[error(transparent)]
     MembershipChange(ChangeError),
+    /// The node cannot use the command or query, for this reason. Programs of release 056cc99
+    /// receive [`Rejection::NotACommand`] instead.
+    #[error("the node cannot decode this request: {0}")]
+    Unreadable(String),
 }
 
 impl Rejection {
@@ -79,6 +83,7 @@ impl Rejection {
         match self {
             Rejection::SessionExpired { .. }
             | Rejection::NotACommand
+            | Rejection::Unreadable(_)
             | Rejection::TooNew { .. }
             | Rejection::MembershipChange(_) => true,
             Rejection::BadSequence { expected, found, .. } => found < expected,

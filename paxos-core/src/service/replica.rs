@@ -1,28 +1,39 @@
 //! Applies chosen values to the client sessions and the state machine.
 
+mod clock;
 mod migrated;
+mod persistence;
 mod snapshot;
+mod types;
 mod verification;
 
 pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
+pub use types::AcceptedEncodings;
 
-use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
 
-use self::snapshot::Snapshot;
+use self::snapshot::ReplicaExtension;
+use crate::announcement::Announcement;
+use crate::divergence::LogDigest;
+use crate::encoding::Encoding;
+use crate::encoding::survey::ContentHash;
 use crate::extension::ExtendedEntry;
 use crate::ids::{Ballot, IdempotencyKey, Origin, SessionId, Slot, Time};
 use crate::local::{LocalMessage, Restored};
 use crate::membership::{Configurations, Reconfigure};
 use crate::payload;
-use crate::service::batch::{Commands, Decoded, Undecodable, decode, encode};
+use crate::service::batch::{Commands, Decoded, Undecodable, encode};
 use crate::service::events::Event;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
-use crate::service::state_machine::{Context, RestoreError, StateMachine};
+use crate::service::snapshot_schedule::bytes_of;
+use crate::service::state_machine::{Context, StateMachine};
+use crate::service::values::{decode_request, encode_result};
 use crate::value::{Batch, Value};
 use crate::version::FrameworkVersion;
 
@@ -38,15 +49,27 @@ pub struct Replica<S> {
     framework: FrameworkVersion,
     /// The first slot that is not applied.
     next: Slot,
-    time: Time,
+    /// The highest stamp of a batch.
+    stamp: Time,
     /// The leader that stamped the last batch.
     leader: Ballot,
+    extension: ReplicaExtension,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
+    /// Why this program would misread a compact command, if it would.
+    misreads: Option<String>,
+    /// The sum of the hashes of all replies that this instance has computed.
+    replies: ContentHash,
+    /// See [`Replica::replayed`].
+    replayed: Vec<usize>,
 }
 
 /// The maximum number of [`StateMachine::on_timer`] calls for one batch. The next batch continues.
 const TIMER_CALLS_MAX: usize = 1024;
+
+/// While the service has a timer, the leader stamps the log at least this often. A new leader
+/// continues from the last stamp, so this limits the time that a change of leader loses.
+const TICK: Duration = Duration::from_secs(1);
 
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -84,9 +107,13 @@ impl<S: StateMachine> Replica<S> {
             configurations: genesis,
             framework: FrameworkVersion::V1,
             next: Slot::FIRST,
-            time: Time(0),
+            stamp: Time(0),
             leader: Ballot::ZERO,
+            extension: ReplicaExtension::default(),
             reported_deadline: None,
+            misreads: None,
+            replies: ContentHash::default(),
+            replayed: Vec::new(),
         }
     }
 
@@ -100,20 +127,54 @@ impl<S: StateMachine> Replica<S> {
         self.framework
     }
 
-    /// Replicated time: the latest timestamp of an applied batch.
+    /// Replicated time. It advances with the stamps of the applied batches.
     pub fn time(&self) -> Time {
-        self.time
+        self.extension.offsets.time(self.stamp)
+    }
+
+    /// The date of the last batch: see [`Context::date`].
+    pub fn date(&self) -> Option<Duration> {
+        self.extension.offsets.date()
+    }
+
+    /// The running hashes of the values and the replies.
+    pub fn log_digest(&self) -> LogDigest {
+        LogDigest { next: self.next, values: self.extension.values, replies: self.replies }
+    }
+
+    /// The size of all values since the cluster has switched to [`FrameworkVersion::V2`]; `None`
+    /// before that.
+    pub fn log_bytes(&self) -> Option<u64> {
+        self.is_extended().then_some(self.extension.log_bytes)
+    }
+
+    /// The indexes of the outcomes of the last slot that are stored replies to an idempotency key.
+    pub fn replayed(&self) -> &[usize] {
+        &self.replayed
     }
 
     /// The message that reports the next deadline to the proposer of this node. `None` if the
     /// deadline has not changed since the last report and has not passed. A driver calls this each
     /// time that it has applied slots.
     pub fn report_deadline(&mut self) -> Option<LocalMessage> {
-        let (next, at) = (self.next, self.next_deadline());
-        let passed = at.is_some_and(|at| at <= self.time);
+        self.report(self.next_deadline())
+    }
+
+    /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch in
+    /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
+    pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
+        // With whole seconds, the report changes once per second and not with every batch.
+        let (now, tick) = (self.time().0, TICK.as_micros() as u64);
+        let tick = self.machine.next_deadline().map(|_| Time(now - now % tick).after(TICK));
+        self.report(self.next_deadline().into_iter().chain(tick).min())
+    }
+
+    fn report(&mut self, deadline: Option<Time>) -> Option<LocalMessage> {
+        let at = deadline.map(|deadline| self.extension.offsets.stamp(deadline));
+        let passed = at.is_some_and(|at| at <= self.stamp);
         let is_new = passed || self.reported_deadline != Some(at);
         self.reported_deadline = Some(at);
-        is_new.then_some(LocalMessage::ServiceDeadline { next, at })
+        is_new.then_some(LocalMessage::ServiceDeadline { next: self.next, at })
     }
 
     /// The earliest replicated time at which an unused session expires or the state machine has a
@@ -141,7 +202,7 @@ impl<S: StateMachine> Replica<S> {
     /// The position from which a learner continues after this state.
     pub fn restored(&self) -> Restored {
         let configurations = self.configurations.clone();
-        Restored { next: self.next, clock: self.time, configurations }
+        Restored { next: self.next, clock: self.stamp, configurations }
     }
 
     /// Checks that the bytes are a command that every replica can apply while the cluster runs this
@@ -149,11 +210,15 @@ impl<S: StateMachine> Replica<S> {
     /// command that it cannot decode.
     ///
     /// # Errors
-    /// [`Rejection::NotACommand`] or [`Rejection::TooNew`].
+    /// [`Rejection::NotACommand`], [`Rejection::Unreadable`] or [`Rejection::TooNew`].
     pub fn check_command(bytes: &[u8], version: u32) -> Result<(), Rejection> {
-        let command = decode::<S::Command>(bytes).ok_or(Rejection::NotACommand)?;
+        let command = decode_request::<S, S::Command>(bytes)?;
         let needs = S::introduced_in(&command);
         if needs > version { Err(Rejection::TooNew { needs, runs: version }) } else { Ok(()) }
+    }
+
+    fn is_extended(&self) -> bool {
+        self.framework >= FrameworkVersion::V2
     }
 
     fn version_in(&self, slot: Slot) -> u32 {
@@ -174,6 +239,7 @@ impl<S: StateMachine> Replica<S> {
         if !self.can_apply(slot, value) {
             return Err(Undecodable { slot });
         }
+        self.replayed.clear();
         let applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
@@ -183,6 +249,10 @@ impl<S: StateMachine> Replica<S> {
             },
         };
         self.next = slot.next();
+        if self.is_extended() {
+            self.extension.values = hash_after(self.extension.values, value);
+            self.extension.log_bytes = self.extension.log_bytes.saturating_add(bytes_of(value));
+        }
         Ok(applied)
     }
 
@@ -207,6 +277,16 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<Applied, Undecodable> {
         match entry {
             ExtendedEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
+            ExtendedEntry::Announce(Announcement { date, types }) => {
+                self.framework = self.framework.max(FrameworkVersion::V2);
+                if let Some(types) = types.filter(|_| !self.extension.offsets.is_late(batch)) {
+                    self.adopt_types(types);
+                }
+                let mut events = Vec::new();
+                self.advance_clock(batch, Some(date));
+                self.run_timers(self.context(slot, "", &mut events), batch);
+                Ok(Applied { events, ..Applied::default() })
+            }
             ExtendedEntry::Upgrade(version) => {
                 let mut events = Vec::new();
                 self.advance_time(self.context(slot, "", &mut events), batch);
@@ -227,7 +307,7 @@ impl<S: StateMachine> Replica<S> {
         let Commands { origin, identities, entries } =
             Commands::decode(&batch.bytes).ok_or(undecodable)?;
         let decoded = entries.into_iter().map(|entry| {
-            let operation = Decoded::<'_, S::Command>::of(entry.operation)?;
+            let operation = Decoded::of(entry.operation, |bytes| self.decode_command(bytes))?;
             Some((entry.identity, operation))
         });
         let operations = decoded.collect::<Option<Vec<_>>>().ok_or(undecodable)?;
@@ -248,8 +328,11 @@ impl<S: StateMachine> Replica<S> {
         identity: &'a str,
         events: &'a mut Vec<Event>,
     ) -> Context<'a> {
-        let mut context = Context::new(slot, self.time, SessionId(0), identity, events);
+        let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
         context.version = self.version_in(slot);
+        context.encoding = self.encoding_in(context.version);
+        context.date = self.date();
+        context.first_number = self.extension.first_number.max(1);
         context
     }
 
@@ -261,20 +344,33 @@ impl<S: StateMachine> Replica<S> {
     /// one leader advances the time. A late batch of an earlier leader therefore counts as two
     /// changes: the clock of that leader may be ahead by the time that the cluster had no leader.
     fn advance_time(&mut self, mut context: Context<'_>, batch: &Batch) {
-        self.time = self.time.max(batch.stamp);
-        context.time = self.time;
+        self.advance_clock(batch, None);
+        context.time = self.time();
+        context.date = self.date();
+        self.run_timers(context, batch);
+    }
+
+    fn advance_clock(&mut self, batch: &Batch, date: Option<Duration>) {
+        if self.is_extended() {
+            self.extension.offsets.on_batch(self.stamp, batch, date);
+        }
+        self.stamp = self.stamp.max(batch.stamp);
+    }
+
+    fn run_timers(&mut self, mut context: Context<'_>, batch: &Batch) {
+        let now = self.time();
         if batch.by != self.leader {
             self.leader = batch.by;
             self.machine.on_leader_change(&mut context);
         }
-        self.keyed_replies.expire(self.time);
+        self.keyed_replies.expire(now);
         let idle = self.configurations.at(context.slot).sessions.idle;
-        for session in self.sessions.expire(self.time, idle) {
+        for session in self.sessions.expire(now, idle) {
             self.machine.on_session_end(&mut context, session);
         }
         for _ in 0..TIMER_CALLS_MAX {
             let due = self.machine.next_deadline();
-            if due.is_none_or(|due| due > self.time) {
+            if due.is_none_or(|due| due > now) {
                 break;
             }
             self.machine.on_timer(&mut context);
@@ -319,8 +415,8 @@ impl<S: StateMachine> Replica<S> {
                 context.session = session;
                 self.run(context, sequence, bytes, command).map(Outcome::Replied)
             }
-            Decoded::RunOnce { key, command } => {
-                self.run_once(context, &key, command).map(Outcome::Replied)
+            Decoded::RunOnce { key, bytes, command } => {
+                self.run_once(context, &key, bytes, command).map(Outcome::Replied)
             }
         };
         done.unwrap_or_else(Outcome::Rejected)
@@ -337,7 +433,7 @@ impl<S: StateMachine> Replica<S> {
         match self.sessions.admit(context.time, session, context.identity, sequence, bytes)? {
             Admission::Repeat(reply) => Ok(reply),
             Admission::Run { key } => {
-                let reply = encode(&self.machine.apply(context, command));
+                let reply = self.execute(context, Encoding::of(bytes), command);
                 self.sessions.keep(key, sequence, bytes, &reply);
                 Ok(reply.into())
             }
@@ -348,140 +444,62 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         context: &mut Context<'_>,
         key: &IdempotencyKey,
+        bytes: &[u8],
         command: S::Command,
     ) -> Result<Bytes, Rejection> {
         if let Some(reply) = self.keyed_replies.find(context.identity, key)? {
+            self.replayed.push(context.index as usize);
             return Ok(reply);
         }
         let session = self.sessions.next_id();
         context.session = session;
-        let reply = Bytes::from(encode(&self.machine.apply(context, command)));
+        let reply = Bytes::from(self.execute(context, Encoding::of(bytes), command));
         context.session = SessionId(0);
         self.machine.on_session_end(context, session);
         self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
         Ok(reply)
     }
 
+    /// Runs a command that had this encoding, and returns the encoded reply.
+    fn execute(
+        &mut self,
+        context: &mut Context<'_>,
+        encoding: Encoding,
+        command: S::Command,
+    ) -> Vec<u8> {
+        let place = ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index));
+        let (reply, hash) = encode_result::<S, _>(&self.machine.apply(context, command), encoding);
+        self.replies = self.replies.plus(hash.then(place));
+        reply
+    }
+
     /// Answers an encoded query.
     ///
     /// # Errors
-    /// [`Rejection::NotACommand`] if the bytes are not a valid query.
+    /// [`Rejection::NotACommand`] or [`Rejection::Unreadable`] if the bytes are not a valid query.
     pub fn query(&self, bytes: &[u8]) -> Result<Bytes, Rejection> {
-        let query = decode(bytes).ok_or(Rejection::NotACommand)?;
-        Ok(encode(&self.machine.query(query)).into())
+        self.query_at(self.time(), bytes)
     }
 
-    /// Encodes the whole replicated state. Equal states give equal bytes.
-    pub fn snapshot(&self) -> Bytes {
-        self.encode_with(&self.encoded_machine())
-    }
-
-    /// Like [`Replica::snapshot`], but frees the state before it copies the encoded one.
-    pub fn into_snapshot(mut self) -> Bytes {
-        let machine = self.encoded_machine();
-        self.machine = S::default();
-        self.encode_with(&machine)
-    }
-
-    fn encoded_machine(&self) -> Vec<u8> {
-        self.machine.snapshot(self.version_in(self.next))
-    }
-
-    fn encode_with(&self, machine: &[u8]) -> Bytes {
-        let snapshot = Snapshot {
-            next: self.next,
-            time: self.time,
-            leader: self.leader,
-            sessions: Cow::Borrowed(&self.sessions),
-            keyed_replies: Cow::Borrowed(&self.keyed_replies),
-            configurations: self.configurations.clone(),
-            machine,
-        };
-        snapshot.encode(self.framework)
-    }
-
-    /// Makes the next snapshot: applies `values` to the previous one, or to an empty state without
-    /// one. Skips values that it contains already. Also returns the first slot after the snapshot.
+    /// Like [`Replica::query`], with an estimate of the time for [`StateMachine::query_at`].
     ///
     /// # Errors
-    /// [`RestoreError`] if the previous snapshot is invalid, if slots between it and the values are
-    /// missing, or if a value cannot be decoded.
-    pub fn next_snapshot(
-        previous: Option<Vec<u8>>,
-        genesis: Configurations,
-        values: &[(Slot, Value)],
-        apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
-    ) -> Result<(Slot, Bytes), RestoreError> {
-        let mut replica = Self::from_snapshot(previous.as_deref(), genesis)?;
-        drop(previous);
-        replica.apply_missing_with(values, apply)?;
-        Ok((replica.next, replica.into_snapshot()))
+    /// As for [`Replica::query`].
+    pub fn query_at(&self, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        // No other program reads a query, so the version of the cluster does not matter.
+        self.accepted_encodings().check(bytes, u32::MAX)?;
+        let answer = self.machine.query_at(now, decode_request::<S, _>(bytes)?);
+        Ok(encode_result::<S, _>(&answer, Encoding::of(bytes)).0.into())
     }
+}
 
-    /// Applies those of the values that are not applied yet.
-    ///
-    /// # Errors
-    /// [`RestoreError`] if slots before the values are missing, or if a value cannot be decoded.
-    pub fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError> {
-        self.apply_missing_with(values, Self::apply)
-    }
-
-    fn apply_missing_with(
-        &mut self,
-        values: &[(Slot, Value)],
-        mut apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
-    ) -> Result<(), RestoreError> {
-        for (slot, value) in values {
-            if *slot > self.next {
-                let next = self.next;
-                return Err(RestoreError(format!("it ends before slot {next}, not before {slot}")));
-            }
-            if *slot == self.next {
-                apply(self, *slot, value).map_err(|error| RestoreError(error.to_string()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// A replica with the state of a snapshot; without one, a replica that has applied nothing.
-    ///
-    /// # Errors
-    /// [`RestoreError`] if the bytes are not a valid snapshot.
-    pub fn from_snapshot(
-        snapshot: Option<&[u8]>,
-        genesis: Configurations,
-    ) -> Result<Self, RestoreError> {
-        snapshot.map_or_else(|| Ok(Self::new(genesis)), Self::restore)
-    }
-
-    /// A replica with the state of a snapshot.
-    ///
-    /// # Errors
-    /// [`RestoreError`] if the bytes are not a valid snapshot.
-    pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let (framework, snapshot) = Snapshot::decode(bytes)?;
-        let membership = snapshot.configurations.at(snapshot.next);
-        if !membership.runs(S::NAME) || membership.service_version > S::VERSION {
-            let (service, version) = (&membership.service, membership.service_version);
-            return Err(RestoreError(format!(
-                "it belongs to version {version} of the service {service}, and this program is \
-                 version {} of {}",
-                S::VERSION,
-                S::NAME
-            )));
-        }
-        Ok(Replica {
-            machine: S::restore(snapshot.machine, membership.service_version)?,
-            sessions: snapshot.sessions.into_owned(),
-            keyed_replies: snapshot.keyed_replies.into_owned(),
-            configurations: snapshot.configurations,
-            framework,
-            next: snapshot.next,
-            time: snapshot.time,
-            leader: snapshot.leader,
-            reported_deadline: None,
-        })
-    }
+/// Adds a value to a running hash.
+fn hash_after(hash: u64, value: &Value) -> u64 {
+    let (content, stamp) = match value {
+        Value::Commands(batch) => (XxHash3_64::oneshot(&batch.bytes), batch.stamp.0),
+        Value::Noop | Value::Reconfigure(_) => (XxHash3_64::oneshot(&encode(value)), 0),
+    };
+    XxHash3_64::oneshot([hash, content, stamp].map(u64::to_le_bytes).as_flattened())
 }
 
 #[cfg(test)]

@@ -176,6 +176,11 @@ impl Sessions {
         SessionId(self.opened)
     }
 
+    /// New sessions get ids from this number on.
+    pub(crate) fn skip_to(&mut self, first_id: u64) {
+        self.opened = self.opened.max(first_id.saturating_sub(1));
+    }
+
     /// Adds a session as the last used one.
     fn insert(&mut self, stored: Stored<'_>) {
         let Stored { id, identity, used_at, sequence, hash, reply } = stored;

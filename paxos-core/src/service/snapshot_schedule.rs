@@ -11,6 +11,11 @@ use crate::value::Value;
 /// Counted for each slot in addition to the size of its value, in bytes.
 const SLOT_BYTES: u64 = 16;
 
+/// The bytes that a value counts towards the next snapshot.
+pub(crate) fn bytes_of(value: &Value) -> u64 {
+    value.size() as u64 + SLOT_BYTES
+}
+
 /// The applied values that no snapshot contains yet, and when to make the next snapshot.
 #[derive(Debug)]
 pub struct SnapshotSchedule {
@@ -26,6 +31,10 @@ pub struct SnapshotSchedule {
     /// The values of a snapshot that could not be stored because the disk was full.
     postponed: Option<Vec<(Slot, Value)>>,
     wanted: bool,
+    /// Whether the log determines the slots of regular snapshots: see [`SnapshotSchedule::align`].
+    is_aligned: bool,
+    /// The number of `values` up to the last such slot; 0 if there is none.
+    regular: usize,
 }
 
 impl SnapshotSchedule {
@@ -41,6 +50,8 @@ impl SnapshotSchedule {
             making_bytes: 0,
             postponed: None,
             wanted: false,
+            is_aligned: false,
+            regular: 0,
         }
     }
 
@@ -48,9 +59,24 @@ impl SnapshotSchedule {
     /// at the last slot before a new membership takes effect: the old members are needed until the
     /// new ones have a snapshot of every slot before it.
     pub fn add(&mut self, slot: Slot, value: &Value, configurations: &Configurations) {
-        self.bytes += value.size() as u64 + SLOT_BYTES;
+        self.bytes += bytes_of(value);
         self.values.push((slot, value.clone()));
         self.wanted |= configurations.newest().0 == slot.next();
+    }
+
+    /// Lets the log determine the slots of regular snapshots, so that replicas can compare them.
+    /// Call it after [`add`](Self::add), with [`Replica::log_bytes`](crate::Replica::log_bytes).
+    ///
+    /// A snapshot is then due when the log passes a multiple of the interval. The interval is
+    /// `every_bytes`, doubled as often as it fits into the newest snapshot. So nodes with different
+    /// intervals still share slots, and neither a backup nor a restart shifts them.
+    pub fn align(&mut self, log_bytes: Option<u64>) {
+        let (Some(after), Some((_, value))) = (log_bytes, self.values.last()) else { return };
+        self.is_aligned = true;
+        let interval = self.every_bytes << (self.newest_bytes / self.every_bytes).max(1).ilog2();
+        if after / interval > after.saturating_sub(bytes_of(value)) / interval {
+            self.regular = self.values.len();
+        }
     }
 
     /// Requests a snapshot of all values so far, unless there are no new ones.
@@ -60,14 +86,20 @@ impl SnapshotSchedule {
 
     /// The values for the next snapshot, if one is due and none is being made.
     pub fn due(&mut self) -> Option<Vec<(Slot, Value)>> {
-        let due = self.wanted || self.bytes >= self.every_bytes.max(self.newest_bytes);
-        if self.making || !due {
+        let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);
+        if self.making || !(self.wanted || is_full || self.regular > 0) {
             return None;
         }
+        let later = match std::mem::take(&mut self.regular) {
+            0 => Vec::new(),
+            count => self.values.split_off(count),
+        };
         self.making = true;
-        self.wanted = false;
-        self.making_bytes = std::mem::take(&mut self.bytes);
-        Some(std::mem::take(&mut self.values))
+        self.wanted &= !later.is_empty();
+        self.making_bytes =
+            self.bytes - later.iter().map(|(_, value)| bytes_of(value)).sum::<u64>();
+        self.bytes -= self.making_bytes;
+        Some(std::mem::replace(&mut self.values, later))
     }
 
     /// Keeps the values of a snapshot that could not be stored because the disk was full. No other
@@ -101,6 +133,7 @@ impl SnapshotSchedule {
     /// Removes all values: the replica has loaded a snapshot, which contains them.
     pub fn restored(&mut self) {
         self.values.clear();
+        self.regular = 0;
         self.bytes = 0;
         self.wanted = false;
         if self.postponed.take().is_some() {

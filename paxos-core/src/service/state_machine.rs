@@ -1,21 +1,23 @@
 //! The trait that a replicated service implements.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use crate::encoding::{Encoding, compact, marks};
 use crate::ids::SessionId;
 use crate::ids::{Slot, Time};
 use crate::migrated::StoredPart;
-use crate::service::batch::encode;
 use crate::service::events::{Event, Position};
 
 /// A replicated service: a deterministic state machine.
 ///
 /// Every node calls it with the same commands in the same order. Its results must depend on the
 /// state, the context and the command only: no clock, no randomness, no iteration over a `HashMap`.
-/// It must not panic: a command that panics stops every replica.
+/// `apply` must not panic: that stops every replica. A panic of `query` is an error for its caller.
 ///
 /// A node calls its state machine from one dedicated thread. A slow call delays neither consensus
 /// nor the network, but the node answers no other command or query until it returns, and a slow
@@ -110,6 +112,11 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// versions do; see [*Changing a service*](#changing-a-service).
     const VERSION: u32 = 1;
 
+    /// How the state, commands, replies, queries, answers and events are encoded. Prefer
+    /// [`Encoding::SelfDescribing`], which supports every form of serde. An existing cluster
+    /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
+    const ENCODING: Encoding = Encoding::Compact;
+
     /// Changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
     /// The reply to a command. The session stores it until its next command.
@@ -130,6 +137,24 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 
     /// Answers a query.
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Answers a query that shows a time, such as the rest of a lease. `now` is the replicated time
+    /// of the last batch, plus the time that has passed since on this node. It is an estimate for
+    /// display: only `apply` may decide by time. Default: calls [`query`](Self::query).
+    fn query_at(&self, now: Time, query: Self::Query) -> Self::Answer {
+        let _ = now;
+        self.query(query)
+    }
+
+    /// Called once when a new cluster is created from a backup, before any node runs.
+    ///
+    /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
+    /// counter to `first_number`, so that no number is used twice. It is the time of the restore in
+    /// microseconds since 1970, so it also rises with each restore of the same backup, and stays
+    /// below 2^53. Default: does nothing.
+    fn on_restore(&mut self, first_number: u64) {
+        let _ = first_number;
+    }
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.
     #[allow(deprecated, reason = "a service may implement the old hook")]
@@ -196,11 +221,16 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         Some(bytes.to_vec())
     }
 
-    /// Encodes the whole state in the form of this version of the service. Equal states must give
-    /// equal bytes, also in programs of different versions.
+    /// Encodes the whole state in the form of this version of the service. If a service
+    /// implements this, equal states must give equal bytes, also in programs of different versions.
     fn snapshot(&self, version: u32) -> Vec<u8> {
         let _ = version;
-        encode(self)
+        let encoded = if const { Self::ENCODING.is_compact() } {
+            compact::encode(self, compact::STATE_DEPTH_MAX)
+        } else {
+            Self::ENCODING.encode(self)
+        };
+        encoded.unwrap_or_else(marks::failure)
     }
 
     /// Decodes a state from a snapshot in the form of this version of the service.
@@ -209,7 +239,12 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// [`RestoreError`] if the bytes are not a snapshot of this state machine.
     fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
         let _ = version;
-        postcard::from_bytes(snapshot).map_err(|error| RestoreError(error.to_string()))
+        let decoded = if const { Self::ENCODING.is_compact() } {
+            compact::decode_all(snapshot, usize::MAX)
+        } else {
+            Encoding::decode(snapshot)
+        };
+        decoded.map_err(|error| RestoreError(error.to_string()))
     }
 }
 
@@ -230,6 +265,9 @@ pub struct Context<'a> {
     pub identity: &'a str,
     events: &'a mut Vec<Event>,
     pub(crate) migrated: bool,
+    pub(crate) encoding: Encoding,
+    pub(crate) date: Option<Duration>,
+    pub(crate) first_number: u64,
 }
 
 impl<'a> Context<'a> {
@@ -242,7 +280,47 @@ impl<'a> Context<'a> {
         identity: &'a str,
         events: &'a mut Vec<Event>,
     ) -> Self {
-        Context { slot, index: 0, time, version: 1, session, identity, events, migrated: false }
+        Context {
+            slot,
+            index: 0,
+            time,
+            version: 1,
+            session,
+            identity,
+            events,
+            migrated: false,
+            encoding: Encoding::Compact,
+            date: None,
+            first_number: 1,
+        }
+    }
+
+    /// The same context with this date, for tests of a state machine.
+    #[must_use]
+    pub fn with_date(self, date: Duration) -> Self {
+        Context { date: Some(date), ..self }
+    }
+
+    /// The same context for a service with this encoding, for tests that decode its events.
+    #[must_use]
+    pub fn with_encoding(self, encoding: Encoding) -> Self {
+        Context { encoding, ..self }
+    }
+
+    /// The date, as the time since 1970 in UTC. `None` until the cluster has switched to release
+    /// 0.2.0; a new cluster has a date from its first command on.
+    ///
+    /// It follows the median of the clocks of the nodes, and never decreases: if those clocks are
+    /// set back, it stands still until they catch up. It can jump forward, so measure timeouts and
+    /// leases with [`time`](Self::time).
+    pub fn date(&self) -> Option<Duration> {
+        self.date
+    }
+
+    /// The argument of the last [`StateMachine::on_restore`], or 1 if the cluster was never
+    /// restored. A counter that the service creates later must start here too.
+    pub fn first_number(&self) -> u64 {
+        self.first_number
     }
 
     /// Whether release 24bdc03 proposed this slot. The service must then behave as it did under
@@ -251,11 +329,11 @@ impl<'a> Context<'a> {
         self.migrated
     }
 
-    /// Publishes an event to the watchers of a topic.
+    /// Publishes an event to the watchers of a topic. If it cannot be encoded, they get the error.
     pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
         let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
-        let (topic, bytes) = (topic.to_owned(), Bytes::from(encode(event)));
-        self.events.push(Event { position, topic, bytes });
+        let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));
+        self.events.push(Event { position, topic: topic.to_owned(), bytes });
     }
 }
 

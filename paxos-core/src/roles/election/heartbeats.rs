@@ -6,7 +6,7 @@ use super::detector::Detector;
 use super::successor::Transfer;
 use super::{Election, Stage};
 use crate::effect::{Effect, LeaderChange};
-use crate::ids::{NodeId, Slot, Time};
+use crate::ids::{NodeId, Time};
 use crate::local::{DiskCondition, LocalMessage};
 use crate::message::{ElectionMessage, Heartbeat};
 use crate::routing::{Envelope, Message};
@@ -52,21 +52,6 @@ impl Election {
         self.transfer.as_ref().is_some_and(Transfer::waits_for_successor)
     }
 
-    /// Two replicas that applied the same slots must have equal snapshots. If they differ, one of
-    /// them lost data or its state machine is not deterministic.
-    fn compare_snapshots(&mut self, from: NodeId, heartbeat: &Heartbeat, out: &mut Vec<Effect>) {
-        let (end, checksum) = self.snapshot;
-        let differs = heartbeat.snapshot_end == end && heartbeat.checksum != checksum;
-        if end > Slot::FIRST && differs && self.diverged.insert(from) {
-            out.push(Effect::Alarm(format!(
-                "the states of {} and {from} differ: their snapshots of every slot below {end} \
-                 have the checksums {checksum:08x} and {:08x}. Find out which node is right, and \
-                 replace the other one by a new member",
-                self.me, heartbeat.checksum
-            )));
-        }
-    }
-
     pub(super) fn on_heartbeat(
         &mut self,
         now: Time,
@@ -97,7 +82,6 @@ impl Election {
         if claim.is_some() || heartbeat.leading.is_none() {
             self.detector.heartbeat(from, heartbeat.sequence, heartbeat.sent, now);
         }
-        self.compare_snapshots(from, heartbeat, out);
         self.transfer_if_caught_up(from, heartbeat, out);
         if heartbeat.transferring && self.stage == Stage::Following {
             self.send_heartbeats_to(vec![from], now, out);

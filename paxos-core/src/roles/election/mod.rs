@@ -14,7 +14,6 @@ mod transfer;
 
 pub use options::{ElectionOptions, ElectionPolicy};
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -66,8 +65,6 @@ pub struct Election {
     /// The leader that this node suspected last, until its next heartbeat arrives.
     suspected: Option<Ballot>,
     false_suspicions: u64,
-    /// Peers that reported another checksum for a snapshot of the same slots.
-    diverged: BTreeSet<NodeId>,
     /// How often this node has given up a ballot since it last saw a new leader: failed campaigns,
     /// and its own leadership if it resigned.
     failures: u32,
@@ -127,7 +124,6 @@ impl Election {
             synced: Synced::default(),
             suspected: None,
             false_suspicions: 0,
-            diverged: BTreeSet::new(),
             failures: 0,
             transfer: None,
             disk: DiskCondition::Healthy,
@@ -467,7 +463,6 @@ impl Role for Election {
 
     fn describe(&self, status: &mut Status) {
         status.leader = self.leader;
-        status.alarms += self.diverged.len() as u64;
         status.false_suspicions = self.false_suspicions;
         let level = |peer| (self.detector.suspicion(peer, self.now) * 1000.0) as u64;
         let peers = self.peers.others(self.now).into_iter();

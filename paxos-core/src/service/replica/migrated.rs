@@ -1,9 +1,10 @@
 //! Replays a batch of release 24bdc03 by the rules of that release.
 
 use super::{Applied, Replica};
+use crate::encoding::Encoding;
 use crate::ids::Slot;
 use crate::migrated::{MigratedBatch, MigratedOperation};
-use crate::service::batch::{Undecodable, decode, encode};
+use crate::service::batch::{Undecodable, decode};
 use crate::service::sessions::Admission;
 use crate::service::state_machine::{Context, StateMachine};
 use crate::value::Batch;
@@ -59,7 +60,7 @@ impl<S: StateMachine> Replica<S> {
                     self.sessions.admit_by_hash(time, session, identity, sequence, is_same);
                 if let (Ok(Admission::Run { key }), Some(command)) = (admission, command) {
                     context.session = session;
-                    let reply = encode(&self.machine.apply(context, command));
+                    let reply = self.execute(context, Encoding::Compact, command);
                     self.sessions.keep_by_hash(key, sequence, hash, &reply);
                 }
             }

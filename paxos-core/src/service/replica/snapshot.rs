@@ -5,6 +5,9 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::clock::StampOffsets;
+use crate::announcement::ServiceTypes;
+use crate::encoding::layout::TypeLayout;
 use crate::ids::{Ballot, Slot, Time};
 use crate::membership::Configurations;
 use crate::service::batch::encode;
@@ -19,13 +22,14 @@ use crate::version::{FrameworkVersion, VersionEnvelope};
 /// # Errors
 /// [`RestoreError`] if the bytes are not a valid snapshot.
 pub fn service_of_snapshot(bytes: &[u8]) -> Result<(String, u32), RestoreError> {
-    let (_, snapshot) = Snapshot::decode(bytes)?;
+    let snapshot = Snapshot::decode(bytes)?;
     let membership = snapshot.configurations.at(snapshot.next);
     Ok((membership.service.clone(), membership.service_version))
 }
 
 /// Converts a snapshot into the initial state of another cluster, which starts with the membership
-/// `genesis`. Also returns the first slot after the snapshot.
+/// `genesis`. Also returns the first slot after the snapshot. That cluster uses the numbers of the
+/// old one again; [`Replica::begin_cluster`](super::Replica::begin_cluster) does not.
 ///
 /// # Errors
 /// [`RestoreError`] if the bytes are not a valid snapshot.
@@ -33,9 +37,10 @@ pub fn snapshot_for_new_cluster(
     bytes: &[u8],
     genesis: Configurations,
 ) -> Result<(Slot, Bytes), RestoreError> {
-    let (version, snapshot) = Snapshot::decode(bytes)?;
-    let next = snapshot.next;
-    Ok((next, Snapshot { configurations: genesis, ..snapshot }.encode(version)))
+    let mut snapshot = Snapshot::decode(bytes)?;
+    snapshot.configurations = genesis;
+    snapshot.extension.offsets.forget_leaders();
+    Ok((snapshot.next, snapshot.encode()))
 }
 
 /// The encoded form of a replica. It borrows the state of the state machine, which may be large.
@@ -49,19 +54,42 @@ pub(super) struct Snapshot<'a> {
     pub(super) configurations: Configurations,
     #[serde(borrow, serialize_with = "as_bytes")]
     pub(super) machine: &'a [u8],
+    #[serde(skip, default = "first_version")]
+    pub(super) framework: FrameworkVersion,
+    #[serde(skip)]
+    pub(super) extension: ReplicaExtension,
+    /// The layout of a compact `machine`, if it is known. It follows the extension.
+    #[serde(skip)]
+    pub(super) layout: Option<TypeLayout>,
+}
+
+/// The replicated state that [`FrameworkVersion::V2`] adds. It has its default before the switch.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ReplicaExtension {
+    pub(super) offsets: StampOffsets,
+    /// A running hash of all values.
+    pub(super) values: u64,
+    /// The size of all values. It determines the slots of regular snapshots.
+    pub(super) log_bytes: u64,
+    /// See [`Context::first_number`](crate::Context::first_number); 0 without a restore.
+    pub(super) first_number: u64,
+    /// The version and encoding that a leader has announced last, with the last compact layouts.
+    pub(super) types: Option<ServiceTypes>,
 }
 
 impl<'a> Snapshot<'a> {
     /// Invariant: the layout depends on the version that the cluster runs, not on the program. Old
     /// and new programs therefore write equal bytes, and read each other's snapshots.
-    pub(super) fn encode(&self, version: FrameworkVersion) -> Bytes {
-        match version {
+    pub(super) fn encode(&self) -> Bytes {
+        match self.framework {
             FrameworkVersion::V1 => encode(self).into(),
-            _ => encode(&VersionEnvelope::new(version, self)).into(),
+            version => {
+                encode(&VersionEnvelope::new(version, (self, &self.extension, &self.layout))).into()
+            }
         }
     }
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<(FrameworkVersion, Self), RestoreError> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, RestoreError> {
         let VersionEnvelope { version, body } = VersionEnvelope::split(bytes)
             .unwrap_or(VersionEnvelope::new(FrameworkVersion::V1, bytes));
         if !FrameworkVersion::supported().any(|supported| supported == version) {
@@ -71,10 +99,18 @@ impl<'a> Snapshot<'a> {
                 "it has snapshot format {format} of {release} release"
             )));
         }
-        let snapshot =
-            postcard::from_bytes(body).map_err(|error| RestoreError(error.to_string()))?;
-        Ok((version, snapshot))
+        let invalid = |error: postcard::Error| RestoreError(error.to_string());
+        let (snapshot, rest) = postcard::take_from_bytes(body).map_err(invalid)?;
+        if version == FrameworkVersion::V1 {
+            return Ok(snapshot);
+        }
+        let (extension, layout) = postcard::from_bytes(rest).map_err(invalid)?;
+        Ok(Snapshot { framework: version, extension, layout, ..snapshot })
     }
+}
+
+fn first_version() -> FrameworkVersion {
+    FrameworkVersion::V1
 }
 
 /// Serializes a slice in one piece instead of byte by byte. The encoding is the same.

@@ -1,22 +1,34 @@
 //! Checks that a snapshot restores the state that it was made from. serde can encode types that it
 //! cannot decode, so a driver must run both checks before a snapshot allows a trim.
 
+use twox_hash::XxHash3_64;
+
 use super::Replica;
 use super::snapshot::Snapshot;
-use crate::service::skipped_fields::skipped_field;
+use crate::divergence::StateDigest;
+use crate::encoding::survey::Survey;
+use crate::encoding::{Encoding, compact, marks, self_describing};
 use crate::service::state_machine::{RestoreError, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
-    /// Checks that a snapshot of this replica would contain every field of the state.
+    /// Checks that a snapshot of this replica would contain the whole state.
     ///
     /// # Errors
-    /// [`RestoreError`] with the name of a field that `skip_serializing_if` omits.
+    /// [`RestoreError`] with the name of a type that the encoding does not support.
     pub fn verify_encoding(&self) -> Result<(), RestoreError> {
-        match skipped_field(&self.machine) {
-            Some(field) if self.is_default_encoding(&self.encoded_machine()) => {
-                Err(RestoreError(format!("it omits the field `{field}`")))
+        let Err(error) = Survey::check(&self.machine, Encoding::Compact, compact::STATE_DEPTH_MAX)
+        else {
+            return Ok(());
+        };
+        let bytes = self.encoded_machine();
+        // The service may call postcard itself.
+        let is_postcard = || compact::encode_checked(&self.machine).is_ok_and(|it| it == bytes);
+        match marks::failure_in(&bytes) {
+            Some(reason) => Err(RestoreError(reason.to_owned())),
+            None if Encoding::of(&bytes).is_compact() && is_postcard() => {
+                Err(RestoreError(error.to_string()))
             }
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -25,12 +37,17 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// [`RestoreError`] if the service cannot decode its state, or decodes another one.
     pub fn restore_verified(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let stored = Snapshot::decode(bytes)?.1.machine.len();
+        let stored = Snapshot::decode(bytes)?.machine;
         let replica = Self::restore(bytes)?;
+        if !Encoding::of(stored).is_compact() {
+            return Ok(replica);
+        }
         let again = replica.encoded_machine();
         // The order of a `HashMap` changes the bytes, and with compression also their number.
-        if again.len() != stored && replica.is_default_encoding(&again) {
-            let decoded = again.len();
+        if again.len() != stored.len()
+            && Self::is_default_form(&replica.machine, &again, Encoding::Compact)
+        {
+            let (stored, decoded) = (stored.len(), again.len());
             return Err(RestoreError(format!(
                 "a state of {stored} bytes decodes as one of {decoded}"
             )));
@@ -38,7 +55,46 @@ impl<S: StateMachine> Replica<S> {
         Ok(replica)
     }
 
-    fn is_default_encoding(&self, bytes: &[u8]) -> bool {
-        postcard::to_stdvec(&self.machine).is_ok_and(|default| default == bytes)
+    /// The hashes of the state machine. This takes about as long as two snapshots.
+    pub fn state_digest(&self) -> StateDigest {
+        let encoded = self.encoded_machine();
+        let (bytes, encoding) = (XxHash3_64::oneshot(&encoded), Encoding::of(&encoded));
+        drop(encoded);
+        let is_default = Self::default_form(&self.machine, encoding)
+            .is_some_and(|default| XxHash3_64::oneshot(&default) == bytes);
+        let survey = is_default.then(|| Survey::with_hash(&self.machine, encoding, usize::MAX));
+        StateDigest {
+            next: self.next,
+            bytes,
+            content: survey.and_then(Result::ok).map(|it| it.hash),
+        }
+    }
+
+    /// Checks that decoding has dropped no field of a self-describing state.
+    pub(super) fn verify_fields(
+        machine: &S,
+        stored: &[u8],
+        version: u32,
+    ) -> Result<(), RestoreError> {
+        let again = machine.snapshot(version);
+        // An older form can have fields that the `restore` of the service removes on purpose.
+        if version < S::VERSION || Encoding::of(&again).is_compact() {
+            return Ok(());
+        }
+        self_describing::check_nothing_dropped::<S>(stored, &again)
+            .map_err(|error| RestoreError(error.to_string()))
+    }
+
+    /// Whether these bytes are the state in this encoding, and no own form of the service.
+    pub(super) fn is_default_form(machine: &S, bytes: &[u8], encoding: Encoding) -> bool {
+        Self::default_form(machine, encoding).is_some_and(|default| default == bytes)
+    }
+
+    fn default_form(machine: &S, encoding: Encoding) -> Option<Vec<u8>> {
+        if const { S::ENCODING.is_compact() } {
+            compact::encode(machine, compact::STATE_DEPTH_MAX).ok()
+        } else {
+            encoding.encode(machine).ok()
+        }
     }
 }

@@ -1,0 +1,49 @@
+//! What a leader writes to the log before its first command.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+use crate::encoding::Encoding;
+use crate::encoding::layout::{FieldCounts, TypeLayout};
+
+/// The content of [`ExtendedEntry::Announce`](crate::ExtendedEntry::Announce).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// The time since 1970 when the leader proposed this entry.
+    pub date: Duration,
+    /// The types of the leader's program, if the cluster runs its version of the service.
+    pub types: Option<ServiceTypes>,
+}
+
+/// The types of a service in one program: see [`Replica::types`](crate::Replica::types).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceTypes {
+    pub(crate) version: u32,
+    pub(crate) encoding: Encoding,
+    /// The layouts of the types with [`TYPE_NAMES`].
+    pub(crate) layouts: [TypeLayout; 4],
+}
+
+const TYPE_NAMES: [&str; 4] = ["Command", "Reply", "Query", "Answer"];
+
+impl ServiceTypes {
+    /// The change by which a program with the types `new` would misread compact values of these.
+    pub(crate) fn conflict(&self, new: &Self) -> Option<String> {
+        let mut pairs = self.layouts.iter().zip(&new.layouts).zip(TYPE_NAMES);
+        pairs.find_map(|((old, new), name)| old.conflict(new, name, FieldCounts::MayChange))
+    }
+
+    /// Two programs with the same result have equal hashes for equal replies and states. With the
+    /// compact encoding, that holds for all programs that can share a cluster.
+    pub(crate) fn family(&self, state: &TypeLayout) -> u64 {
+        match self.encoding {
+            Encoding::Compact => 0,
+            Encoding::SelfDescribing => {
+                XxHash3_64::oneshot(&postcard::to_stdvec(&(self, state)).unwrap_or_default())
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Decides when a leader announces the date and its types.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::announcement::{Announcement, ServiceTypes};
+use crate::extension::ExtendedEntry;
+use crate::ids::{Ballot, NodeId, Time};
+use crate::local::LocalMessage;
+use crate::value::Proposal;
+
+/// The date is announced again if it is off by more than this.
+const TOLERANCE: Duration = Duration::from_millis(500);
+
+/// After a refusal, the next proposal waits this long.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// The part of a node that proposes [`ExtendedEntry::Announce`]. The driver calls
+/// [`propose`](Self::propose) when the node is elected, before any command, and then periodically.
+///
+/// The date is the median of the clocks of the nodes, so a minority of wrong clocks has no effect,
+/// even if the leader has one. Of two middle clocks the earlier one counts: the date can catch up
+/// later, but never go back.
+#[derive(Clone, Debug)]
+pub struct Announcer {
+    types: ServiceTypes,
+    peers: BTreeMap<NodeId, Reading>,
+    /// The ballot and the version of the service at the last proposal, and its date.
+    proposed: Option<((Ballot, u32), Reading)>,
+    retry_at: Time,
+}
+
+/// A date, and the local time at which it was current.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    date: Duration,
+    at: Time,
+}
+
+impl Reading {
+    fn date_at(&self, now: Time) -> Duration {
+        self.date.saturating_add(now.since(self.at))
+    }
+}
+
+impl Announcer {
+    /// The announcer of a program with these types.
+    pub fn new(types: ServiceTypes) -> Self {
+        Announcer { types, peers: BTreeMap::new(), proposed: None, retry_at: Time(0) }
+    }
+
+    /// A peer has sent [`ExtendedMessage::Date`](crate::ExtendedMessage::Date).
+    pub fn on_date(&mut self, now: Time, peer: NodeId, date: Duration) {
+        self.peers.insert(peer, Reading { date, at: now });
+    }
+
+    /// Forgets the nodes that are no longer peers.
+    pub fn retain(&mut self, peers: &[NodeId]) {
+        self.peers.retain(|peer, _| peers.contains(peer));
+    }
+
+    /// The proposer has refused a proposal with the ticket 0.
+    pub fn on_refusal(&mut self, now: Time) {
+        self.proposed = None;
+        self.retry_at = now.after(RETRY);
+    }
+
+    /// The message for the proposer of this node, if an announcement is due. The node leads under
+    /// `ballot`, its own clock shows `date`, and the cluster runs `version` of the service.
+    pub fn propose(
+        &mut self,
+        now: Time,
+        ballot: Ballot,
+        date: Duration,
+        version: u32,
+    ) -> Option<LocalMessage> {
+        let mut dates: Vec<_> =
+            self.peers.values().map(|peer| peer.date_at(now)).chain([date]).collect();
+        dates.sort();
+        let date = dates[(dates.len() - 1) / 2];
+        let last = self.proposed.filter(|(under, _)| *under == (ballot, version));
+        let is_current =
+            last.is_some_and(|(_, last)| last.date_at(now).abs_diff(date) <= TOLERANCE);
+        if is_current || now < self.retry_at {
+            return None;
+        }
+        self.proposed = Some(((ballot, version), Reading { date, at: now }));
+        let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());
+        let entry = ExtendedEntry::Announce(Announcement { date, types });
+        Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
+    }
+}

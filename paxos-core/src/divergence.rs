@@ -1,0 +1,258 @@
+//! Finds replicas that differ, by comparing hashes of their values, replies and states.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::encoding::survey::ContentHash;
+use crate::ids::{NodeId, Slot};
+
+/// A node remembers the hashes of this many slots. It cannot check a peer that lags by more.
+const HISTORY_MAX: usize = 1 << 16;
+
+/// A report repeats this many slots of earlier reports, so that a lost one does not matter.
+const REPORTED_MAX: usize = 8;
+
+/// A report has the hashes of this many snapshots.
+const STATES_MAX: usize = 8;
+
+/// The running hashes of a replica: see [`Replica::log_digest`](crate::Replica::log_digest).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LogDigest {
+    /// The first slot that is not applied.
+    pub(crate) next: Slot,
+    /// A hash of all values. It is part of each snapshot, so a difference stays visible.
+    pub(crate) values: u64,
+    /// A sum over the replies since the replica was restored. Only its increases are comparable.
+    pub(crate) replies: ContentHash,
+}
+
+/// The hashes of a state: see [`Replica::state_digest`](crate::Replica::state_digest).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StateDigest {
+    /// The first slot that is not applied.
+    pub(crate) next: Slot,
+    pub(crate) bytes: u64,
+    /// `None` if the service has its own encoding for snapshots.
+    pub(crate) content: Option<ContentHash>,
+}
+
+/// The report of a [`DivergenceCheck`] for its peers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Digests {
+    incarnation: u64,
+    /// The replies and states of two programs are compared only if this number is equal.
+    family: u64,
+    /// Oldest first.
+    log: VecDeque<LogDigest>,
+    states: VecDeque<StateDigest>,
+}
+
+/// A difference between this node and a peer. It prints as the text of an alarm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Divergence {
+    /// This node.
+    pub node: NodeId,
+    /// The other node.
+    pub peer: NodeId,
+    /// What differs.
+    pub subject: DivergedPart,
+    /// The difference began in one of these slots.
+    pub slots: Range<Slot>,
+    evidence: Evidence,
+}
+
+/// What differs between two replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum DivergedPart {
+    /// The chosen values.
+    Values,
+    /// The replies to equal commands.
+    Replies,
+    /// The states after equal commands.
+    States,
+}
+
+/// From the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    Bytes,
+    Order,
+    Content,
+}
+
+/// The part of a node that compares its replica with those of its peers. The driver sends
+/// [`report`](Self::report) to all peers every second.
+///
+/// Of two nodes, the one that is ahead finds the difference, since it has the slots of the other
+/// one in its history. So no report has to wait.
+#[derive(Clone, Debug)]
+pub struct DivergenceCheck {
+    me: NodeId,
+    own: Digests,
+    /// The digests after consecutive slots.
+    history: VecDeque<LogDigest>,
+    /// Each difference, with the incarnation of the peer.
+    found: BTreeMap<(NodeId, DivergedPart), (u64, Divergence)>,
+}
+
+impl DivergenceCheck {
+    /// The check of one run of a node. `family` is [`Replica::family`](crate::Replica::family).
+    pub fn new(me: NodeId, incarnation: u64, family: u64) -> Self {
+        let own = Digests { incarnation, family, log: VecDeque::new(), states: VecDeque::new() };
+        DivergenceCheck { me, own, history: VecDeque::new(), found: BTreeMap::new() }
+    }
+
+    /// The replica was created, or restored from a snapshot.
+    pub fn on_restored(&mut self, digest: LogDigest) {
+        self.history = [digest].into();
+        self.own.log = [digest].into();
+    }
+
+    /// The replica has applied one slot.
+    pub fn on_applied(&mut self, digest: LogDigest) {
+        push_bounded(&mut self.history, digest, HISTORY_MAX);
+    }
+
+    /// The node has stored a snapshot.
+    pub fn on_snapshot(&mut self, digest: StateDigest) {
+        push_bounded(&mut self.own.states, digest, STATES_MAX);
+    }
+
+    /// The report for the peers; `None` on a node without a replica.
+    pub fn report(&mut self) -> Option<Digests> {
+        let newest = *self.history.back()?;
+        if self.own.log.back() != Some(&newest) {
+            push_bounded(&mut self.own.log, newest, REPORTED_MAX);
+        }
+        Some(self.own.clone())
+    }
+
+    /// Compares the report of a peer. Returns the differences that are new.
+    pub fn on_report(&mut self, peer: NodeId, theirs: &Digests) -> Vec<Divergence> {
+        // The peer may have returned with a corrected program.
+        self.found.retain(|(node, _), (run, _)| *node != peer || *run >= theirs.incarnation);
+        let log: Vec<_> =
+            theirs.log.iter().filter_map(|it| Some((self.at(it.next)?, *it))).collect();
+        let mut differences = vec![(DivergedPart::Values, values_differ(&log))];
+        // Other values explain all other differences.
+        if differences[0].1.is_none() && theirs.family == self.own.family {
+            differences.push((DivergedPart::Replies, replies_differ(&log)));
+            differences.push((DivergedPart::States, self.compare_states(peer, theirs)));
+        }
+        let mut new = Vec::new();
+        for (subject, difference) in differences {
+            let Some((slots, evidence)) = difference else { continue };
+            if self.found.get(&(peer, subject)).is_none_or(|(_, known)| known.evidence < evidence) {
+                let divergence = Divergence { node: self.me, peer, subject, slots, evidence };
+                self.found.insert((peer, subject), (theirs.incarnation, divergence.clone()));
+                new.push(divergence);
+            }
+        }
+        new
+    }
+
+    /// The known differences.
+    pub fn found(&self) -> impl Iterator<Item = &Divergence> {
+        self.found.values().map(|(_, divergence)| divergence)
+    }
+
+    /// Forgets the nodes that are no longer peers.
+    pub fn retain(&mut self, peers: &[NodeId]) {
+        self.found.retain(|(peer, _), _| peers.contains(peer));
+    }
+
+    fn at(&self, next: Slot) -> Option<LogDigest> {
+        let index = next.0.checked_sub(self.history.front()?.next.0)?;
+        self.history.get(usize::try_from(index).ok()?).copied()
+    }
+
+    /// The newest common snapshot decides, so an alarm ends when the states are equal again.
+    fn compare_states(&mut self, peer: NodeId, theirs: &Digests) -> Difference {
+        let common = self.own.states.iter().filter_map(|own| {
+            let other = theirs.states.iter().find(|other| other.next == own.next)?;
+            let evidence = match own.content.zip(other.content) {
+                _ if own.bytes == other.bytes => None,
+                Some((own, other)) => contents_differ(own, other),
+                None => Some(Evidence::Bytes),
+            };
+            Some((own.next, evidence))
+        });
+        let (end, evidence) = common.clone().next_back()?;
+        if evidence.is_none() {
+            self.found.remove(&(peer, DivergedPart::States));
+        }
+        let equal = common.rev().find(|(_, evidence)| evidence.is_none());
+        Some((equal.map_or(Slot::FIRST, |(next, _)| next)..end, evidence?))
+    }
+}
+
+type Difference = Option<(Range<Slot>, Evidence)>;
+
+fn values_differ(log: &[(LogDigest, LogDigest)]) -> Difference {
+    let first = log.iter().position(|(own, other)| own.values != other.values)?;
+    let equal_below = log[..first].last().map_or(Slot::FIRST, |(own, _)| own.next);
+    Some((equal_below..log[first].0.next, Evidence::Content))
+}
+
+fn replies_differ(log: &[(LogDigest, LogDigest)]) -> Difference {
+    let differences = log.iter().zip(log.iter().skip(1)).filter_map(|(from, to)| {
+        let own = to.0.replies.minus(from.0.replies);
+        let other = to.1.replies.minus(from.1.replies);
+        Some((from.0.next..to.0.next, contents_differ(own, other)?))
+    });
+    // The earliest of the strongest.
+    differences.rev().max_by_key(|(_, evidence)| *evidence)
+}
+
+fn contents_differ(own: ContentHash, other: ContentHash) -> Option<Evidence> {
+    let evidence =
+        if own.unordered == other.unordered { Evidence::Order } else { Evidence::Content };
+    (own.exact != other.exact).then_some(evidence)
+}
+
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
+    if queue.len() == max {
+        queue.pop_front();
+    }
+    queue.push_back(item);
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = match self.subject {
+            DivergedPart::Values => "chosen values",
+            DivergedPart::Replies => "replies",
+            DivergedPart::States => "states",
+        };
+        let advice = match (self.subject, self.evidence) {
+            (DivergedPart::Values, _) => {
+                "A node has lost votes, for example with an older copy of its disk. Back up both \
+                 nodes with `backup --node`, and restore the right backup"
+            }
+            (_, Evidence::Content) => {
+                "The service is not deterministic, or the nodes run different programs. Look for \
+                 clocks, random numbers and iteration over a `HashMap` in `apply`"
+            }
+            (_, Evidence::Order) => {
+                "Only the order within a sequence differs, and order cannot be told from content \
+                 there. If it comes from a `HashMap`, sort it or use a `BTreeMap`"
+            }
+            (_, Evidence::Bytes) => {
+                "The service encodes its own snapshots, so order cannot be told from content. A \
+                 `HashMap` alone causes this without harm; a `BTreeMap` rules that out"
+            }
+        };
+        let (NodeId(node), NodeId(peer)) = (self.node, self.peer);
+        let (first, last) = (self.slots.start.0, self.slots.end.0.saturating_sub(1));
+        write!(
+            f,
+            "the {subject} of node {node} and node {peer} differ within slots {first} to {last}. "
+        )?;
+        f.write_str(advice)
+    }
+}

@@ -1,0 +1,73 @@
+//! The compact encoding: postcard.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::guard::DecodeGuard;
+use super::survey::Survey;
+use super::{Encoding, EncodingError, marks};
+
+/// The maximum nesting of a state, a reply, an answer or an event.
+pub(crate) const STATE_DEPTH_MAX: usize = 4096;
+
+pub(crate) fn encode<T: Serialize + ?Sized>(
+    value: &T,
+    depth_max: usize,
+) -> Result<Vec<u8>, EncodingError> {
+    Survey::check(value, Encoding::Compact, depth_max)?;
+    encode_checked(value)
+}
+
+/// Encodes a value that has passed a [`Survey`], into a vector of exactly the right capacity. A
+/// vector that grows is slower, and needs up to three times as much memory.
+pub(crate) fn encode_checked<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
+    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
+    size.and_then(|size| postcard::to_extend(value, Vec::with_capacity(size)))
+        .map_err(EncodingError::about::<T>)
+}
+
+/// Bytes that are left over may belong to a field that a newer program has added, and ignoring it
+/// would lose data.
+pub(crate) fn decode_all<T: DeserializeOwned>(
+    bytes: &[u8],
+    depth_max: usize,
+) -> Result<T, EncodingError> {
+    match decode(bytes, depth_max)? {
+        (value, 0) => Ok(value),
+        (_, left) => Err(foreign::<T>(format!(
+            "{left} bytes are left over, perhaps of a field that this program does not have"
+        ))),
+    }
+}
+
+pub(crate) fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    Ok(decode(bytes, usize::MAX)?.0)
+}
+
+/// Returns the value and the number of bytes after it.
+fn decode<T: DeserializeOwned>(
+    bytes: &[u8],
+    depth_max: usize,
+) -> Result<(T, usize), EncodingError> {
+    if let Some(reason) = marks::failure_in(bytes) {
+        return Err(EncodingError::new(reason));
+    }
+    let guard = DecodeGuard::new(depth_max, &[]);
+    let mut decoder = postcard::Deserializer::from_bytes(bytes);
+    match T::deserialize(guard.around(&mut decoder)) {
+        Ok(value) => Ok((value, decoder.finalize().map_or(0, <[u8]>::len))),
+        Err(_) if guard.was_too_deep() => {
+            Err(EncodingError::about::<T>(EncodingError::too_deep(depth_max)))
+        }
+        Err(postcard::Error::WontImplement) => {
+            let part = guard.failed_type().map(|name| format!(" in `{name}`")).unwrap_or_default();
+            let form = format!("`serde_json::Value`, `tag`, `untagged` or `flatten`{part}");
+            Err(EncodingError::about::<T>(EncodingError::needs_names(form)))
+        }
+        Err(error) => Err(foreign::<T>(error.to_string())),
+    }
+}
+
+fn foreign<T>(problem: String) -> EncodingError {
+    EncodingError { is_foreign: true, ..EncodingError::about::<T>(problem) }
+}

@@ -1,0 +1,43 @@
+//! Prefixes that give the bytes of a command, reply, event or state another meaning.
+//!
+//! The messages that carry these bytes are frozen. Each mark has 10 arbitrary bytes that are no
+//! valid varint, so an older program fails to decode marked bytes instead of misreading them.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+
+pub(super) const SELF_DESCRIBING: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x81";
+const FAILURE: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x82";
+const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";
+
+/// The maximum length of a text that may contain input of a client, in characters.
+const TEXT_MAX: usize = 1000;
+
+/// Bytes that stand for a value that does not exist, with the reason.
+pub fn failure(reason: impl Display) -> Vec<u8> {
+    [&FAILURE, printable(reason).as_bytes()].concat()
+}
+
+/// The reason, if the bytes are a [`failure`].
+pub fn failure_in(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes.strip_prefix(&FAILURE)?).ok()
+}
+
+/// Marks the stored reply to a repeated idempotency key.
+pub fn replayed(reply: &[u8]) -> Bytes {
+    [&REPLAYED, reply].concat().into()
+}
+
+/// The reply without its mark, if the bytes are [`replayed`].
+pub fn replayed_in(bytes: &Bytes) -> Option<Bytes> {
+    bytes.starts_with(&REPLAYED).then(|| bytes.slice(REPLAYED.len()..))
+}
+
+/// A text for a message: without control characters, and shortened to 1,000 characters.
+pub fn printable(text: impl Display) -> String {
+    let text = text.to_string();
+    let mut characters = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+    let start: String = characters.by_ref().take(TEXT_MAX).collect();
+    if characters.next().is_some() { start + "..." } else { start }
+}

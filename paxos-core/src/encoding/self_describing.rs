@@ -1,0 +1,91 @@
+//! The self-describing encoding: a mark, a table of [`WrappedNil`] in postcard, and MessagePack.
+//!
+//! Values take their human-readable form. serde buffers the content of `tag`, `untagged` and
+//! `flatten`, and expects that form there.
+
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::guard::{DecodeGuard, Seen};
+use super::survey::{Survey, WrappedNil};
+use super::{DEPTH_MAX, Encoding, EncodingError, marks};
+
+/// The maximum nesting of a state, a reply, an answer or an event.
+pub(crate) const STATE_DEPTH_MAX: usize = 2 * DEPTH_MAX;
+
+/// A variant with fields is one level for the encoder, and two for the decoder.
+const DECODED_DEPTH_MAX: usize = 2 * STATE_DEPTH_MAX + 1;
+
+pub(crate) fn encode<T: Serialize + ?Sized>(
+    value: &T,
+    depth_max: usize,
+) -> Result<Vec<u8>, EncodingError> {
+    encode_checked(value, &Survey::check(value, Encoding::SelfDescribing, depth_max)?)
+}
+
+pub(crate) fn encode_checked<T: Serialize + ?Sized>(
+    value: &T,
+    survey: &Survey,
+) -> Result<Vec<u8>, EncodingError> {
+    let header = (marks::SELF_DESCRIBING, &survey.wrapped_nils);
+    let mut bytes =
+        postcard::to_extend(&header, Vec::with_capacity(64)).map_err(EncodingError::new)?;
+    let mut encoder =
+        rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
+    value.serialize(&mut encoder).map_err(EncodingError::about::<T>)?;
+    Ok(bytes)
+}
+
+pub(crate) fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    Ok(decode(bytes, DECODED_DEPTH_MAX)?.0)
+}
+
+/// Refuses a field that serde reports as unknown. See also [`check_nothing_dropped`].
+pub(crate) fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    match decode(bytes, DECODED_DEPTH_MAX)? {
+        (_, Seen { unknown_field: Some(field), .. }) => Err(unknown::<T>(Some(field))),
+        (value, _) => Ok(value),
+    }
+}
+
+/// Decodes a command or a query. A field that `T` lacks must be empty: `None`, zero, false, or
+/// without elements. So a newer program can use an older one as long as it needs no new field.
+pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, EncodingError> {
+    let (value, seen) = decode::<T>(bytes, DEPTH_MAX)?;
+    if seen.unknown_field_with_content.is_some() {
+        return Err(unknown::<T>(seen.unknown_field_with_content));
+    }
+    if seen.has_buffered {
+        check_nothing_dropped::<T>(bytes, &encode(&value, STATE_DEPTH_MAX)?)?;
+    }
+    Ok(value)
+}
+
+/// Within `tag`, `untagged` and `flatten`, serde drops unknown fields without a report. That shows
+/// only if the decoded value is encoded `again`: it then has less content than `stored`.
+pub(crate) fn check_nothing_dropped<T>(stored: &[u8], again: &[u8]) -> Result<(), EncodingError> {
+    let content = |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|it| it.1.content);
+    if stored.len() != again.len() && content(again)? < content(stored)? {
+        return Err(unknown::<T>(None));
+    }
+    Ok(())
+}
+
+fn decode<T: DeserializeOwned>(
+    bytes: &[u8],
+    depth_max: usize,
+) -> Result<(T, Seen<'_>), EncodingError> {
+    let ((_, nils), body) = postcard::take_from_bytes::<([u8; 10], Vec<WrappedNil>)>(bytes)
+        .map_err(EncodingError::about::<T>)?;
+    let guard = DecodeGuard::new(depth_max, &nils);
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(body).with_human_readable();
+    let value = T::deserialize(guard.around(&mut decoder)).map_err(EncodingError::about::<T>)?;
+    Ok((value, guard.seen()))
+}
+
+fn unknown<T>(field: Option<&str>) -> EncodingError {
+    let field = field.map_or("a field".to_owned(), |name| format!("the field `{name}`"));
+    EncodingError::about::<T>(format!("the data has {field}, which this program does not know"))
+}

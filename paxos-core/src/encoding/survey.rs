@@ -1,0 +1,441 @@
+//! Walks through a value before it is encoded, as a serializer without output.
+//!
+//! It finds what the encoding would lose. For example, postcard's decoder takes the next bytes for
+//! a field that `skip_serializing_if` has omitted. Only the original value shows that.
+
+use std::any::type_name;
+
+use serde::ser::{self, Serializer};
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+use super::{Encoding, EncodingError};
+
+/// Hashes of a value. Neither depends on the order of a map or of a `HashSet`, or on any name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct ContentHash {
+    pub(crate) exact: u64,
+    /// It does not depend on the order of other sequences either.
+    pub(crate) unordered: u64,
+}
+
+/// MessagePack has one nil for `None`, `Some(None)` and `Some(())`. This entry tells them apart.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct WrappedNil {
+    /// The number of nils before this one.
+    pub(super) index: u64,
+    /// The number of `Some` around it.
+    pub(super) somes: usize,
+}
+
+/// The result of a walk.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) hash: ContentHash,
+    pub(super) wrapped_nils: Vec<WrappedNil>,
+}
+
+impl Survey {
+    /// Checks that the encoding supports the value.
+    pub(crate) fn check<T: Serialize + ?Sized>(
+        value: &T,
+        encoding: Encoding,
+        depth_max: usize,
+    ) -> Result<Self, EncodingError> {
+        Walk::<false>::through(value, encoding, depth_max)
+    }
+
+    /// Like [`Survey::check`], and also computes the hash.
+    pub(crate) fn with_hash<T: Serialize + ?Sized>(
+        value: &T,
+        encoding: Encoding,
+        depth_max: usize,
+    ) -> Result<Self, EncodingError> {
+        Walk::<true>::through(value, encoding, depth_max)
+    }
+}
+
+impl ContentHash {
+    #[inline]
+    pub(crate) fn of(number: u64) -> Self {
+        ContentHash { exact: number, unordered: number }
+    }
+
+    /// Appends a part.
+    #[inline]
+    pub(crate) fn then(self, next: Self) -> Self {
+        ContentHash {
+            exact: mix(self.exact, next.exact),
+            unordered: mix(self.unordered, next.unordered),
+        }
+    }
+
+    /// Adds a part whose position does not matter.
+    #[inline]
+    pub(crate) fn plus(self, other: Self) -> Self {
+        ContentHash {
+            exact: self.exact.wrapping_add(other.exact),
+            unordered: self.unordered.wrapping_add(other.unordered),
+        }
+    }
+
+    pub(crate) fn minus(self, other: Self) -> Self {
+        ContentHash {
+            exact: self.exact.wrapping_sub(other.exact),
+            unordered: self.unordered.wrapping_sub(other.unordered),
+        }
+    }
+}
+
+/// A folded multiplication. Nodes compare the results, so it must not change between releases.
+#[inline]
+fn mix(hash: u64, next: u64) -> u64 {
+    let factor = hash.rotate_left(29) ^ next ^ 0x243f_6a88_85a3_08d3;
+    let product = u128::from(factor) * 0x9e37_79b9_7f4a_7c15;
+    product as u64 ^ (product >> 64) as u64
+}
+
+struct Walk<const HASHES: bool> {
+    survey: Survey,
+    encoding: Encoding,
+    depth: usize,
+    depth_max: usize,
+    nils: u64,
+    /// The number of `Some` directly around the next value.
+    somes: usize,
+    /// The type of the current value.
+    current: Name,
+}
+
+type Name = &'static str;
+
+/// It is boxed, so that a result fits into a register.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Stop(Box<EncodingError>);
+
+impl ser::Error for Stop {
+    fn custom<T: std::fmt::Display>(text: T) -> Self {
+        Stop(EncodingError::new(text).into())
+    }
+}
+
+impl<const HASHES: bool> Walk<HASHES> {
+    fn through<T: Serialize + ?Sized>(
+        value: &T,
+        encoding: Encoding,
+        depth_max: usize,
+    ) -> Result<Survey, EncodingError> {
+        let mut walk = Self {
+            survey: Survey::default(),
+            encoding,
+            depth: 0,
+            depth_max,
+            nils: 0,
+            somes: 0,
+            current: type_name::<T>(),
+        };
+        value.serialize(&mut walk).map_err(EncodingError::about::<T>)?;
+        Ok(walk.survey)
+    }
+
+    fn add(&mut self, number: u64) {
+        self.somes = 0;
+        if HASHES {
+            self.survey.hash = self.survey.hash.then(ContentHash::of(number));
+        }
+    }
+
+    fn descend<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<(), Stop> {
+        if self.depth == self.depth_max {
+            return Err(Stop(EncodingError::too_deep(self.depth_max).into()));
+        }
+        self.current = type_name::<T>();
+        self.depth += 1;
+        part.serialize(&mut *self)?;
+        self.depth -= 1;
+        Ok(())
+    }
+
+    /// Begins a sequence or a map. `form` names what has no known length.
+    fn collection(
+        &mut self,
+        length: Option<usize>,
+        is_ordered: bool,
+        form: Name,
+    ) -> Result<Collection<'_, HASHES>, Stop> {
+        if length.is_none() && self.encoding.is_compact() {
+            let form = format!("{form} in `{}`", self.current.trim_start_matches('&'));
+            return Err(Stop(EncodingError::needs_names(form).into()));
+        }
+        self.somes = 0;
+        let before = std::mem::take(&mut self.survey.hash);
+        Ok(Collection { walk: self, is_ordered, before, elements: ContentHash::default() })
+    }
+}
+
+/// Methods for numbers.
+macro_rules! numbers {
+    ($($method:ident($number:ty))*) => {$(
+        fn $method(self, number: $number) -> Result<(), Stop> {
+            self.serialize_u64(number as u64)
+        }
+    )*};
+}
+
+impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
+    type Ok = ();
+    type Error = Stop;
+    type SerializeSeq = Collection<'a, HASHES>;
+    type SerializeMap = Collection<'a, HASHES>;
+    type SerializeTuple = Fields<'a, HASHES>;
+    type SerializeTupleStruct = Fields<'a, HASHES>;
+    type SerializeTupleVariant = Fields<'a, HASHES>;
+    type SerializeStruct = Fields<'a, HASHES>;
+    type SerializeStructVariant = Fields<'a, HASHES>;
+
+    numbers! {
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32)
+        serialize_bool(bool) serialize_char(char)
+    }
+
+    fn serialize_u64(self, number: u64) -> Result<(), Stop> {
+        self.add(number);
+        Ok(())
+    }
+
+    fn serialize_u128(self, number: u128) -> Result<(), Stop> {
+        self.serialize_bytes(&number.to_le_bytes())
+    }
+
+    fn serialize_i128(self, number: i128) -> Result<(), Stop> {
+        self.serialize_bytes(&number.to_le_bytes())
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<(), Stop> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<(), Stop> {
+        // The bits of a NaN depend on the processor.
+        self.serialize_u64(if number.is_nan() { u64::MAX } else { number.to_bits() })
+    }
+
+    fn serialize_str(self, text: &str) -> Result<(), Stop> {
+        self.serialize_bytes(text.as_bytes())
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Stop> {
+        self.serialize_u64(if HASHES { XxHash3_64::oneshot(bytes) } else { 0 })
+    }
+
+    fn serialize_none(self) -> Result<(), Stop> {
+        self.serialize_unit()
+    }
+
+    fn serialize_unit(self) -> Result<(), Stop> {
+        if self.somes > 0 && !self.encoding.is_compact() {
+            self.survey.wrapped_nils.push(WrappedNil { index: self.nils, somes: self.somes });
+        }
+        self.nils += 1;
+        self.serialize_u64(u64::MAX)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, part: &T) -> Result<(), Stop> {
+        let somes = self.somes + 1;
+        self.add(1);
+        self.somes = somes;
+        self.descend(part)
+    }
+
+    /// MessagePack has an empty array for it, not a nil.
+    fn serialize_unit_struct(self, _: Name) -> Result<(), Stop> {
+        self.serialize_u64(0)
+    }
+
+    fn serialize_unit_variant(self, _: Name, index: u32, _: Name) -> Result<(), Stop> {
+        self.serialize_u32(index)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        part: &T,
+    ) -> Result<(), Stop> {
+        part.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: Name,
+        index: u32,
+        _: Name,
+        part: &T,
+    ) -> Result<(), Stop> {
+        self.add(index.into());
+        self.descend(part)
+    }
+
+    fn serialize_seq(self, length: Option<usize>) -> Result<Collection<'a, HASHES>, Stop> {
+        self.collection(length, true, "a sequence of unknown length")
+    }
+
+    /// serde has no sets, so only the name of the type shows that its order has no meaning.
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result<(), Stop> {
+        let is_set =
+            HASHES && type_name::<I>().split('<').next().is_some_and(|it| it.ends_with("HashSet"));
+        let mut elements = elements.into_iter();
+        let (least, most) = elements.size_hint();
+        let mut collection = self.serialize_seq(most.filter(|most| *most == least))?;
+        collection.is_ordered = !is_set;
+        elements.try_for_each(|element| collection.end_element(&element))?;
+        collection.finish()
+    }
+
+    fn serialize_map(self, length: Option<usize>) -> Result<Collection<'a, HASHES>, Stop> {
+        self.collection(length, false, "`flatten`")
+    }
+
+    fn serialize_tuple(self, length: usize) -> Result<Fields<'a, HASHES>, Stop> {
+        self.serialize_struct("", length)
+    }
+
+    fn serialize_tuple_struct(self, name: Name, length: usize) -> Result<Fields<'a, HASHES>, Stop> {
+        self.serialize_struct(name, length)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        name: Name,
+        index: u32,
+        variant: Name,
+        length: usize,
+    ) -> Result<Fields<'a, HASHES>, Stop> {
+        self.serialize_struct_variant(name, index, variant, length)
+    }
+
+    fn serialize_struct(self, name: Name, _: usize) -> Result<Fields<'a, HASHES>, Stop> {
+        self.somes = 0;
+        Ok(Fields { walk: self, name })
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: Name,
+        index: u32,
+        _: Name,
+        length: usize,
+    ) -> Result<Fields<'a, HASHES>, Stop> {
+        self.add(index.into());
+        self.serialize_struct(name, length)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        !self.encoding.is_compact()
+    }
+}
+
+/// A sequence or a map. Each element or entry has a hash of its own.
+struct Collection<'a, const HASHES: bool> {
+    walk: &'a mut Walk<HASHES>,
+    is_ordered: bool,
+    before: ContentHash,
+    elements: ContentHash,
+}
+
+impl<const HASHES: bool> Collection<'_, HASHES> {
+    fn end_element<T: Serialize + ?Sized>(&mut self, last_part: &T) -> Result<(), Stop> {
+        self.walk.descend(last_part)?;
+        if HASHES {
+            // After one multiplication, the sums of small numbers could still be equal.
+            let element = std::mem::take(&mut self.walk.survey.hash).then(ContentHash::of(0));
+            let sum = self.elements.plus(element);
+            let exact = if self.is_ordered { self.elements.then(element).exact } else { sum.exact };
+            self.elements = ContentHash { exact, ..sum };
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), Stop> {
+        self.walk.survey.hash = self.before.then(self.elements);
+        Ok(())
+    }
+}
+
+impl<const HASHES: bool> ser::SerializeSeq for Collection<'_, HASHES> {
+    type Ok = ();
+    type Error = Stop;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+        self.end_element(element)
+    }
+
+    fn end(self) -> Result<(), Stop> {
+        self.finish()
+    }
+}
+
+impl<const HASHES: bool> ser::SerializeMap for Collection<'_, HASHES> {
+    type Ok = ();
+    type Error = Stop;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
+        self.walk.descend(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
+        self.end_element(value)
+    }
+
+    fn end(self) -> Result<(), Stop> {
+        self.finish()
+    }
+}
+
+/// A tuple, a struct or a variant.
+struct Fields<'a, const HASHES: bool> {
+    walk: &'a mut Walk<HASHES>,
+    name: Name,
+}
+
+impl<const HASHES: bool> Fields<'_, HASHES> {
+    fn skip(&mut self, field: Name) -> Result<(), Stop> {
+        if self.walk.encoding.is_compact() {
+            let form = format!("`skip_serializing_if` on the field `{field}` of `{}`", self.name);
+            return Err(Stop(EncodingError::needs_names(form).into()));
+        }
+        self.walk.serialize_u64(u64::MAX)
+    }
+}
+
+/// A trait whose methods receive the fields of a value.
+macro_rules! fields {
+    ($fields:ident, $method:ident $(, $name:ty)?) => {
+        impl<const HASHES: bool> ser::$fields for Fields<'_, HASHES> {
+            type Ok = ();
+            type Error = Stop;
+
+            fn $method<T>(&mut self, $(_: $name,)? field: &T) -> Result<(), Stop>
+            where
+                T: Serialize + ?Sized,
+            {
+                self.walk.descend(field)
+            }
+
+            $(fn skip_field(&mut self, field: $name) -> Result<(), Stop> {
+                self.skip(field)
+            })?
+
+            fn end(self) -> Result<(), Stop> {
+                Ok(())
+            }
+        }
+    };
+}
+
+fields!(SerializeTuple, serialize_element);
+fields!(SerializeTupleStruct, serialize_field);
+fields!(SerializeTupleVariant, serialize_field);
+fields!(SerializeStruct, serialize_field, Name);
+fields!(SerializeStructVariant, serialize_field, Name);

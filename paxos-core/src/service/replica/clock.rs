@@ -1,0 +1,65 @@
+//! Derives replicated time and the date from the stamps of batches.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Ballot, Time};
+use crate::value::Batch;
+
+/// What separates the highest stamp from replicated time and from the date.
+///
+/// A new leader continues from the last stamp in the log, so its stamps lack the idle time before
+/// its election. A late batch of the old leader still contains that time, which can be hours. The
+/// proposers follow its stamp, but replicated time does not.
+///
+/// Invariant: a batch never advances replicated time if a higher ballot stamped an earlier one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct StampOffsets {
+    /// The highest ballot that has stamped a batch.
+    newest_leader: Ballot,
+    /// By how much late batches have raised the highest stamp, in microseconds.
+    skipped: u64,
+    /// The last announced date, and replicated time at that moment.
+    announced: Option<(Duration, Time)>,
+    date: Option<Duration>,
+}
+
+impl StampOffsets {
+    /// Replicated time while this is the highest stamp.
+    #[inline]
+    pub(super) fn time(&self, stamp: Time) -> Time {
+        Time(stamp.0.saturating_sub(self.skipped))
+    }
+
+    /// The stamp that advances replicated time to `time`.
+    pub(super) fn stamp(&self, time: Time) -> Time {
+        Time(time.0.saturating_add(self.skipped))
+    }
+
+    pub(super) fn date(&self) -> Option<Duration> {
+        self.date
+    }
+
+    pub(super) fn is_late(&self, batch: &Batch) -> bool {
+        batch.by < self.newest_leader
+    }
+
+    /// `highest` is the highest stamp before the batch. `date` is the one that the batch announces.
+    pub(super) fn on_batch(&mut self, highest: Time, batch: &Batch, date: Option<Duration>) {
+        if self.is_late(batch) {
+            self.skipped = self.skipped.saturating_add(batch.stamp.0.saturating_sub(highest.0));
+            return;
+        }
+        self.newest_leader = batch.by;
+        let now = self.time(highest.max(batch.stamp));
+        self.announced = date.map(|date| (date, now)).or(self.announced);
+        self.date =
+            self.date.max(self.announced.map(|(date, at)| date.saturating_add(now.since(at))));
+    }
+
+    /// The ballots of a new cluster begin again.
+    pub(super) fn forget_leaders(&mut self) {
+        self.newest_leader = Ballot::ZERO;
+    }
+}

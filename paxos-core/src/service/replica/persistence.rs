@@ -1,0 +1,178 @@
+//! Turns a replica into a snapshot, and back.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::snapshot::Snapshot;
+use super::types::LACKS_ENCODING;
+use super::{Applied, Replica};
+use crate::encoding::survey::ContentHash;
+use crate::encoding::{Encoding, compact, marks};
+use crate::ids::{Ballot, Slot};
+use crate::membership::Configurations;
+use crate::service::batch::Undecodable;
+use crate::service::state_machine::{RestoreError, StateMachine};
+use crate::value::Value;
+use crate::version::FrameworkVersion;
+
+impl<S: StateMachine> Replica<S> {
+    /// Encodes the whole replicated state. Equal states give equal bytes.
+    pub fn snapshot(&self) -> Bytes {
+        self.encode_with(&self.encoded_machine())
+    }
+
+    /// Like [`Replica::snapshot`], but frees the state before it copies the encoded one.
+    pub fn into_snapshot(mut self) -> Bytes {
+        let machine = self.encoded_machine();
+        self.machine = S::default();
+        self.encode_with(&machine)
+    }
+
+    pub(super) fn encoded_machine(&self) -> Vec<u8> {
+        let version = self.version_in(self.next);
+        let bytes = self.machine.snapshot(version);
+        // Until the cluster has switched, its other programs read only the compact encoding.
+        let is_early = self.encoding_in(version) != S::ENCODING;
+        if is_early && Self::is_default_form(&self.machine, &bytes, S::ENCODING) {
+            return compact::encode(&self.machine, compact::STATE_DEPTH_MAX)
+                .unwrap_or_else(marks::failure);
+        }
+        bytes
+    }
+
+    fn encode_with(&self, machine: &[u8]) -> Bytes {
+        let has_layout = self.extension.types.is_some() && Encoding::of(machine).is_compact();
+        let snapshot = Snapshot {
+            next: self.next,
+            time: self.stamp,
+            leader: self.leader,
+            sessions: Cow::Borrowed(&self.sessions),
+            keyed_replies: Cow::Borrowed(&self.keyed_replies),
+            configurations: self.configurations.clone(),
+            machine,
+            framework: self.framework,
+            extension: self.extension.clone(),
+            layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
+        };
+        snapshot.encode()
+    }
+
+    /// Makes the next snapshot: applies `values` to the previous one, or to an empty state without
+    /// one. Skips values that it contains already. Also returns the first slot after the snapshot.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the previous snapshot is invalid, if slots between it and the values are
+    /// missing, or if a value cannot be decoded.
+    pub fn next_snapshot(
+        previous: Option<Vec<u8>>,
+        genesis: Configurations,
+        values: &[(Slot, Value)],
+        apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
+    ) -> Result<(Slot, Bytes), RestoreError> {
+        let mut replica = Self::from_snapshot(previous.as_deref(), genesis)?;
+        drop(previous);
+        replica.apply_missing_with(values, apply)?;
+        Ok((replica.next, replica.into_snapshot()))
+    }
+
+    /// Applies those of the values that are not applied yet.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if slots before the values are missing, or if a value cannot be decoded.
+    pub fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError> {
+        self.apply_missing_with(values, Self::apply)
+    }
+
+    fn apply_missing_with(
+        &mut self,
+        values: &[(Slot, Value)],
+        mut apply: impl FnMut(&mut Self, Slot, &Value) -> Result<Applied, Undecodable>,
+    ) -> Result<(), RestoreError> {
+        for (slot, value) in values {
+            if *slot > self.next {
+                let next = self.next;
+                return Err(RestoreError(format!("it ends before slot {next}, not before {slot}")));
+            }
+            if *slot == self.next {
+                apply(self, *slot, value).map_err(|error| RestoreError(error.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A replica with the state of a snapshot; without one, a replica that has applied nothing.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the bytes are not a valid snapshot.
+    pub fn from_snapshot(
+        snapshot: Option<&[u8]>,
+        genesis: Configurations,
+    ) -> Result<Self, RestoreError> {
+        snapshot.map_or_else(|| Ok(Self::new(genesis)), Self::restore)
+    }
+
+    /// A replica with the state of a snapshot.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the bytes are not a valid snapshot.
+    pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let snapshot = Snapshot::decode(bytes)?;
+        let membership = snapshot.configurations.at(snapshot.next);
+        if !membership.runs(S::NAME) || membership.service_version > S::VERSION {
+            let (service, version) = (&membership.service, membership.service_version);
+            return Err(RestoreError(format!(
+                "it belongs to version {version} of the service {service}, and this program is \
+                 version {} of {}",
+                S::VERSION,
+                S::NAME
+            )));
+        }
+        let mut replica = Replica {
+            machine: Self::restore_machine(&snapshot, membership.service_version)?,
+            sessions: snapshot.sessions.into_owned(),
+            keyed_replies: snapshot.keyed_replies.into_owned(),
+            configurations: snapshot.configurations,
+            framework: snapshot.framework,
+            next: snapshot.next,
+            stamp: snapshot.time,
+            leader: snapshot.leader,
+            extension: snapshot.extension,
+            reported_deadline: None,
+            misreads: None,
+            replies: ContentHash::default(),
+            replayed: Vec::new(),
+        };
+        replica.compare_types();
+        Ok(replica)
+    }
+
+    fn restore_machine(snapshot: &Snapshot<'_>, version: u32) -> Result<S, RestoreError> {
+        if let Some(layout) = &snapshot.layout {
+            Self::check_state_layout(layout, version)?;
+        }
+        let restored = S::restore(snapshot.machine, version);
+        if Encoding::of(snapshot.machine).is_compact() {
+            return restored;
+        }
+        let lacks_encoding = RestoreError(LACKS_ENCODING.to_owned());
+        let machine = restored
+            .map_err(|error| if S::ENCODING.is_compact() { lacks_encoding } else { error })?;
+        Self::verify_fields(&machine, snapshot.machine, version)?;
+        Ok(machine)
+    }
+
+    /// Makes the state of a backup the first state of a new cluster with the membership `genesis`.
+    /// Slots, sessions and the numbers of the service continue at `first_number`: see
+    /// [`StateMachine::on_restore`].
+    pub fn begin_cluster(&mut self, genesis: Configurations, first_number: u64) {
+        self.configurations = genesis;
+        self.framework = FrameworkVersion::LATEST;
+        self.leader = Ballot::ZERO;
+        self.extension.offsets.forget_leaders();
+        self.extension.first_number = first_number;
+        self.next = self.next.max(Slot(first_number));
+        self.sessions.skip_to(first_number);
+        self.machine.on_restore(first_number);
+    }
+}

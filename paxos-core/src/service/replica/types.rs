@@ -1,0 +1,165 @@
+//! Compares the types of this program with those that have written the log and the snapshots.
+
+use super::Replica;
+use crate::announcement::ServiceTypes;
+use crate::encoding::Encoding;
+use crate::encoding::layout::{FieldCounts, TypeLayout};
+use crate::service::batch::decode;
+use crate::service::rejection::Rejection;
+use crate::service::state_machine::{RestoreError, StateMachine};
+use crate::service::values::decode_request;
+
+/// The encodings in which a leader may propose commands: see [`Replica::accepted_encodings`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcceptedEncodings {
+    /// False if this program would misread the commands of a compact client.
+    compact: bool,
+    /// The lowest version of the service that is known to be self-describing.
+    self_describing_from: u32,
+}
+
+impl AcceptedEncodings {
+    /// Checks the encoding of a command while the cluster runs this version of the service.
+    ///
+    /// # Errors
+    /// [`Rejection::NotACommand`] if the cluster is still compact: a client then encodes the command
+    /// again. [`Rejection::Unreadable`] if it no longer reads compact commands.
+    pub fn check(&self, command: &[u8], version: u32) -> Result<(), Rejection> {
+        match Encoding::of(command) {
+            Encoding::Compact if !self.compact => Err(Rejection::Unreadable(
+                "it is compact, and the types have changed since: upgrade the client".to_owned(),
+            )),
+            Encoding::SelfDescribing if version < self.self_describing_from => {
+                Err(Rejection::NotACommand)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The types of the service in this program.
+    pub fn types() -> ServiceTypes {
+        let layouts = [
+            TypeLayout::of::<S::Command>(),
+            TypeLayout::of::<S::Reply>(),
+            TypeLayout::of::<S::Query>(),
+            TypeLayout::of::<S::Answer>(),
+        ];
+        ServiceTypes { version: S::VERSION, encoding: S::ENCODING, layouts }
+    }
+
+    /// A number that two programs share if their replies and states can be compared.
+    pub fn family() -> u64 {
+        Self::types().family(&TypeLayout::of::<S>())
+    }
+
+    /// The encodings that this program accepts from clients.
+    pub fn accepted_encodings(&self) -> AcceptedEncodings {
+        AcceptedEncodings {
+            compact: self.misreads.is_none(),
+            self_describing_from: self.self_describing_from(),
+        }
+    }
+
+    /// Why this program must not run a node of this cluster, if its types differ from those that
+    /// the last leader has announced. A driver checks this when it has applied its log.
+    pub fn type_conflict(&self) -> Option<String> {
+        let ServiceTypes { version, encoding, .. } = self.extension.types.as_ref()?;
+        match (encoding, S::ENCODING) {
+            (Encoding::SelfDescribing, Encoding::SelfDescribing) => None,
+            (Encoding::SelfDescribing, Encoding::Compact) => Some(LACKS_ENCODING.to_owned()),
+            (Encoding::Compact, Encoding::SelfDescribing) if *version >= S::VERSION => {
+                Some(format!(
+                    "version {version} of the service has the compact encoding. Raise its \
+                     `VERSION` to switch to the self-describing one"
+                ))
+            }
+            (Encoding::Compact, _) => self.misreads.clone(),
+        }
+    }
+
+    /// Why this program cannot apply a command of the log; `None` if it can, or if the reason is
+    /// not known.
+    pub fn explain(&self, command: &[u8]) -> Option<String> {
+        match Encoding::of(command) {
+            Encoding::Compact => self.misreads.clone(),
+            _ if S::ENCODING.is_compact() => Some(LACKS_ENCODING.to_owned()),
+            _ => match decode_request::<S, S::Command>(command) {
+                Err(Rejection::Unreadable(why)) => Some(why),
+                _ => None,
+            },
+        }
+    }
+
+    /// The encoding of events and snapshots while the cluster runs this version of the service.
+    pub(super) fn encoding_in(&self, version: u32) -> Encoding {
+        if version >= self.self_describing_from() { S::ENCODING } else { Encoding::Compact }
+    }
+
+    fn self_describing_from(&self) -> u32 {
+        let announced = self.extension.types.as_ref().filter(|types| !types.encoding.is_compact());
+        announced.map_or(S::VERSION, |types| types.version)
+    }
+
+    /// Decodes a chosen command. Earlier releases had no limit on its nesting.
+    pub(super) fn decode_command(&self, bytes: &[u8]) -> Option<S::Command> {
+        match Encoding::of(bytes) {
+            Encoding::Compact if self.misreads.is_some() => None,
+            Encoding::Compact => decode(bytes),
+            Encoding::SelfDescribing => decode_request::<S, _>(bytes).ok(),
+        }
+    }
+
+    pub(super) fn adopt_types(&mut self, mut types: ServiceTypes) {
+        if let Some(earlier) = &self.extension.types {
+            if !types.encoding.is_compact() {
+                // These types may change their order. Compact clients keep the last compact one.
+                types.layouts = earlier.layouts.clone();
+            } else if !earlier.encoding.is_compact() || earlier.conflict(&types).is_some() {
+                // That leader did not know the log yet. Its types must not lock out the right ones.
+                return;
+            }
+        }
+        self.extension.types = Some(types);
+        self.compare_types();
+    }
+
+    pub(super) fn compare_types(&mut self) {
+        let conflict = self.extension.types.as_ref().and_then(|old| old.conflict(&Self::types()));
+        self.misreads = conflict.map(|change| {
+            format!(
+                "{change}. The cluster has compact data, which stores positions and no names. Undo \
+                 that change, and add variants only at the end"
+            )
+        });
+    }
+
+    /// The layout with which this program reads and writes a compact state of this version; `None`
+    /// if the service may have its own form for it.
+    pub(super) fn state_layout(version: u32) -> Option<TypeLayout> {
+        let sample = S::default();
+        let bytes = sample.snapshot(version);
+        // The own form of an older version can have the same bytes as long as the state is empty.
+        let is_known = version == S::VERSION || !S::ENCODING.is_compact();
+        let is_default = is_known && Self::is_default_form(&sample, &bytes, S::ENCODING);
+        is_default.then(TypeLayout::of::<S>)
+    }
+
+    pub(super) fn check_state_layout(
+        stored: &TypeLayout,
+        version: u32,
+    ) -> Result<(), RestoreError> {
+        let own = Self::state_layout(version);
+        match own.and_then(|own| stored.conflict(&own, "the state", FieldCounts::Fixed)) {
+            None => Ok(()),
+            Some(change) => Err(RestoreError(format!(
+                "{change}. The snapshot is compact, so it stores positions and no names. Undo that \
+                 change, or raise `VERSION` and convert the old form in `snapshot` and `restore`"
+            ))),
+        }
+    }
+}
+
+pub(super) const LACKS_ENCODING: &str = "the cluster has self-describing data. Add \
+    `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service";

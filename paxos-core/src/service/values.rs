@@ -1,0 +1,79 @@
+//! Encodes and decodes the commands, queries, replies and answers of a service.
+//!
+//! A reply has the encoding of its command, so clients with either encoding can use a cluster that
+//! has switched. Each `if const` keeps a compact service from compiling the other encoding.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::encoding::survey::{ContentHash, Survey};
+use crate::encoding::{DEPTH_MAX, Encoding, EncodingError, compact, marks, self_describing};
+use crate::service::rejection::Rejection;
+use crate::service::state_machine::StateMachine;
+
+/// Encodes a command or query of `S`. A compact service ignores `encoding`.
+///
+/// # Errors
+/// If the encoding does not support the value, or if it exceeds [`DEPTH_MAX`].
+pub fn encode_request<S: StateMachine, T: Serialize>(
+    request: &T,
+    encoding: Encoding,
+) -> Result<Vec<u8>, EncodingError> {
+    if const { S::ENCODING.is_compact() } || encoding.is_compact() {
+        compact::encode(request, DEPTH_MAX)
+    } else {
+        self_describing::encode(request, DEPTH_MAX)
+    }
+}
+
+/// Decodes a command or query of `S` that comes from a client.
+///
+/// # Errors
+/// [`Rejection::Unreadable`], or [`Rejection::NotACommand`] if the reason is not known.
+pub fn decode_request<S: StateMachine, T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, Rejection> {
+    let decoded = if Encoding::of(bytes).is_compact() {
+        compact::decode_all(bytes, DEPTH_MAX)
+    } else if const { S::ENCODING.is_compact() } {
+        return Err(Rejection::NotACommand);
+    } else {
+        self_describing::decode_request(bytes)
+    };
+    decoded.map_err(|error| match error.is_foreign() {
+        true => Rejection::NotACommand,
+        false => Rejection::Unreadable(marks::printable(error)),
+    })
+}
+
+/// Decodes a reply or answer of `S`.
+///
+/// # Errors
+/// If the bytes are no value of `T`.
+pub fn decode_result<S: StateMachine, T: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, EncodingError> {
+    if const { S::ENCODING.is_compact() } {
+        compact::decode_known(bytes)
+    } else {
+        Encoding::decode_known(bytes)
+    }
+}
+
+/// Encodes and hashes the reply or answer to a request. The request has run, so a value without an
+/// encoding becomes a [`marks::failure`].
+pub(crate) fn encode_result<S: StateMachine, T: Serialize>(
+    result: &T,
+    encoding: Encoding,
+) -> (Vec<u8>, ContentHash) {
+    let encoded = if const { S::ENCODING.is_compact() } || encoding.is_compact() {
+        Survey::with_hash(result, Encoding::Compact, compact::STATE_DEPTH_MAX)
+            .and_then(|survey| Ok((compact::encode_checked(result)?, survey.hash)))
+    } else {
+        Survey::with_hash(result, encoding, self_describing::STATE_DEPTH_MAX)
+            .and_then(|survey| Ok((self_describing::encode_checked(result, &survey)?, survey.hash)))
+    };
+    encoded.unwrap_or_else(|error| {
+        (marks::failure(format!("its result cannot be encoded: {error}")), ContentHash::default())
+    })
+}
