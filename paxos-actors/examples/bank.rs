@@ -14,7 +14,8 @@ use actix_web::web::{Bytes, Data, get, put};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use paxos_actors::http::HttpError;
 use paxos_actors::{
-    Client, Context, IdempotencyKey, InitOptions, Node, NodeId, ReadLevel, StateMachine, init,
+    Client, Context, Encoding, IdempotencyKey, InitOptions, Node, NodeId, ReadLevel, StateMachine,
+    init,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,7 @@ impl Bank {
 
 impl StateMachine for Bank {
     const NAME: &'static str = "bank";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = Payment;
     type Reply = Result<u64, String>;
     type Query = String;

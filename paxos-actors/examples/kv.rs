@@ -2,8 +2,8 @@
 use std::{collections::BTreeMap, path::Path};
 
 use paxos_actors::{
-    Client, ClusterFile, Context, Credentials, InitOptions, Node, NodeId, ReadLevel, StateMachine,
-    init,
+    Client, ClusterFile, Context, Credentials, Encoding, InitOptions, Node, NodeId, ReadLevel,
+    StateMachine, init,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,7 @@ struct Store(BTreeMap<String, String>);
 
 impl StateMachine for Store {
     const NAME: &'static str = "kv";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
     type Command = (String, String);
     type Reply = Option<String>;
     type Query = String;

@@ -96,12 +96,13 @@ pub use legacy::{Migration, MigrationError, MigrationReport};
 pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
 pub use paxos_core::migrated;
 pub use paxos_core::{
-    Context, HostedRoles, IdempotencyKey, NodeId, Position, ReadLevel, SessionId, Slot,
-    StateMachine, Time, TopicFilter,
+    Context, Encoding, HostedRoles, IdempotencyKey, NodeId, Position, ReadLevel, RestoreError,
+    SessionId, Slot, StateMachine, Time, TopicFilter,
 };
 pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
 pub use runtime::environment::{Environment, NodeStep, Observer, Writes};
 pub use runtime::failure::Failure;
+pub use runtime::service::LoggedCommand;
 
 #[doc(hidden)]
 pub use compat::*;

@@ -18,22 +18,32 @@ use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service};
 use tokio::sync::oneshot;
 
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{GatewayInput, LogInput};
-use crate::runtime::router::SharedRouter;
+use crate::runtime::messages::{GatewayInput, LogInput, PeerDate};
+use crate::runtime::router::{LogCapacity, SharedRouter};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::ingress";
 
 /// Minimum time between two log records about how far a peer's log is synced. In memory, this is
 /// always up to date.
-const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(60);
+const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The node as the network sees it.
 pub struct Ingress {
     router: SharedRouter,
     leader: Arc<AtomicU64>,
-    /// The newest run of each peer, and when it was written to the log.
-    runs: Mutex<BTreeMap<NodeId, (PeerRun, Time)>>,
+    /// The newest run of each peer, and its last record in the log.
+    runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
+}
+
+struct Written {
+    at: Time,
+    synced: Synced,
+}
+
+fn written(run: PeerRun, at: Time) -> (PeerRun, Written) {
+    let synced = run.synced;
+    (run, Written { at, synced })
 }
 
 impl Ingress {
@@ -44,7 +54,7 @@ impl Ingress {
         runs: BTreeMap<NodeId, PeerRun>,
     ) -> Self {
         let now = router.clock.now();
-        let runs = runs.into_iter().map(|(node, run)| (node, (run, now))).collect();
+        let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
         Ingress { router, leader, runs: Mutex::new(runs) }
     }
 
@@ -73,7 +83,7 @@ impl Ingress {
             }
             Some(_) | None => PeerRun { incarnation, nonce, synced, address },
         };
-        runs.insert(node, (run.clone(), self.router.clock.now()));
+        runs.insert(node, written(run.clone(), self.router.clock.now()));
         Ok(Some(run))
     }
 
@@ -82,10 +92,11 @@ impl Ingress {
         let now = self.router.clock.now();
         let mut runs = self.runs.lock();
         let Some((run, written)) = runs.get_mut(&node) else { return };
-        let known = run.synced;
-        run.synced = known.raised(synced);
-        if run.synced != known && written.after(SYNCED_RECORD_INTERVAL) <= now {
-            *written = now;
+        run.synced = run.synced.raised(synced);
+        let is_due =
+            run.synced != written.synced && written.at.after(SYNCED_RECORD_INTERVAL) <= now;
+        if is_due && self.router.log_capacity() == LogCapacity::Open {
+            *written = Written { at: now, synced: run.synced };
             // Nothing waits for this record.
             let (done, run) = (oneshot::channel().0, Some(run.clone()));
             self.router.log.do_send(LogInput::RecordRun { node, run, done });
@@ -133,8 +144,17 @@ impl Service for Ingress {
     }
 
     fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
-        if let Some(peers) = self.router.peers.get() {
-            self.router.upgrades.on_message(from, &message, peers);
+        let Some(peers) = self.router.peers.get() else { return };
+        match message {
+            // If the mailbox is full, the next date follows in a second.
+            ExtendedMessage::Date(date) => drop(self.router.dates.try_send(PeerDate(from, date))),
+            ExtendedMessage::Digests(digests) => {
+                let found = self.router.health.divergence.lock().on_report(from, &digests);
+                for divergence in found {
+                    tracing::error!(target: LOG_TARGET, why = %divergence, "alarm");
+                }
+            }
+            _ => self.router.upgrades.on_message(from, &message, peers),
         }
     }
 
@@ -143,7 +163,11 @@ impl Service for Ingress {
             return ExtendedResponse::Refused(Refused::Busy);
         };
         match call {
-            ExtendedCall::Details => ExtendedResponse::Details(self.router.upgrades.details(peers)),
+            ExtendedCall::Details => {
+                let mut details = self.router.upgrades.details(peers);
+                details.alarms = self.router.health.alarms();
+                ExtendedResponse::Details(details)
+            }
             _ => ExtendedResponse::Refused(Refused::Unsupported),
         }
     }

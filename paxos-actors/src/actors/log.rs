@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{DiskCondition, Envelope, FrameworkVersion, LocalMessage, Record};
+use paxos_core::{DiskCondition, Envelope, FrameworkVersion, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -116,13 +116,12 @@ impl LogActor {
             }
             Writes::Thread => {
                 let (jobs, submitted) = channel();
-                let thread =
-                    std::thread::Builder::new().name("log".to_owned()).spawn(move || {
-                        if let Err(error) = queue.write_all(&submitted) {
-                            queue.router.fail(Failure::Log(error));
-                        }
-                        drop(lock);
-                    })?;
+                let thread = router.spawn_thread("log", "log", move || {
+                    if let Err(error) = queue.write_all(&submitted) {
+                        queue.router.fail(Failure::Log(error));
+                    }
+                    drop(lock);
+                })?;
                 Writer::Thread { jobs: Some(jobs), thread: Some(thread) }
             }
         };
@@ -188,7 +187,8 @@ impl LogActor {
         let full = self.router.load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8;
         let report = self.progress.check(full);
         if let Some(condition) = report {
-            self.router.send_local(LocalMessage::DiskCondition { condition });
+            *self.router.health.disk.lock() = condition;
+            self.router.report_condition();
         }
         let tries = self.progress.checks.is_multiple_of(2);
         if full && tries && !self.router.load.saving.load(Ordering::Relaxed) {
@@ -499,14 +499,15 @@ pub(crate) mod tests {
     use std::sync::{Arc, OnceLock};
 
     use paxos_core::{
-        Ballot, Batch, ClusterId, MemberRole, Membership, NodeId, PeerRun, Persist, Slot, Time,
-        Upgrader, Value,
+        Ballot, Batch, ClusterId, DivergenceCheck, MemberRole, Membership, NodeId, PeerRun,
+        Persist, Slot, Time, Upgrader, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
     use crate::runtime::clock::Clock;
+    use crate::runtime::health::ReplicaHealth;
     use crate::runtime::load::Load;
     use crate::runtime::router::Router;
     use crate::runtime::upgrades::Upgrades;
@@ -536,6 +537,8 @@ pub(crate) mod tests {
             log: nobody.clone().recipient(),
             upgrades: Upgrades::new(upgrader, nobody.clone().recipient()),
             state: None,
+            health: ReplicaHealth::new(DivergenceCheck::new(NodeId(1), 1, 0)),
+            dates: nobody.clone().recipient(),
             gateway: nobody.recipient(),
             peers: OnceLock::new(),
             failures: unbounded_channel().0,

@@ -139,15 +139,17 @@ impl SnapshotStore {
                 (replica.next(), replica.into_snapshot())
             }
         };
-        let verified = encoding.and_then(|()| (self.service.restore_verified)(&state).map(drop));
-        self.router.load.unreadable_snapshot.store(verified.is_err(), Ordering::Relaxed);
-        if let Err(error) = verified {
-            tracing::error!(target: LOG_TARGET, why = unreadable(end, &error), "alarm");
+        let verified = encoding.and_then(|()| (self.service.restore_verified)(&state));
+        let digest = verified.map(|replica| replica.state_digest());
+        let alarm = digest.as_ref().err().map(|error| unreadable(end, error));
+        self.router.health.unreadable_snapshot.lock().clone_from(&alarm);
+        let Ok(digest) = digest else {
+            tracing::error!(target: LOG_TARGET, why = alarm, "alarm");
             self.unsaved = values;
             // The next attempt is due at the same point as after a success.
             self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
             return Ok(());
-        }
+        };
         self.router.load.saving.store(true, Ordering::Relaxed);
         let saved = self.snapshots.save(end, &state);
         self.router.load.saving.store(false, Ordering::Relaxed);
@@ -162,6 +164,7 @@ impl SnapshotStore {
             }
             saved => saved?,
         }
+        self.router.health.divergence.lock().on_snapshot(digest);
         tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
         self.report_stored();
@@ -270,7 +273,7 @@ impl SnapshotStore {
                 self.snapshots.store()?;
                 self.unsaved.retain(|(slot, _)| *slot >= end);
                 if self.unsaved.is_empty() {
-                    self.router.load.unreadable_snapshot.store(false, Ordering::Relaxed);
+                    *self.router.health.unreadable_snapshot.lock() = None;
                 }
                 let restored = replica.restored();
                 tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot fetched");
@@ -294,9 +297,7 @@ impl SnapshotStore {
 fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
     format!(
         "the service cannot decode its own snapshot of every slot below {end} ({reason}). The node \
-         discards the snapshot and keeps its log, which grows in memory and on disk. Remove \
-         `skip_serializing_if`, `tag`, `untagged` and `serde_json::Value` from the state, or \
-         implement `snapshot` and `restore`"
+         discards the snapshot and keeps its log, which grows in memory and on disk"
     )
 }
 
@@ -322,8 +323,8 @@ impl SnapshotStoreActor {
         let worker = if threads {
             let (jobs, queue) = channel();
             let counted = reads.clone();
-            let builder = std::thread::Builder::new().name("snapshots".to_owned());
-            let thread = builder.spawn(move || run_all(snapshot_store, &queue, &counted))?;
+            let work = move || run_all(snapshot_store, &queue, &counted);
+            let thread = router.spawn_thread("snapshots", "snapshot store", work)?;
             Worker::Thread { jobs: Some(jobs), thread: Some(thread) }
         } else {
             Worker::Inline(Box::new(snapshot_store))

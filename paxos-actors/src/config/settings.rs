@@ -3,8 +3,11 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::Duration;
 
-use serde::Deserialize;
+use paxos_core::parse_duration;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
 
 use crate::config::start_error::StartError;
 
@@ -31,6 +34,10 @@ pub struct NodeSettings {
     /// Whether the node leads if its role allows it. Default: it does, unless it had
     /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
     pub leads: Option<bool>,
+    /// If one slot or query keeps the state machine busy for this long, the node transfers its
+    /// leadership, raises an alarm and fails its probes. At least 100 ms. Default: 5 s.
+    #[serde(deserialize_with = "blocked_after")]
+    pub blocked_after: Option<Duration>,
 }
 
 impl NodeSettings {
@@ -53,6 +60,14 @@ impl NodeSettings {
         };
         settings.map_err(|reason| StartError::Settings { path, reason })
     }
+}
+
+fn blocked_after<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    let duration = parse_duration(&String::deserialize(from)?).map_err(D::Error::custom)?;
+    if duration < Duration::from_millis(100) {
+        return Err(D::Error::custom("blocked_after must be at least 100ms"));
+    }
+    Ok(Some(duration))
 }
 
 fn read(path: &Path) -> io::Result<String> {

@@ -105,6 +105,12 @@ pub enum StartError {
         /// The reason.
         reason: String,
     },
+    /// This program would misread the data of the cluster, for this reason.
+    #[error("the types of this program do not fit the cluster: {0}")]
+    Types(String),
+    /// The service has panicked. The text names the slot, the client and the command.
+    #[error("{0}")]
+    Panicked(String),
 }
 
 impl StartError {
@@ -131,7 +137,7 @@ impl StartError {
             | StartError::Lock(LockError::Io { .. })
             | StartError::Snapshot(_)
             | StartError::Restore(_) => 74,
-            StartError::System { .. } => 70,
+            StartError::System { .. } | StartError::Panicked(_) => 70,
             _ => 78,
         }
     }

@@ -1,5 +1,7 @@
 //! Gives each part of the graph its options.
 
+use std::time::Duration;
+
 use paxos_core::{
     Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time,
     Upgrader,
@@ -7,6 +9,7 @@ use paxos_core::{
 
 use super::GraphConfig;
 use super::recovery::Run;
+use crate::actors::gateway::oversight::Oversight;
 use crate::config::gateway_options::GatewayOptions;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
@@ -48,4 +51,9 @@ pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
     // then.
     let leader_timeout = 2 * config.cluster.election.suspect_after;
     GatewayOptions { leader_timeout, ..config.cluster.gateway.clone() }
+}
+
+pub(super) fn oversight(config: &GraphConfig) -> Oversight {
+    let blocked_after = config.settings.blocked_after.unwrap_or(Duration::from_secs(5));
+    Oversight::new((config.service.types)(), blocked_after)
 }

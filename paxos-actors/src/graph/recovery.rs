@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
-    Applied, Configurations, EventBufferOptions, HostedRoles, Learner, LearnerOptions, Membership,
-    MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
+    Applied, Configurations, DivergenceCheck, EventBufferOptions, HostedRoles, Learner,
+    LearnerOptions, Membership, MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule,
+    SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
@@ -18,6 +19,9 @@ use crate::runtime::service::{AnyService, BoxedReplica};
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::start";
 
+/// A larger snapshot would delay the start. Its state is compared at the next snapshot.
+const HASHED_AT_START_MAX: usize = 16 << 20;
+
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
     pub(super) incarnation: u64,
@@ -29,6 +33,8 @@ pub(super) struct Run {
     pub(super) recovered: Recovered,
     /// The first slot that is not applied.
     pub(super) next: Slot,
+    /// The hashes of the applied slots.
+    pub(super) divergence: DivergenceCheck,
 }
 
 impl Run {
@@ -49,8 +55,18 @@ pub(super) fn recover(
     let genesis = identity.genesis;
     service.check_runs(&genesis.service, genesis.service_version)?;
     let configurations = Configurations::genesis(genesis.clone());
-    let recover =
-        || State::recover(service, *me, snapshots, cluster, &recovered, configurations.clone());
+    let mut divergence = DivergenceCheck::new(*me, log.incarnation(), (service.family)());
+    let recover = || {
+        State::recover(
+            service,
+            *me,
+            snapshots,
+            cluster,
+            &recovered,
+            configurations.clone(),
+            &mut divergence,
+        )
+    };
     let state = identity.role.learns().then(recover).transpose()?;
     let membership = match &state {
         Some(state) => state.learner.membership_status(),
@@ -59,7 +75,15 @@ pub(super) fn recover(
     let mut hosted = HostedRoles::of(*me, identity.role, &membership.configurations);
     hosted.leads = hosted.learns && settings.leads.unwrap_or(hosted.leads);
     let next = state.as_ref().map_or(Slot::FIRST, |state| state.replica.next());
-    let run = Run { incarnation: log.incarnation(), hosted, genesis, membership, recovered, next };
+    let run = Run {
+        incarnation: log.incarnation(),
+        hosted,
+        genesis,
+        membership,
+        recovered,
+        next,
+        divergence,
+    };
     Ok((run, log, state))
 }
 
@@ -89,6 +113,7 @@ impl State {
         cluster: &ClusterFile,
         recovered: &Recovered,
         genesis: Configurations,
+        divergence: &mut DivergenceCheck,
     ) -> Result<Self, StartError> {
         let options = &cluster.snapshots;
         let mut snapshots = Snapshots::open(disk, cluster.cluster, options.keep)?;
@@ -107,6 +132,10 @@ impl State {
             "newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times()
         );
         snapshots.reaches(recovered.trimmed)?;
+        divergence.on_restored(replica.log_digest());
+        if newest.is_some_and(|state| state.len() <= HASHED_AT_START_MAX) {
+            divergence.on_snapshot(replica.state_digest());
+        }
         let restored = replica.restored();
         let next = restored.next;
         let learner = Learner::recover(me, LearnerOptions::default(), restored, recovered);
@@ -121,6 +150,11 @@ impl State {
             commands += outcomes.len();
             watches.add(slot, &events);
             snapshot_schedule.add(slot, value, replica.configurations());
+            snapshot_schedule.align(replica.log_bytes());
+            divergence.on_applied(replica.log_digest());
+        }
+        if let Some(conflict) = replica.type_conflict() {
+            return Err(StartError::Types(conflict));
         }
         let seconds = begun.elapsed().as_secs_f64();
         tracing::info!(

@@ -38,6 +38,7 @@ use crate::config::start_error::StartError;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::failure::Failure;
+use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
 use crate::runtime::router::{Router, SharedRouter, StateActors};
 use crate::runtime::upgrades::Upgrades;
@@ -134,7 +135,8 @@ impl Graph {
             run.next,
             leader.clone(),
             router.clone(),
-        );
+        )
+        .with_oversight(parts::oversight(config));
 
         for (kind, mailbox) in mailboxes.roles {
             let role = roles.remove(&kind).expect("there is a role for each mailbox");
@@ -215,6 +217,8 @@ impl Mailboxes {
             upgrades: Upgrades::new(upgrader, self.log.address().recipient()),
             failures: failing,
             load: Load::default(),
+            health: ReplicaHealth::new(run.divergence.clone()),
+            dates: self.gateway.address().recipient(),
             http: OnceLock::new(),
         };
         (Arc::new(router), failures)

@@ -3,8 +3,9 @@
 use std::future::{Ready, ready};
 use std::str::FromStr;
 
-use actix_web::dev::Payload;
-use actix_web::{FromRequest, HttpRequest, web};
+use actix_web::dev::{Payload, ServiceResponse};
+use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
 use paxos_core::{IdempotencyKey, NodeId, ReadLevel, StateMachine};
 use paxos_net::{Client, Read};
 use serde::Deserialize;
@@ -58,6 +59,17 @@ pub struct HttpCaller {
     commands: Mutex<u32>,
 }
 
+/// Marks a request that has received a stored reply.
+struct Replayed;
+
+/// Adds the header that marks a replayed answer.
+pub(super) fn mark_if_replayed(response: &mut ServiceResponse) {
+    if response.request().extensions().contains::<Replayed>() {
+        let name = HeaderName::from_static("idempotent-replayed");
+        response.headers_mut().insert(name, HeaderValue::from_static("true"));
+    }
+}
+
 /// The query parameter `read`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct ReadParameter {
@@ -84,9 +96,19 @@ impl HttpCaller {
             return Ok(self.client.execute_as::<S>(command).await?);
         };
         let mut commands = self.commands.lock().await;
-        let reply = self.client.execute_once_as::<S>(self.key(header, *commands)?, command).await?;
+        let key = self.key(header, *commands)?;
+        let (reply, is_replayed) = self.client.execute_or_replay_as::<S>(key, command).await?;
+        if is_replayed {
+            self.request.extensions_mut().insert(Replayed);
+        }
         *commands += 1;
         Ok(reply)
+    }
+
+    /// Whether [`HttpCaller::execute`] has returned the stored reply of an earlier attempt. Such a
+    /// reply can be up to an hour old. The answer then has the header `Idempotent-Replayed: true`.
+    pub fn is_replayed(&self) -> bool {
+        self.request.extensions().contains::<Replayed>()
     }
 
     /// Runs a query.

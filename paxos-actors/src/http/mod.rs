@@ -160,7 +160,8 @@ impl Server {
             client: client.with_identity(access::ANONYMOUS),
             certified_clients: Mutex::default(),
             access,
-            metrics: Metrics::new(router, endpoint),
+            metrics: Metrics::new(router.clone(), endpoint),
+            router,
             live: LiveStatus::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX.min(connections / 2))),
             body_memory: Semaphore::new(BODIES_MAX),
@@ -261,10 +262,11 @@ async fn admit(
         server.access.check(&request)?;
         body::receive(&mut request, &server.body_memory).await
     };
-    let response = match admitted.await {
+    let mut response = match admitted.await {
         Ok(_memory) => next.call(request).await?,
         Err(error) => body::refuse(request, error),
     };
+    caller::mark_if_replayed(&mut response);
     server.metrics.count_response(response.status());
     Ok(response)
 }

@@ -141,14 +141,14 @@ async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
 /// Answers 200 while the actors of the node work.
 #[utoipa::path(get, path = "/livez", responses((status = 200, body = Health)))]
 async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
-    server.report().await?;
+    server.report_if_working().await?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }
 
 /// Answers 200 while the node reaches a quorum.
 #[utoipa::path(get, path = "/readyz", responses((status = 200, body = Health), (status = 503)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
-    check_quorum(&server.report().await?)?;
+    check_quorum(&server.report_if_working().await?)?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }
 

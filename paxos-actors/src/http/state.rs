@@ -15,6 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::access::Access;
 use super::metrics::Metrics;
 use super::{HttpError, ServerEvent};
+use crate::runtime::health::BLOCKED;
+use crate::runtime::router::SharedRouter;
 
 /// Time limit for the answer of the node to a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +37,7 @@ pub(super) struct ServerState {
     pub(super) client: Client,
     /// The clients of the other callers, by identity.
     pub(super) certified_clients: Mutex<BTreeMap<String, Client>>,
+    pub(super) router: SharedRouter,
     pub(super) access: Access,
     pub(super) metrics: Metrics,
     pub(super) live: LiveStatus,
@@ -75,6 +78,14 @@ impl ServerState {
         join_all(certified.values().chain([&self.client]).map(Client::close_sessions)).await;
     }
 
+    /// The status of the node, unless its state machine is blocked.
+    pub(super) async fn report_if_working(&self) -> Result<NodeReport, HttpError> {
+        if self.router.health.is_blocked() {
+            return Err(HttpError::unavailable(BLOCKED));
+        }
+        self.report().await
+    }
+
     /// The status of the node.
     pub(super) async fn report(&self) -> Result<NodeReport, HttpError> {
         let report = timeout(HEALTH_TIMEOUT, self.client.status(self.node)).await;
@@ -98,7 +109,7 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
         sleep(UPKEEP_INTERVAL).await;
         let Some(server) = server.upgrade() else { return };
         server.metrics.run_upkeep();
-        let error = match server.report().await {
+        let error = match server.report_if_working().await {
             // With flexible quorums, a leader can work with fewer nodes than an election needs.
             Ok(report) if report.status.leader.is_some() => None,
             report => report.and_then(|report| check_quorum(&report)).err(),

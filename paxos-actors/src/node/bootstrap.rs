@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
-use paxos_core::service::replica::{service_of_snapshot, snapshot_for_new_cluster};
+use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     ClusterId, Configurations, ElectionOptions, FrameworkVersion, Member, MemberRole, Membership,
-    NodeId, Record, Replica, RestoreError, SessionLimits, StateMachine, format_duration,
+    NodeId, Record, Replica, RestoreError, SessionLimits, Slot, StateMachine, format_duration,
 };
 use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Identity, IdentityRole};
@@ -24,6 +24,7 @@ use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,
     SNAPSHOTS, SnapshotError, SnapshotOptions, Snapshots,
 };
+use crate::runtime::clock::Clock;
 
 #[doc(hidden)]
 pub use crate::compat::in_bootstrap::*;
@@ -33,6 +34,10 @@ pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
 /// is renewed. A longer one would block a cluster that has lost its leader for too long.
 pub const LEASE_LIMITS: RangeInclusive<Duration> =
     Duration::from_millis(20)..=Duration::from_secs(10);
+
+/// The years 2001 to 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to
+/// which JSON parsers are exact.
+const FIRST_NUMBERS: RangeInclusive<u64> = 1_000_000_000_000_000..=1 << 52;
 
 /// The options of a new cluster.
 #[derive(Clone, Debug, Default)]
@@ -219,6 +224,12 @@ pub enum InitError {
     /// The system provides no random numbers.
     #[error("the system provides no random numbers: {0}")]
     Random(getrandom::Error),
+    /// The clock of this machine is wrong, or behind that of the previous restore.
+    #[error(
+        "the clock of this machine is wrong, or behind the previous restore. A restored cluster \
+         takes its first token from it: set the clock, and try again"
+    )]
+    Clock,
 }
 
 impl InitError {
@@ -254,7 +265,8 @@ pub fn init<S: StateMachine>(options: &InitOptions) -> Result<ClusterFile, InitE
 
 /// Creates a cluster that starts with the state of another cluster's snapshot. `state` is the
 /// result of [`Snapshots::state_of`]. The new cluster has a new id and new certificates, so its
-/// nodes and those of the old cluster reject each other.
+/// nodes and those of the old cluster reject each other. Its slots and sessions continue above
+/// all that the old cluster may have used: see [`StateMachine::on_restore`].
 ///
 /// # Errors
 /// See [`InitError`].
@@ -271,10 +283,17 @@ pub fn init_from<S: StateMachine>(
     if version > S::VERSION {
         return Err(InitError::OldProgram { version, supports: S::VERSION });
     }
-    Replica::<S>::restore_verified(state)?;
+    let mut replica = Replica::<S>::restore_verified(state)?;
+    if let Some(conflict) = replica.type_conflict() {
+        return Err(RestoreError(conflict).into());
+    }
+    let genesis = Configurations::genesis(options.membership()?.with_service(S::NAME, version));
+    replica.begin_cluster(genesis, first_number(Clock::Machine.date(), replica.next())?);
+    replica.verify_encoding()?;
+    let next = replica.next();
+    let state = replica.into_snapshot();
+    Replica::<S>::restore_verified(&state)?;
     begin(options, (S::NAME, version), |identity, data| {
-        let genesis = Configurations::genesis(identity.genesis.clone());
-        let (next, state) = snapshot_for_new_cluster(state, genesis)?;
         let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
         Snapshots::open(disk, identity.cluster, 1)?.save(next, &state)?;
         // A node that loses the snapshot must not consider the first slots of the cluster empty.
@@ -285,6 +304,14 @@ pub fn init_from<S: StateMachine>(
         log.idle()?;
         Ok(())
     })
+}
+
+/// The first slot, session and token of a restored cluster: the time in microseconds. No cluster
+/// uses a million numbers in every second, so it exceeds all numbers of all earlier clusters.
+fn first_number(date: Duration, next: Slot) -> Result<u64, InitError> {
+    let micros = u64::try_from(date.as_micros()).unwrap_or(u64::MAX);
+    let is_plausible = FIRST_NUMBERS.contains(&micros) && micros > next.0;
+    is_plausible.then_some(micros).ok_or(InitError::Clock)
 }
 
 fn begin(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use paxos_core::Time;
 use rustix::time::{ClockId, clock_gettime};
@@ -29,6 +29,16 @@ impl Clock {
                 Time(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
             }
             Clock::Runtime(clock) => clock.now(),
+        }
+    }
+
+    /// The time since 1970. A clock of the runtime begins in 2001, so that runs repeat.
+    pub(crate) fn date(&self) -> Duration {
+        match self {
+            Clock::Machine => SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            Clock::Runtime(clock) => {
+                Duration::from_secs(1_000_000_000) + clock.now().since(Time(0))
+            }
         }
     }
 

@@ -73,6 +73,12 @@ pub enum Failure {
          node"
     )]
     Actor(&'static str),
+    /// This program would misread the data of the cluster, for this reason.
+    #[error("the types of this program do not fit the cluster: {0}")]
+    Types(String),
+    /// The service has panicked. The text names the slot, the client and the command.
+    #[error("{0}")]
+    Panicked(String),
 }
 
 impl Failure {
@@ -81,11 +87,12 @@ impl Failure {
         match self {
             Failure::Log(_) | Failure::Snapshot(_) | Failure::Restore(_) => 74,
             Failure::Undecodable(_)
+            | Failure::Types(_)
             | Failure::OldProgram { .. }
             | Failure::Refused { .. }
             | Failure::Removed { .. } => 78,
             Failure::Promoted { .. } => 75,
-            Failure::Actor(_) => 70,
+            Failure::Actor(_) | Failure::Panicked(_) => 70,
         }
     }
 

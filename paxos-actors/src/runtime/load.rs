@@ -33,8 +33,6 @@ pub struct Load {
     pub creating_snapshot: AtomicBool,
     /// A snapshot is being written. A log without space then leaves the remaining space to it.
     pub saving: AtomicBool,
-    /// The last snapshot was discarded, because the service could not decode it.
-    pub unreadable_snapshot: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
     /// Bytes of applied values that no snapshot contains yet.

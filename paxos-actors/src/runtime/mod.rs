@@ -4,6 +4,7 @@
 pub mod clock;
 pub(crate) mod environment;
 pub(crate) mod failure;
+pub(crate) mod health;
 pub(crate) mod load;
 pub mod messages;
 pub(crate) mod peers;

@@ -2,8 +2,11 @@
 //! the state machine.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle};
 
 use actix::Recipient;
 use paxos_core::{
@@ -16,8 +19,11 @@ use crate::log::DiskSpace;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::failure::Failure;
+use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
-use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::messages::{
+    ApplyInput, GatewayInput, LogInput, PeerDate, RoleInput, SnapshotInput,
+};
 use crate::runtime::peers::Peers;
 use crate::runtime::upgrades::Upgrades;
 
@@ -62,6 +68,10 @@ pub struct Router {
     pub failures: UnboundedSender<Failure>,
     /// The current load of the node.
     pub load: Load,
+    /// The condition of its replica.
+    pub(crate) health: ReplicaHealth,
+    /// The gateway, for the dates of peers.
+    pub(crate) dates: Recipient<PeerDate>,
     /// The URL of its HTTP server, once it listens.
     pub http: OnceLock<String>,
 }
@@ -227,8 +237,8 @@ impl Router {
     /// Like [`Router::send_to_state_machine`], for a request of a client. If the queue of the state
     /// machine is too full, returns the request.
     pub fn try_send_to_state_machine(&self, request: ApplyInput) -> Result<(), ApplyInput> {
-        if self.state.is_none() || self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2
-        {
+        let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
+        if self.state.is_none() || is_behind || self.health.is_blocked() {
             return Err(request);
         }
         self.send_to_state_machine(request);
@@ -283,6 +293,26 @@ impl Router {
             apply.do_send(ApplyInput::Shutdown);
         }
         self.log.do_send(LogInput::Shutdown);
+    }
+
+    /// Reports to the election role whether this node can complete commands.
+    pub fn report_condition(&self) {
+        self.send_local(LocalMessage::DiskCondition { condition: self.health.condition() });
+    }
+
+    /// Starts a thread of this node. If it panics, the node fails; `part` names it in the error.
+    pub fn spawn_thread(
+        self: &Arc<Self>,
+        name: &str,
+        part: &'static str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> io::Result<JoinHandle<()>> {
+        let router = self.clone();
+        thread::Builder::new().name(name.to_owned()).spawn(move || {
+            if catch_unwind(AssertUnwindSafe(work)).is_err() {
+                router.fail(Failure::Actor(part));
+            }
+        })
     }
 
     /// Reports that the node cannot continue.

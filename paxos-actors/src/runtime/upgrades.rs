@@ -41,6 +41,11 @@ impl Upgrades {
         }
     }
 
+    /// See [`Upgrader::required`].
+    pub fn required(&self) -> FrameworkVersion {
+        self.upgrader.lock().required()
+    }
+
     /// See [`Upgrader::propose`].
     pub fn propose(&self, now: Time, peers: &Peers) -> Option<LocalMessage> {
         self.update(|upgrader| upgrader.propose(now, &peers.known()))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{NodeId, Operation, Outcome, SessionId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -205,7 +206,10 @@ impl Client {
             return Err(ClientError::TooLarge { size, limit });
         }
         match self.ask(&call, deadline).await {
-            Ok((Response::Done(Outcome::Replied(reply)), _)) => Ok(reply),
+            Ok((Response::Done(Outcome::Replied(reply)), _)) => match marks::failure_in(&reply) {
+                Some(reason) => Err(ClientError::ReplyLost(reason.to_owned())),
+                None => Ok(reply),
+            },
             // The command may have run, and the session may have expired before the answer arrived.
             Ok((Response::Done(Outcome::Rejected(why)), Some(_))) if why.may_have_run() => {
                 Err(unknown(why.to_string()))

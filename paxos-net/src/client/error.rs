@@ -90,6 +90,12 @@ pub enum ClientError {
     /// The bytes of a reply or an answer are not what this client expects.
     #[error("the reply cannot be decoded ({0}): do client and nodes have the same version?")]
     Undecodable(String),
+    /// The command ran, and its reply cannot be delivered. A repeat would run it again.
+    #[error("the command ran, but {0}")]
+    ReplyLost(String),
+    /// The service has a fault that makes this query or event unusable, on every node.
+    #[error("{0}")]
+    ServiceFault(String),
     /// The client was closed.
     #[error("the client was closed: create a new one")]
     Closed,
@@ -102,6 +108,7 @@ impl ClientError {
             self,
             ClientError::Unknown { .. }
                 | ClientError::KeyedOutcomeUnknown(_)
+                | ClientError::ReplyLost(_)
                 | ClientError::Undecodable(_)
                 | ClientError::ChangeOutcomeUnknown(_)
         )
@@ -133,7 +140,10 @@ impl ClientError {
             | ClientError::ChangeOutcomeUnknown(_)
             | ClientError::Unreachable { .. } => 69,
             ClientError::Configuration(_) | ClientError::OtherService { .. } => 78,
-            ClientError::Undecodable(_) | ClientError::Closed => 70,
+            ClientError::Undecodable(_)
+            | ClientError::ReplyLost(_)
+            | ClientError::ServiceFault(_)
+            | ClientError::Closed => 70,
         }
     }
 
@@ -156,6 +166,9 @@ impl ClientError {
                 | ClientError::Configuration(_)
                 | ClientError::Undecodable(_)
                 | ClientError::TooLarge { .. }
+                | ClientError::ReplyLost(_)
+                | ClientError::ServiceFault(_)
+                | ClientError::Rejected(Rejection::Unreadable(_))
                 | ClientError::Refused(Refused::Unsupported)
                 | ClientError::Closed
         )
@@ -188,6 +201,7 @@ fn exit_of_rejection(rejection: &Rejection) -> u8 {
         Rejection::BadSequence { .. }
         | Rejection::SequenceReused { .. }
         | Rejection::InvalidKey
+        | Rejection::Unreadable(_)
         | Rejection::KeyReused => 64,
         Rejection::MembershipChange(ChangeError::InProgress { .. })
         | Rejection::TooNew { .. }

@@ -13,6 +13,7 @@ mod read;
 mod renewal;
 #[cfg(test)]
 mod tests;
+mod typed;
 mod watcher;
 mod wire;
 
@@ -24,13 +25,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::encoding::marks;
 use paxos_core::{
     ClusterId, IdempotencyKey, NodeId, Operation, Outcome, ReadLevel, Rejection, SessionId, Slot,
-    StateMachine,
 };
 use quinn::TokioRuntime;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -247,7 +246,7 @@ impl Client {
     /// Runs a command exactly once, in a session of this client, and returns the reply.
     ///
     /// # Errors
-    /// See [`ClientError`]; only with [`ClientError::Unknown`] may the command have run.
+    /// See [`ClientError`], and [`ClientError::certainly_not_applied`].
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
         let deadline = self.deadline();
         let Some(permit) = self.inner.sessions.reserve(deadline).await else {
@@ -260,12 +259,16 @@ impl Client {
             };
             let done = self.run(session.id, session.next, &command, deadline).await;
             match &done {
-                Ok(_) => permit.put_back(Session { next: session.next + 1, ..session }),
+                Ok(_) | Err(ClientError::ReplyLost(_)) => {
+                    permit.put_back(Session { next: session.next + 1, ..session })
+                }
                 // The session has expired and the command was never sent: retry in a new session.
                 Err(ClientError::Rejected(Rejection::SessionExpired { .. })) => continue,
                 // The outcome is unknown, or client and node disagree on it: abandon the session.
                 Err(ClientError::Unknown { .. } | ClientError::Undecodable(_)) => {}
-                Err(ClientError::Rejected(Rejection::NotACommand | Rejection::TooNew { .. })) => {
+                Err(ClientError::Rejected(
+                    Rejection::NotACommand | Rejection::Unreadable(_) | Rejection::TooNew { .. },
+                )) => {
                     permit.put_back(session);
                 }
                 Err(ClientError::Rejected(_)) => {}
@@ -315,6 +318,12 @@ impl Client {
         key: IdempotencyKey,
         command: Bytes,
     ) -> Result<Bytes, ClientError> {
+        let reply = self.run_once(key, command).await?;
+        Ok(marks::replayed_in(&reply).unwrap_or(reply))
+    }
+
+    /// The reply may be marked as replayed.
+    async fn run_once(&self, key: IdempotencyKey, command: Bytes) -> Result<Bytes, ClientError> {
         let operation = Operation::RunOnce { key, command };
         self.operate(operation, self.deadline(), ClientError::KeyedOutcomeUnknown).await
     }
@@ -339,9 +348,13 @@ impl Client {
         }
         match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
+                if let Some(reason) = marks::failure_in(&answer) {
+                    return Err(ClientError::ServiceFault(format!("the query failed: {reason}")));
+                }
                 self.read_from(next);
                 Ok(Read { answer, source: ReadSource { level, next, behind_ms } })
             }
+            Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
             Ok(_) => Err(unexpected()),
             Err(FailedCall { error, .. }) => Err(error),
         }
@@ -365,58 +378,6 @@ impl Client {
             Ok(_) => Err(unexpected()),
             Err(FailedCall { error, .. }) => Err(error),
         }
-    }
-
-    /// Checks that the cluster runs the service `S`. [`Client::execute_as`] and
-    /// [`Client::query_as`] do so too.
-    ///
-    /// # Errors
-    /// [`ClientError::OtherService`].
-    pub fn check_service<S: StateMachine>(&self) -> Result<(), ClientError> {
-        let runs = &self.inner.service;
-        if runs.is_empty() || runs == S::NAME {
-            return Ok(());
-        }
-        Err(ClientError::OtherService { runs: runs.clone(), wanted: S::NAME.to_owned() })
-    }
-
-    /// [`Client::execute`] with the types of a state machine.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn execute_as<S: StateMachine>(
-        &self,
-        command: &S::Command,
-    ) -> Result<S::Reply, ClientError> {
-        self.check_service::<S>()?;
-        decode(&self.execute(encode(command)?).await?)
-    }
-
-    /// [`Client::execute_once`] with the types of a state machine.
-    ///
-    /// # Errors
-    /// See [`Client::execute_once`].
-    pub async fn execute_once_as<S: StateMachine>(
-        &self,
-        key: IdempotencyKey,
-        command: &S::Command,
-    ) -> Result<S::Reply, ClientError> {
-        self.check_service::<S>()?;
-        decode(&self.execute_once(key, encode(command)?).await?)
-    }
-
-    /// [`Client::query`] with the types of a state machine.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn query_as<S: StateMachine>(
-        &self,
-        query: &S::Query,
-        level: ReadLevel,
-    ) -> Result<Read<S::Answer>, ClientError> {
-        self.check_service::<S>()?;
-        let Read { answer, source } = self.query(encode(query)?, level).await?;
-        Ok(Read { answer: decode(&answer)?, source })
     }
 
     /// Closes idle sessions, for at most 500 ms, and then the connections.
@@ -461,16 +422,6 @@ fn bind(network: &Network) -> std::io::Result<quinn::Endpoint> {
     let mut config = quinn::EndpointConfig::default();
     config.rng_seed(network.entropy.quic_seed());
     quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
-}
-
-fn encode<T: Serialize>(value: &T) -> Result<Bytes, ClientError> {
-    // Most commands fit without growing the vector.
-    let encoded = postcard::to_extend(value, Vec::with_capacity(128));
-    encoded.map(Bytes::from).map_err(|error| ClientError::Configuration(error.to_string()))
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
-    postcard::from_bytes(bytes).map_err(|error| ClientError::Undecodable(error.to_string()))
 }
 
 fn unexpected() -> ClientError {

@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Event, Page, Position, Slot, TopicFilter};
+use paxos_core::{Encoding, Event, Page, Position, Slot, TopicFilter};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::calls::FailedCall;
 use super::error::ClientError;
-use super::{Client, decode, unexpected};
+use super::typed::undecodable;
+use super::{Client, unexpected};
 use crate::wire::protocol::{Call, Response};
 
 /// Time limit for one request. A node without new events answers after this time.
@@ -108,11 +109,13 @@ impl Watcher {
     /// [`Watcher::next`] with decoded events.
     ///
     /// # Errors
-    /// Those of [`Watcher::next`], and [`ClientError::Undecodable`].
+    /// Those of [`Watcher::next`], [`ClientError::Undecodable`] and [`ClientError::ServiceFault`].
     pub async fn next_as<E: DeserializeOwned>(&mut self) -> Result<Watched<E>, ClientError> {
         Ok(match self.next().await? {
             Watched::Event { position, topic, event } => {
-                Watched::Event { position, topic, event: decode(&event)? }
+                let event = Encoding::decode_known(&event)
+                    .map_err(|error| undecodable("an event", &error))?;
+                Watched::Event { position, topic, event }
             }
             Watched::Lagged { next } => Watched::Lagged { next },
             Watched::Idle { next } => Watched::Idle { next },

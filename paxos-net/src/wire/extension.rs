@@ -49,12 +49,20 @@ pub struct NodeDetails {
     pub holds_upgrade: bool,
     /// The peers that refused its last attempt to connect, with their reasons.
     pub refused_by: BTreeMap<NodeId, String>,
+    /// The alarms about its replica, as text.
+    #[serde(default)]
+    pub alarms: Vec<String>,
 }
 
 impl NodeDetails {
     /// The details of a node that holds no upgrade, and that no peer refuses.
     pub fn new(versions: Versions) -> Self {
-        NodeDetails { versions, holds_upgrade: false, refused_by: BTreeMap::new() }
+        NodeDetails {
+            versions,
+            holds_upgrade: false,
+            refused_by: BTreeMap::new(),
+            alarms: Vec::new(),
+        }
     }
 }
 

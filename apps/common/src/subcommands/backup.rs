@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use paxos_actors::log::Snapshots;
 use paxos_actors::{ClusterFile, InitOptions, Preset};
-use paxos_core::{ClusterId, NodeId, RoleKind, Slot, StateMachine};
+use paxos_core::{ClusterId, NodeId, RestoreError, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::subcommands::init::{CreatedFiles, LeaseOption};
-use crate::subcommands::snapshot::save;
+use crate::subcommands::snapshot::{decode_state, save};
 
 #[doc(hidden)]
 pub use crate::compat::in_backup::*;
@@ -39,6 +39,8 @@ const VERSION: u32 = 1;
 /// Once the leader is up to date, `backup` waits this long for a follower before it copies from the
 /// leader.
 const FOLLOWER_GRACE: Duration = Duration::from_millis(500);
+
+type StateDecoder = fn(&[u8]) -> Result<(), RestoreError>;
 
 /// The arguments of `backup`.
 #[derive(Args, Debug)]
@@ -121,6 +123,18 @@ impl BackupCommand {
     /// See [`ClientError`]. Also if no quorum answers, if the certificate is not an
     /// administrator's, or if the folder exists. In these cases nothing is written.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+        self.run_with(output, |_| Ok(()))
+    }
+
+    /// Like [`BackupCommand::run`], and checks that the service `S` decodes the copy.
+    ///
+    /// # Errors
+    /// As for [`BackupCommand::run`]. Also if the service cannot decode the copy.
+    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+        self.run_with(output, decode_state::<S>)
+    }
+
+    fn run_with(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<Exit> {
         if self.dir.exists() {
             let text = format!("{} exists already: name a new folder", self.dir.display());
             return Err(Fault::usage(text).into());
@@ -128,7 +142,7 @@ impl BackupCommand {
         let cluster = self.common.client_config()?.cluster;
         let (needed, bytes) =
             self.common.with_client(async |client| self.copy(client, output).await)?;
-        let manifest = self.store(cluster, needed, &bytes)?;
+        let manifest = self.store(cluster, needed, &bytes, decode)?;
         let mut text = format!(
             "{}: everything up to slot {}, {} bytes",
             self.dir.display(),
@@ -170,10 +184,21 @@ impl BackupCommand {
     }
 
     /// Checks that the snapshot covers every slot below `needed`, and writes the backup.
-    fn store(&self, cluster: ClusterId, needed: Slot, bytes: &[u8]) -> anyhow::Result<Manifest> {
+    fn store(
+        &self,
+        cluster: ClusterId,
+        needed: Slot,
+        bytes: &[u8],
+        decode: StateDecoder,
+    ) -> anyhow::Result<Manifest> {
         let damaged =
             |why| Fault::new(Exit::Internal, format!("the received snapshot is damaged: {why}"));
-        let (end, _) = Snapshots::state_of(cluster, bytes.to_vec()).map_err(damaged)?;
+        let (end, state) = Snapshots::state_of(cluster, bytes.to_vec()).map_err(damaged)?;
+        decode(&state).map_err(|RestoreError(why)| {
+            let text =
+                format!("this program cannot decode the state, so it wrote no backup: {why}");
+            Fault::new(Exit::Disk, text)
+        })?;
         if end < needed {
             let text = format!("the copy ends before slot {}, not before {}", end.0, needed.0);
             return Err(Fault::new(Exit::TryAgain, format!("{text}: try again")).into());

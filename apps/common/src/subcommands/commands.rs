@@ -197,9 +197,9 @@ impl ClusterCommand {
             ClusterCommand::Certs(certs) => certs.run(output),
             ClusterCommand::Leader(leader) => leader.run(output),
             ClusterCommand::Snapshot(snapshot) => snapshot.run_as::<S>(output),
-            ClusterCommand::Backup(backup) => backup.run(output),
+            ClusterCommand::Backup(backup) => backup.run_as::<S>(output),
             ClusterCommand::Restore(restore) => restore.run::<S>(preset, output),
-            ClusterCommand::Log(log) => log.run(output),
+            ClusterCommand::Log(log) => log.run_as::<S>(output),
             ClusterCommand::Completions { shell } => {
                 let mut command = C::command();
                 let name = command.get_name().to_owned();

@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use paxos_actors::StartError;
 use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
-use paxos_core::{Record, Slot};
+use paxos_actors::{LoggedCommand, StartError};
+use paxos_core::{Record, Slot, StateMachine, Value};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
@@ -28,6 +28,8 @@ Examples:
   {app} log dump --node 2 --cluster D/cluster.toml --from 1000
   {app} log dump --node 3 -o json";
 
+type CommandDecoder = fn(&Value) -> Vec<LoggedCommand>;
+
 /// The arguments of `log`.
 #[derive(Args, Debug)]
 pub struct LogCommand {
@@ -47,7 +49,7 @@ enum Action {
     /// Print one record per line
     ///
     /// Each line has the segment and offset, the number of the group, and the record. A group is a
-    /// group of records that were written and synced together.
+    /// group of records that were written and synced together. Commands follow as JSON.
     #[command(after_help = DUMP_EXAMPLES)]
     Dump(Dump),
 }
@@ -68,16 +70,34 @@ impl LogCommand {
     /// # Errors
     /// See [`paxos_actors::StartError`], for example if the node is running or the log is damaged.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+        self.run_with(output, |_| Vec::new())
+    }
+
+    /// Like [`LogCommand::run`], but `dump` also prints the commands of the service `S`.
+    ///
+    /// # Errors
+    /// As for [`LogCommand::run`].
+    pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+        let is_own = match &self.action {
+            Action::Dump(dump) => {
+                dump.node.config()?.cluster.with_default_service(S::NAME).service == S::NAME
+            }
+            Action::Verify(_) => false,
+        };
+        if is_own { self.run_with(output, LoggedCommand::all_in::<S>) } else { self.run(output) }
+    }
+
+    fn run_with(&self, output: &Output, decode: CommandDecoder) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Verify(node) => verify(&mut node.config()?.inspect()?, output)?,
-            Action::Dump(dump) => dump.run(output)?,
+            Action::Dump(dump) => dump.run(output, decode)?,
         }
         Ok(Exit::Done)
     }
 }
 
 impl Dump {
-    fn run(&self, output: &Output) -> anyhow::Result<()> {
+    fn run(&self, output: &Output, decode: CommandDecoder) -> anyhow::Result<()> {
         let mut log = self.node.config()?.inspect()?;
         loop {
             let read = log.next_segment();
@@ -89,7 +109,12 @@ impl Dump {
                     let segment = report.number;
                     let offset = *offset;
                     let group = *group;
-                    let line = Line { segment, offset, group, record };
+                    let commands = match record {
+                        Record::Accepted { value, .. }
+                        | Record::Chosen { value: Some(value), .. } => decode(value),
+                        _ => Vec::new(),
+                    };
+                    let line = Line { segment, offset, group, record, commands };
                     output.result(&line, &line)?;
                 }
             }
@@ -118,11 +143,14 @@ struct Line<'a> {
     #[serde(rename = "drain")]
     group: u64,
     record: &'a Record,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    commands: Vec<LoggedCommand>,
 }
 
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{} {} {}", self.segment, self.offset, self.group, self.record)
+        write!(f, "{}:{} {} {}", self.segment, self.offset, self.group, self.record)?;
+        self.commands.iter().try_for_each(|command| write!(f, "; {command}"))
     }
 }
 

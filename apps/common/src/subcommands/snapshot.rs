@@ -8,7 +8,7 @@ use std::{fmt, fs};
 use clap::{Args, Subcommand};
 use paxos_actors::log::{SnapshotReport, Snapshots};
 use paxos_core::service::replica::service_of_snapshot;
-use paxos_core::{NodeId, Replica, RoleKind, Slot, StateMachine};
+use paxos_core::{NodeId, Replica, RestoreError, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -203,7 +203,7 @@ pub async fn save(
         if now >= deadline {
             let advice = match report.status.alarms {
                 0 => "use a longer --timeout",
-                _ => "it has raised an alarm, see its log",
+                _ => "it has raised an alarm, see `status`",
             };
             let text = format!("node {} saved no snapshot in time: {advice}", node.0);
             return Err(Fault::new(Exit::TryAgain, text).into());
@@ -231,7 +231,7 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
     }
 }
 
-/// Decodes the snapshots of a node, except those of another service or of a newer version of it.
+/// Decodes the snapshots of a node.
 fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
     let config = node.config()?;
     for SnapshotReport { path, .. } in config.snapshots(false)? {
@@ -240,10 +240,16 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
         };
         let (_, state) =
             Snapshots::state_of(config.cluster.cluster, fs::read(&path)?).map_err(unusable)?;
-        let (service, version) = service_of_snapshot(&state).map_err(|error| unusable(&error.0))?;
-        if service == S::NAME && version <= S::VERSION {
-            Replica::<S>::restore_verified(&state).map_err(|error| unusable(&error.0))?;
-        }
+        decode_state::<S>(&state).map_err(|error| unusable(&error.0))?;
+    }
+    Ok(())
+}
+
+/// Decodes a state, unless it belongs to another service or to a newer version of it.
+pub(super) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
+    let (service, version) = service_of_snapshot(state)?;
+    if service == S::NAME && version <= S::VERSION {
+        Replica::<S>::restore_verified(state)?;
     }
     Ok(())
 }

@@ -77,6 +77,7 @@ struct NodeResult<'a> {
     versions: Option<&'a Versions>,
     holds_upgrade: bool,
     refused_by: BTreeMap<NodeId, String>,
+    alarm_texts: &'a [String],
 }
 
 impl<'a> StatusResult<'a> {
@@ -88,20 +89,22 @@ impl<'a> StatusResult<'a> {
                 versions: versions.of(node),
                 holds_upgrade: versions.holds_upgrade(node),
                 refused_by: versions.refusals(node),
+                alarm_texts: versions.alarms(node),
             }
         });
         StatusResult { leader: status.leader, nodes: nodes.collect() }
     }
 
-    /// A line for each node that runs and cannot take part.
+    /// A line for each node that runs and cannot take part, and for each alarm.
     fn problems(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for NodeResult { status, refused_by, .. } in &self.nodes {
+        for NodeResult { status, refused_by, alarm_texts, .. } in &self.nodes {
             let NodeStatus { node, reach, ballot, .. } = status;
             // A witness counts only the first members, so it may follow a leader without a quorum.
             if reach.reached < reach.needed && ballot.is_none() {
                 lines.push(format!("node {node} is cut off: {reach}"));
             }
+            lines.extend(alarm_texts.iter().map(|alarm| format!("node {node}: {alarm}")));
             for (NodeId(peer), reason) in refused_by {
                 lines.push(format!("node {peer} refuses node {node}: {reason}"));
             }

@@ -29,6 +29,11 @@ impl ClusterVersions {
         self.0.get(&node).is_some_and(|details| details.holds_upgrade)
     }
 
+    /// The alarms of a node about its replica.
+    pub(crate) fn alarms(&self, node: NodeId) -> &[String] {
+        self.0.get(&node).map_or(&[], |details| &details.alarms)
+    }
+
     /// One line for each group of nodes with equal versions.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut groups = BTreeMap::<String, Vec<String>>::new();

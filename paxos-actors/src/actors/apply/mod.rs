@@ -9,8 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use paxos_core::encoding::marks;
 use paxos_core::{
-    Applied, Effect, Envelope, LocalMessage, Slot, SnapshotSchedule, Undecodable, Value,
+    Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
+    Time, Value,
 };
 
 use crate::actors::apply::watches::{Watches, send_replies};
@@ -20,8 +22,8 @@ use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
     AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput,
 };
-use crate::runtime::router::SharedRouter;
-use crate::runtime::service::BoxedReplica;
+use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::service::{ApplyError, BoxedReplica};
 
 /// How often expired queries and watchers are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +54,9 @@ pub struct ApplyActor {
     watches: Watches,
     /// Whether [`ApplyActor::report_progress`] will be called.
     will_report: bool,
+    has_failed: bool,
+    /// Replicated time, and the local time at which the replica reached it.
+    advanced: (Time, Time),
     router: SharedRouter,
 }
 
@@ -65,7 +70,9 @@ impl ApplyActor {
         fetched: FetchedStates,
         router: SharedRouter,
     ) -> Self {
+        *router.health.encodings.lock() = Some(replica.accepted_encodings());
         ApplyActor {
+            advanced: (replica.time(), router.clock.now()),
             replica,
             is_small: snapshot_schedule.newest_bytes() <= SMALL_SNAPSHOT,
             snapshot_schedule,
@@ -73,19 +80,82 @@ impl ApplyActor {
             waiting: BTreeMap::new(),
             watches,
             will_report: false,
+            has_failed: false,
             router,
         }
     }
 
+    fn on_input(&mut self, input: ApplyInput, context: &mut Context<Self>) {
+        let mut batches = Vec::new();
+        match input {
+            ApplyInput::Query(request) => return self.query(request),
+            ApplyInput::Watch(request) => return send_replies(self.watches.watch(request)),
+            ApplyInput::RejectWatchers(why) => {
+                return send_replies(self.watches.reject_watchers(why));
+            }
+            ApplyInput::Effects(effects) => match self.perform(effects) {
+                Ok(applied) => batches = applied,
+                Err(error) => {
+                    // No later slot is applied, and no query reads a slot that is half applied.
+                    self.has_failed = true;
+                    self.router.fail(error.into());
+                    return context.stop();
+                }
+            },
+            ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
+            ApplyInput::SnapshotSaved(bytes) => {
+                self.is_small = bytes <= SMALL_SNAPSHOT;
+                self.snapshot_schedule.on_stored(bytes);
+            }
+            ApplyInput::SnapshotPostponed(values) => {
+                self.snapshot_schedule.postpone(values);
+                context.run_later(SPACE_RETRY, |actor, _| actor.retry_snapshot());
+            }
+            ApplyInput::FetchLater(end) => {
+                context.run_later(SPACE_RETRY, move |actor, _| actor.fetch_again(end));
+            }
+            ApplyInput::Shutdown => {}
+        }
+        self.save_if_due();
+        self.report_deadline();
+        if !batches.is_empty() {
+            self.report_progress(batches);
+        } else if !std::mem::replace(&mut self.will_report, true) {
+            context.run_later(PROGRESS_DELAY, |actor, _| {
+                actor.will_report = false;
+                actor.report_progress(Vec::new());
+            });
+        }
+        self.answer_ready();
+        send_replies(self.watches.ready());
+    }
+
     /// Applies a slot. Returns the results of its batch if this run of this node proposed it.
-    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Option<AppliedBatch>, Undecodable> {
-        let Applied { origin, outcomes, events } = self.replica.apply(slot, value)?;
+    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Option<AppliedBatch>, ApplyError> {
+        self.router.health.begin_step();
+        let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
+        self.router.health.divergence.lock().on_applied(self.replica.log_digest());
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
+        self.snapshot_schedule.align(self.replica.log_bytes());
+        self.save_if_due();
+        self.mark_replayed(&mut outcomes);
         let (me, run) = (self.router.me, self.router.incarnation);
         let origin = origin.filter(|origin| origin.node == me && origin.incarnation == run);
         Ok(origin.map(|origin| AppliedBatch { origin, outcomes }))
+    }
+
+    /// The gateway of an earlier release would pass the mark on to its client.
+    fn mark_replayed(&self, outcomes: &mut [Outcome]) {
+        for index in self.replica.replayed() {
+            if let Outcome::Replied(reply) = &mut outcomes[*index]
+                && self.replica.framework_version() >= FrameworkVersion::V2
+                && marks::failure_in(reply).is_none()
+            {
+                *reply = marks::replayed(reply);
+            }
+        }
     }
 
     /// Replaces the state by a fetched snapshot.
@@ -94,6 +164,7 @@ impl ApplyActor {
             unreachable!("the learner restores only snapshots that have been fetched")
         };
         self.router.observe(&NodeStep::Restored { next });
+        self.router.health.divergence.lock().on_restored(replica.log_digest());
         self.replica = replica;
         self.snapshot_schedule.restored();
         self.is_small = false;
@@ -108,14 +179,20 @@ impl ApplyActor {
     }
 
     fn report_deadline(&mut self) {
-        let me = self.router.me;
-        self.router.dispatch(self.replica.report_deadline().map(|due| Envelope::local(me, due)));
+        // On a full disk, ticks would use up the space that is reserved for promises.
+        let due = match self.router.log_capacity() {
+            LogCapacity::Open | LogCapacity::Stalled => self.replica.report_deadline_or_tick(),
+            LogCapacity::Short | LogCapacity::Full => self.replica.report_deadline(),
+        };
+        self.router.dispatch(due.map(|due| Envelope::local(self.router.me, due)));
     }
 
     fn save_if_due(&mut self) {
         if let Some(values) = self.snapshot_schedule.due() {
+            let is_current =
+                values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
             // The store raises the alarm for a state that has no complete encoding.
-            let encodes = self.is_small && self.replica.verify_encoding().is_ok();
+            let encodes = is_current && self.is_small && self.replica.verify_encoding().is_ok();
             let state = encodes.then(|| (self.replica.next(), self.replica.snapshot()));
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }
@@ -136,7 +213,7 @@ impl ApplyActor {
     }
 
     /// Handles effects of the learner. Returns the results of this node's batches.
-    fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, Undecodable> {
+    fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
         let version = self.replica.framework_version();
         let mut batches = Vec::new();
         for effect in effects {
@@ -149,6 +226,10 @@ impl ApplyActor {
         if self.replica.framework_version() != version {
             self.router.upgrades.on_applied(self.replica.framework_version());
         }
+        if self.replica.time() != self.advanced.0 {
+            self.advanced = (self.replica.time(), self.router.clock.now());
+        }
+        *self.router.health.encodings.lock() = Some(self.replica.accepted_encodings());
         Ok(batches)
     }
 
@@ -170,7 +251,9 @@ impl ApplyActor {
         self.router.load.answering.store(ticket, Ordering::Relaxed);
         let (mut answers, last) = (Vec::new(), request.queries.len() - 1);
         for (index, query) in request.queries.iter().enumerate() {
-            answers.push(self.replica.query(query));
+            self.router.health.begin_step();
+            let (time, reached) = self.advanced;
+            answers.push(self.replica.query_at(time.after(since.since(reached)), query));
             let now = self.router.clock.now();
             if index == last || now.since(since) >= ANSWER_DELAY_MAX {
                 let answers = std::mem::take(&mut answers);
@@ -205,7 +288,11 @@ impl Actor for ApplyActor {
     fn started(&mut self, context: &mut Context<Self>) {
         self.save_if_due();
         self.report_deadline();
-        context.run_interval(CLEANUP_INTERVAL, |actor, _| actor.remove_expired());
+        context.run_interval(CLEANUP_INTERVAL, |actor, _| {
+            actor.remove_expired();
+            // Ticks continue when a full disk has space again.
+            actor.report_deadline();
+        });
     }
 }
 
@@ -223,49 +310,10 @@ impl Handler<ApplyInput> for ApplyActor {
             return context.stop();
         }
         self.router.load.applying.fetch_sub(input.size(), Ordering::Relaxed);
-        if self.router.load.stopping.load(Ordering::Relaxed) {
-            return;
+        if !self.has_failed && !self.router.load.stopping.load(Ordering::Relaxed) {
+            self.router.health.begin_step();
+            self.on_input(input, context);
+            self.router.health.become_idle();
         }
-        let mut batches = Vec::new();
-        match input {
-            ApplyInput::Query(request) => return self.query(request),
-            ApplyInput::Watch(request) => return send_replies(self.watches.watch(request)),
-            ApplyInput::RejectWatchers(why) => {
-                return send_replies(self.watches.reject_watchers(why));
-            }
-            ApplyInput::Effects(effects) => match self.perform(effects) {
-                Ok(applied) => batches = applied,
-                Err(undecodable) => {
-                    // The state remains as before this slot, and no later slot is applied.
-                    self.router.fail(undecodable.into());
-                    return context.stop();
-                }
-            },
-            ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
-            ApplyInput::SnapshotSaved(bytes) => {
-                self.is_small = bytes <= SMALL_SNAPSHOT;
-                self.snapshot_schedule.on_stored(bytes);
-            }
-            ApplyInput::SnapshotPostponed(values) => {
-                self.snapshot_schedule.postpone(values);
-                context.run_later(SPACE_RETRY, |actor, _| actor.retry_snapshot());
-            }
-            ApplyInput::FetchLater(end) => {
-                context.run_later(SPACE_RETRY, move |actor, _| actor.fetch_again(end));
-            }
-            ApplyInput::Shutdown => {}
-        }
-        self.save_if_due();
-        self.report_deadline();
-        if !batches.is_empty() {
-            self.report_progress(batches);
-        } else if !std::mem::replace(&mut self.will_report, true) {
-            context.run_later(PROGRESS_DELAY, |actor, _| {
-                actor.will_report = false;
-                actor.report_progress(Vec::new());
-            });
-        }
-        self.answer_ready();
-        send_replies(self.watches.ready());
     }
 }

@@ -4,6 +4,7 @@
 
 mod command_queue;
 mod fair_queue;
+pub(crate) mod oversight;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -20,8 +21,12 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
     WrapFuture,
 };
-use paxos_core::{Effect, ElectionPhase, LeaderChange, Membership, NodeId, RoleKind, Slot, Status};
+use paxos_core::{
+    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind, Slot,
+    Status, Time,
+};
 use paxos_net::Caller;
+use paxos_net::frame::PEER_FRAME_MAX;
 use paxos_net::protocol::{
     Call, ChangeRecord, ClientResponse, MembersReport, NodeReport, Refused, Relay, Response,
     Unavailable,
@@ -29,6 +34,7 @@ use paxos_net::protocol::{
 use tokio::sync::oneshot;
 
 pub use crate::config::gateway_options::GatewayOptions;
+use oversight::Oversight;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
@@ -36,7 +42,9 @@ use request_table::{CommandCheck, GatewayAction};
 
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotInput, WatchRequest};
+use crate::runtime::messages::{
+    ApplyInput, GatewayInput, PeerDate, RoleInput, SnapshotInput, WatchRequest,
+};
 use crate::runtime::peers::Peers;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 
@@ -59,6 +67,9 @@ const REACH_INTERVAL: Duration = Duration::from_millis(200);
 /// cluster could not report its age.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The largest reply or answer that fits into a frame between nodes with either codec.
+const RELAYED_MAX: usize = PEER_FRAME_MAX / 4 * 3 - (64 << 10);
+
 /// Maximum number of leader changes that a node remembers for status reports.
 pub const CHANGES_MAX: usize = 256;
 
@@ -79,6 +90,9 @@ pub struct GatewayActor {
     /// Whether too few acceptors have disk space for new values.
     no_space: bool,
     quorum_log: QuorumLog,
+    oversight: Option<Oversight>,
+    /// The version of the service in the next slot.
+    service_version: u32,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
 }
@@ -110,7 +124,48 @@ impl GatewayActor {
             leader,
             no_space,
             quorum_log: QuorumLog::default(),
+            oversight: None,
+            service_version: 1,
             leader_changes,
+        }
+    }
+
+    pub(crate) fn with_oversight(mut self, oversight: Oversight) -> Self {
+        self.oversight = Some(oversight);
+        self
+    }
+
+    /// Invariant: this comes before the first command of a leadership, which needs the date.
+    fn announce(&mut self) {
+        if self.log_capacity() == LogCapacity::Open
+            && let Some(oversight) = &mut self.oversight
+        {
+            oversight.announce(&self.router, self.service_version);
+        }
+    }
+
+    fn on_link_changed(&mut self, now: Time, peer: NodeId, up: bool) {
+        // The first leader needs the dates of its peers before their first periodic report.
+        if let Some(peers) = self.router.peers.get().filter(|_| up) {
+            oversight::send_date(&self.router, &peers.links, peer);
+        }
+        self.request_table.link_changed(now, peer, up);
+    }
+
+    fn on_effect(&mut self, now: Time, effect: Effect) {
+        if let Some(oversight) = &mut self.oversight {
+            match &effect {
+                Effect::LeaderChanged(change) => oversight.leader = change.leader,
+                Effect::Refuse { ticket: 0, .. } => oversight.announcer.on_refusal(now),
+                _ => {}
+            }
+        }
+        let is_new = match &effect {
+            Effect::LeaderChanged(change) => self.record_leader_change(change),
+            _ => true,
+        };
+        if is_new {
+            self.request_table.on_effect(now, effect);
         }
     }
 
@@ -215,7 +270,14 @@ impl GatewayActor {
     /// safe.
     fn send_responses(&self, peer: NodeId, responses: Vec<ClientResponse>) {
         let peers = self.router.peers.get();
-        for response in responses {
+        let may_be_v1 = self.router.upgrades.required() == FrameworkVersion::V1;
+        for mut response in responses {
+            if response.payload_size() > RELAYED_MAX {
+                response = response.too_large();
+            }
+            if may_be_v1 {
+                response.restrict_to_v1();
+            }
             let relay = Relay::Responses(vec![response]);
             if !peers.is_some_and(|peers| peers.links.relay(peer, &relay)) {
                 self.router.load.dropped.fetch_add(1, Ordering::Relaxed);
@@ -275,6 +337,7 @@ impl GatewayActor {
         self.leader.store(id, Ordering::Relaxed);
         self.router.load.count_leader_change(change);
         self.router.upgrades.on_leader_change(change);
+        self.announce();
         self.upgrade_framework();
         let record = ChangeRecord { at_ms: clock_ms(), change: change.clone() };
         remember(&mut self.leader_changes, record);
@@ -294,8 +357,9 @@ impl GatewayActor {
 
     fn update_service_version(&mut self) {
         if let Some(peers) = self.router.peers.get() {
-            let version = peers.known().configurations.at(self.next).service_version;
-            self.request_table.set_service_version(version);
+            self.service_version = peers.known().configurations.at(self.next).service_version;
+            self.request_table.set_service_version(self.service_version);
+            self.request_table.set_accepted_encodings(*self.router.health.encodings.lock());
         }
     }
 
@@ -326,7 +390,7 @@ fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {
 
 /// The status reported by the roles of a node, or by only one of them.
 async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
-    let alarms = u64::from(router.load.unreadable_snapshot.load(Ordering::Relaxed));
+    let alarms = router.health.alarms().len() as u64;
     let mut status = Status { alarms, ..Status::default() };
     for (kind, role) in &router.roles {
         if only.is_none_or(|only| only == *kind) {
@@ -348,7 +412,12 @@ impl Actor for GatewayActor {
             actor.request_table.answering(actor.router.load.answering.load(Ordering::Relaxed));
             let now = actor.router.clock.now();
             actor.update_service_version();
+            actor.announce();
             actor.upgrade_framework();
+            if let (Some(oversight), Some(peers)) = (&mut actor.oversight, actor.router.peers.get())
+            {
+                oversight.tick(&actor.router, &peers.links);
+            }
             actor.request_table.set_log_capacity(now, actor.log_capacity());
             actor.request_table.tick(now);
             actor.run_actions(context);
@@ -373,6 +442,16 @@ impl Drop for GatewayActor {
     }
 }
 
+impl Handler<PeerDate> for GatewayActor {
+    type Result = ();
+
+    fn handle(&mut self, PeerDate(peer, date): PeerDate, _: &mut Context<Self>) {
+        if let Some(oversight) = &mut self.oversight {
+            oversight.announcer.on_date(self.router.clock.now(), peer, date);
+        }
+    }
+}
+
 impl Handler<GatewayInput> for GatewayActor {
     type Result = ();
 
@@ -385,17 +464,9 @@ impl Handler<GatewayInput> for GatewayActor {
                 self.request_table.requests(now, caller, requests)
             }
             GatewayInput::Relayed(from, relay) => self.request_table.relayed(now, from, relay),
-            GatewayInput::LinkChanged(peer, up) => self.request_table.link_changed(now, peer, up),
+            GatewayInput::LinkChanged(peer, up) => self.on_link_changed(now, peer, up),
             GatewayInput::Effects(effects) => {
-                for effect in effects {
-                    let is_new = match &effect {
-                        Effect::LeaderChanged(change) => self.record_leader_change(change),
-                        _ => true,
-                    };
-                    if is_new {
-                        self.request_table.on_effect(now, effect);
-                    }
-                }
+                effects.into_iter().for_each(|effect| self.on_effect(now, effect));
             }
             GatewayInput::Applied(batches, next) => {
                 self.next = next;

@@ -21,7 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{
-    Effect, LeaderChange, LocalMessage, NodeId, Origin, Outcome, ReadLevel, Rejection, Slot, Time,
+    AcceptedEncodings, Effect, LeaderChange, LocalMessage, NodeId, Origin, Outcome, ReadLevel,
+    Rejection, Slot, Time,
 };
 use paxos_net::Caller;
 use paxos_net::protocol::{
@@ -124,6 +125,10 @@ impl RequestTable {
     pub fn without_state(mut self, replicas: Vec<NodeId>) -> Self {
         self.remote_replicas = Some(replicas);
         self
+    }
+
+    pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
+        self.proposals.set_accepted_encodings(encodings);
     }
 
     /// Adds a check of commands. While this node leads, it refuses commands that fail the check,

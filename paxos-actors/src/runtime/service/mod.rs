@@ -1,15 +1,21 @@
 //! A service without its types, so that the actors are compiled once and not for each service.
 
+mod logged_command;
+mod panics;
 mod timed;
 
 use bytes::Bytes;
+use paxos_core::encoding::marks;
 use paxos_core::{
-    Applied, Configurations, FrameworkVersion, LocalMessage, Rejection, Replica, RestoreError,
-    Restored, Slot, StateMachine, Undecodable, Value,
+    AcceptedEncodings, Applied, Configurations, FrameworkVersion, LocalMessage, LogDigest,
+    Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest, StateMachine,
+    Time, Undecodable, Value,
 };
 
+pub use self::logged_command::LoggedCommand;
 use self::timed::Timed;
 use crate::config::start_error::StartError;
+use crate::runtime::failure::Failure;
 
 /// The replica of any service.
 pub(crate) type BoxedReplica = Box<dyn AnyReplica>;
@@ -21,6 +27,8 @@ type Restoration = Result<BoxedReplica, RestoreError>;
 pub(crate) struct AnyService {
     pub(crate) name: &'static str,
     pub(crate) version: u32,
+    pub(crate) types: fn() -> ServiceTypes,
+    pub(crate) family: fn() -> u64,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
     pub(crate) restore_verified: fn(&[u8]) -> Restoration,
@@ -31,7 +39,13 @@ impl AnyService {
         AnyService {
             name: S::NAME,
             version: S::VERSION,
-            check_command: Replica::<Timed<S>>::check_command,
+            types: Replica::<Timed<S>>::types,
+            family: Replica::<Timed<S>>::family,
+            check_command: |command, version| {
+                panics::catch(|| Replica::<Timed<S>>::check_command(command, version)).map_err(
+                    |panic| Rejection::Unreadable(format!("the service panicked: {panic}")),
+                )?
+            },
             from_snapshot: |snapshot, genesis| {
                 Ok(Box::new(Replica::<Timed<S>>::from_snapshot(snapshot, genesis)?))
             },
@@ -51,17 +65,52 @@ impl AnyService {
     }
 }
 
-/// The methods of [`Replica`] that a node calls.
+/// Why a replica has stopped before the end of a slot. It must not be used again.
+pub(crate) enum ApplyError {
+    Undecodable(Undecodable),
+    Types(String),
+    Panicked(String),
+}
+
+impl From<ApplyError> for StartError {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Undecodable(slot) => Self::Undecodable(slot),
+            ApplyError::Types(reason) => Self::Types(reason),
+            ApplyError::Panicked(report) => Self::Panicked(report),
+        }
+    }
+}
+
+impl From<ApplyError> for Failure {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Undecodable(slot) => Self::Undecodable(slot),
+            ApplyError::Types(reason) => Self::Types(reason),
+            ApplyError::Panicked(report) => Self::Panicked(report),
+        }
+    }
+}
+
+/// The methods of [`Replica`] that a node calls. `apply` and `query_at` also catch panics.
 pub(crate) trait AnyReplica: Send {
     fn next(&self) -> Slot;
     fn sessions(&self) -> usize;
     fn configurations(&self) -> &Configurations;
     fn framework_version(&self) -> FrameworkVersion;
     fn restored(&self) -> Restored;
+    fn time(&self) -> Time;
+    fn log_bytes(&self) -> Option<u64>;
+    fn log_digest(&self) -> LogDigest;
+    fn state_digest(&self) -> StateDigest;
+    fn accepted_encodings(&self) -> AcceptedEncodings;
+    fn type_conflict(&self) -> Option<String>;
+    fn replayed(&self) -> &[usize];
+    fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
     fn report_deadline(&mut self) -> Option<LocalMessage>;
-    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, Undecodable>;
+    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError>;
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError>;
-    fn query(&self, query: &[u8]) -> Result<Bytes, Rejection>;
+    fn query_at(&self, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
     fn into_snapshot(self: Box<Self>) -> Bytes;
@@ -84,6 +133,38 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         Replica::framework_version(self)
     }
 
+    fn time(&self) -> Time {
+        Replica::time(self)
+    }
+
+    fn log_bytes(&self) -> Option<u64> {
+        Replica::log_bytes(self)
+    }
+
+    fn log_digest(&self) -> LogDigest {
+        Replica::log_digest(self)
+    }
+
+    fn state_digest(&self) -> StateDigest {
+        Replica::state_digest(self)
+    }
+
+    fn accepted_encodings(&self) -> AcceptedEncodings {
+        Replica::accepted_encodings(self)
+    }
+
+    fn type_conflict(&self) -> Option<String> {
+        Replica::type_conflict(self)
+    }
+
+    fn replayed(&self) -> &[usize] {
+        Replica::replayed(self)
+    }
+
+    fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
+        Replica::report_deadline_or_tick(self)
+    }
+
     fn restored(&self) -> Restored {
         Replica::restored(self)
     }
@@ -92,16 +173,25 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         Replica::report_deadline(self)
     }
 
-    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, Undecodable> {
-        Replica::apply(self, slot, value)
+    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError> {
+        let apply = || Replica::apply(self, slot, value);
+        let applied = panics::catch_in_slot(slot, value, LoggedCommand::all_in::<S>, apply);
+        applied.map_err(ApplyError::Panicked)?.map_err(|undecodable| {
+            let mut entries =
+                logged_command::operations(value).into_iter().flat_map(|it| it.entries);
+            let reason = entries.find_map(|entry| self.explain(entry.operation.command()?));
+            reason.map_or(ApplyError::Undecodable(undecodable), ApplyError::Types)
+        })
     }
 
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError> {
         Replica::apply_missing(self, values)
     }
 
-    fn query(&self, query: &[u8]) -> Result<Bytes, Rejection> {
-        Replica::query(self, query)
+    fn query_at(&self, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
+        panics::catch(|| Replica::query_at(self, now, query)).unwrap_or_else(|panic| {
+            Ok(marks::failure(format!("the service panicked: {panic}")).into())
+        })
     }
 
     fn verify_encoding(&self) -> Result<(), RestoreError> {

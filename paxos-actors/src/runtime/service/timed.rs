@@ -4,10 +4,12 @@ use std::any::type_name;
 use std::time::{Duration, Instant};
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, RestoreError, SessionId, StateMachine, Time};
+use paxos_core::{Context, Encoding, RestoreError, SessionId, StateMachine, Time};
 use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
+
+use super::panics::{self, ServiceCall};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::timed";
@@ -25,6 +27,7 @@ pub struct Timed<S: StateMachine>(S);
 impl<S: StateMachine> StateMachine for Timed<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
+    const ENCODING: Encoding = S::ENCODING;
     type Command = S::Command;
     type Reply = S::Reply;
     type Query = S::Query;
@@ -35,13 +38,18 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> S::Reply {
+        panics::begin(ServiceCall::Command(context.index));
         let head = Head::of(&command);
         measured(|| self.0.apply(context, command), || format!("command {}", head.name()))
     }
 
     fn query(&self, query: S::Query) -> S::Answer {
+        self.0.query(query)
+    }
+
+    fn query_at(&self, now: Time, query: S::Query) -> S::Answer {
         let head = Head::of(&query);
-        measured(|| self.0.query(query), || format!("query {}", head.name()))
+        measured(|| self.0.query_at(now, query), || format!("query {}", head.name()))
     }
 
     fn next_deadline(&self) -> Option<Time> {
@@ -49,15 +57,19 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        measured(|| self.0.on_timer(context), || call::<S>("on_timer"));
+        hook::<S>("on_timer", || self.0.on_timer(context));
     }
 
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
-        measured(|| self.0.on_session_end(context, session), || call::<S>("on_session_end"));
+        hook::<S>("on_session_end", || self.0.on_session_end(context, session));
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        measured(|| self.0.on_leader_change(context), || call::<S>("on_leader_change"));
+        hook::<S>("on_leader_change", || self.0.on_leader_change(context));
+    }
+
+    fn on_restore(&mut self, first_number: u64) {
+        self.0.on_restore(first_number);
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -73,8 +85,9 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 }
 
-fn call<S>(name: &str) -> String {
-    format!("call {}::{name}", type_name::<S>())
+fn hook<S>(name: &'static str, run: impl FnOnce()) {
+    panics::begin(ServiceCall::Hook(name));
+    measured(run, || format!("call {}::{name}", type_name::<S>()));
 }
 
 fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{NodeId, Slot};
+use paxos_core::{FrameworkVersion, NodeId, Slot};
 use tokio::sync::Notify;
 
 use crate::endpoint::state::counts::Counts;
@@ -14,15 +13,15 @@ use crate::endpoint::state::service::Replies;
 use crate::wire::codec::Codec;
 use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox};
-use crate::wire::protocol::{
-    ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused, Response, Unavailable,
-};
+use crate::wire::protocol::{ClientResponse, ClientWelcome, NOTIFICATION_ID, Response};
 
 /// The state of a client connection.
 pub(crate) struct ClientConnection {
     pub(crate) codec: Codec,
     pub(crate) outbox: Outbox,
     in_flight: AtomicUsize,
+    /// Whether the client is a program of release 056cc99.
+    is_v1: AtomicBool,
     overflow: Notify,
     /// The addresses that were last sent to the client.
     sent_addresses: Mutex<BTreeMap<NodeId, String>>,
@@ -34,6 +33,7 @@ impl ClientConnection {
             codec,
             outbox,
             in_flight: AtomicUsize::new(0),
+            is_v1: AtomicBool::new(false),
             overflow: Notify::new(),
             sent_addresses: Mutex::default(),
         }
@@ -56,6 +56,7 @@ impl ClientConnection {
 
     /// Sends the first message.
     pub(crate) fn send_welcome(&self, welcome: ClientWelcome) -> Result<(), NotQueued> {
+        self.is_v1.store(welcome.version == FrameworkVersion::V1.protocol(), Ordering::Relaxed);
         self.sent_addresses.lock().clone_from(&welcome.addresses);
         self.outbox.push(self.codec, &[welcome], CLIENT_FRAME_MAX)
     }
@@ -83,7 +84,11 @@ impl ClientConnection {
     /// The handle through which the service answers.
     pub(crate) fn replies(self: &Arc<Self>, counts: Arc<Counts>) -> Replies {
         let client = self.clone();
-        Replies::to(move |responses| {
+        Replies::to(move |mut responses| {
+            responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
+            if client.is_v1.load(Ordering::Relaxed) {
+                responses.iter_mut().for_each(ClientResponse::restrict_to_v1);
+            }
             counts.add_busy(&responses);
             client.requests_done(responses.len());
             client.respond(&responses);
@@ -96,7 +101,7 @@ impl ClientConnection {
         let queued = match push(responses) {
             Err(NotQueued::TooLarge) => responses.iter().try_for_each(|response| {
                 match push(std::slice::from_ref(response)) {
-                    Err(NotQueued::TooLarge) => push(&[too_large(response)]),
+                    Err(NotQueued::TooLarge) => push(&[response.too_large()]),
                     queued => queued,
                 }
             }),
@@ -119,17 +124,4 @@ impl ClientConnection {
         let subtract = |in_flight: usize| Some(in_flight.saturating_sub(count));
         self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).ok();
     }
-}
-
-/// The replacement for a response that does not fit into a frame. A command may have run
-/// nevertheless.
-fn too_large(response: &ClientResponse) -> ClientResponse {
-    let replacement = match &response.response {
-        Response::Answer { answer, .. } => Response::Refused(Refused::TooLarge {
-            size: answer.len() as u64,
-            limit: COMMAND_MAX as u64,
-        }),
-        _ => Response::Unknown { why: Unavailable::default() },
-    };
-    ClientResponse { response: replacement, ..*response }
 }

@@ -4,6 +4,7 @@
 mod client;
 mod peer;
 mod reports;
+mod substitutes;
 mod unavailable;
 
 use paxos_core::FrameworkVersion;

@@ -78,6 +78,8 @@ impl DoctorCommand {
         }
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         for (node, answer) in by_node {
+            let alarms = versions.alarms(*node).iter();
+            problems.extend(alarms.map(|alarm| Problem::new(Check::Data, Some(*node), alarm)));
             if let Err(error) = &answer.report {
                 let member = membership.as_ref().and_then(|it| it.members.get(node));
                 let known = [cluster.address(*node), member.map(|it| it.address.as_str())];

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{Membership, Origin, Proposal, Reconfigure, Rejection, Time};
+use paxos_core::{AcceptedEncodings, Membership, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::Call;
 
 use crate::actors::gateway::fair_queue::FairQueue;
@@ -20,6 +20,7 @@ pub(super) struct ProposalBuilder {
     batch_bytes: usize,
     /// Checks that every replica can apply a command in this version of the service.
     check_command: CommandCheck,
+    encodings: Option<AcceptedEncodings>,
     /// The version of the service that the cluster runs, as far as this node knows.
     service_version: u32,
     log_capacity: LogCapacity,
@@ -34,6 +35,7 @@ impl ProposalBuilder {
         ProposalBuilder {
             batch_bytes,
             check_command: |_, _| Ok(()),
+            encodings: None,
             service_version: 1,
             log_capacity: LogCapacity::Open,
             full_since: None,
@@ -45,6 +47,15 @@ impl ProposalBuilder {
 
     pub(super) fn set_command_check(&mut self, check_command: CommandCheck) {
         self.check_command = check_command;
+    }
+
+    pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
+        self.encodings = encodings;
+    }
+
+    fn check(&self, command: &[u8]) -> Result<(), Rejection> {
+        self.encodings.map_or(Ok(()), |accepted| accepted.check(command, self.service_version))?;
+        (self.check_command)(command, self.service_version)
     }
 
     pub(super) fn set_service_version(&mut self, version: u32) {
@@ -95,7 +106,7 @@ impl ProposalBuilder {
         while let Some(next) = waiting.front() {
             let Call::Operate(operation) = &next.call else { break };
             if let Some(command) = operation.command()
-                && let Err(rejection) = (self.check_command)(command, self.service_version)
+                && let Err(rejection) = self.check(command)
             {
                 rejected.extend(waiting.pop_front().map(|pending| (pending, rejection)));
                 continue;

@@ -1,0 +1,88 @@
+//! Catches the panics of a service, and says what it was running.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::io::{self, Write};
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+use paxos_core::encoding::marks;
+use paxos_core::{Slot, Value};
+
+use super::logged_command::LoggedCommand;
+
+type Decoder = fn(&Value) -> Vec<LoggedCommand>;
+
+/// A call into the service.
+#[derive(Clone, Copy)]
+pub(super) enum ServiceCall {
+    /// The command with this index.
+    Command(u32),
+    Hook(&'static str),
+}
+
+thread_local! {
+    /// The last call that this thread has begun in the current slot.
+    static CALL: Cell<Option<ServiceCall>> = const { Cell::new(None) };
+    /// The slot that this thread applies, if a panic aborts the process.
+    static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
+}
+
+#[inline]
+pub(super) fn begin(call: ServiceCall) {
+    CALL.set(Some(call));
+}
+
+/// Runs a call that changes no state. The error is the message of its panic.
+pub(super) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+    panic::catch_unwind(AssertUnwindSafe(call)).map_err(|panic| message(&*panic))
+}
+
+/// Applies a slot. The error names the slot, the client and the command of a panic. If panics
+/// abort the process, that text goes to stderr first.
+pub(super) fn catch_in_slot<T>(
+    slot: Slot,
+    value: &Value,
+    decode: Decoder,
+    apply: impl FnOnce() -> T,
+) -> Result<T, String> {
+    CALL.set(None);
+    if cfg!(panic = "abort") {
+        static HOOK: Once = Once::new();
+        HOOK.call_once(extend_panic_hook);
+        APPLYING.set(Some((slot, value.clone(), decode)));
+    }
+    let applied = catch(apply);
+    APPLYING.set(None);
+    applied.map_err(|message| report(slot, value, decode, &message))
+}
+
+fn extend_panic_hook() {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        previous(panic);
+        if let Ok(Some((slot, value, decode))) = APPLYING.try_with(RefCell::take) {
+            let text = report(slot, &value, decode, &message(panic.payload()));
+            writeln!(io::stderr(), "{text}").ok();
+        }
+    }));
+}
+
+fn report(Slot(slot): Slot, value: &Value, decode: Decoder, message: &str) -> String {
+    let call = CALL.get().and_then(|call| match call {
+        ServiceCall::Command(index) => {
+            decode(value).iter().find(|command| command.index == index).map(ToString::to_string)
+        }
+        ServiceCall::Hook(name) => Some(format!("`{name}`")),
+    });
+    let call = call.map(|call| format!(", in {call}")).unwrap_or_default();
+    format!(
+        "the service panicked ({message}) in slot {slot}{call}. Nothing is lost: correct the \
+         service so that this call returns, and start the nodes again"
+    )
+}
+
+fn message(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    marks::printable(text.or(panic.downcast_ref().copied()).unwrap_or("no message"))
+}

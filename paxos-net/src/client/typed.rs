@@ -1,0 +1,117 @@
+//! Calls with the types of a state machine.
+
+use bytes::Bytes;
+use paxos_core::encoding::marks;
+use paxos_core::service::values::{decode_result, encode_request};
+use paxos_core::{Encoding, EncodingError, IdempotencyKey, ReadLevel, Rejection, StateMachine};
+use serde::Serialize;
+
+use super::{Client, ClientError, Read};
+
+impl Client {
+    /// Checks that the cluster runs the service `S`. [`Client::execute_as`] and
+    /// [`Client::query_as`] do so too.
+    ///
+    /// # Errors
+    /// [`ClientError::OtherService`].
+    pub fn check_service<S: StateMachine>(&self) -> Result<(), ClientError> {
+        let runs = &self.inner.service;
+        if runs.is_empty() || runs == S::NAME {
+            return Ok(());
+        }
+        Err(ClientError::OtherService { runs: runs.clone(), wanted: S::NAME.to_owned() })
+    }
+
+    /// [`Client::execute`] with the types of a state machine.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn execute_as<S: StateMachine>(
+        &self,
+        command: &S::Command,
+    ) -> Result<S::Reply, ClientError> {
+        self.check_service::<S>()?;
+        decode_reply::<S>(&send::<S, _, _, _>(command, |bytes| self.execute(bytes)).await?)
+    }
+
+    /// [`Client::execute_once`] with the types of a state machine.
+    ///
+    /// # Errors
+    /// See [`Client::execute_once`].
+    pub async fn execute_once_as<S: StateMachine>(
+        &self,
+        key: IdempotencyKey,
+        command: &S::Command,
+    ) -> Result<S::Reply, ClientError> {
+        Ok(self.execute_or_replay_as::<S>(key, command).await?.0)
+    }
+
+    /// Like [`Client::execute_once_as`], and also returns whether the reply is the stored one of an
+    /// earlier attempt. Only the client of a node in this process learns that.
+    ///
+    /// # Errors
+    /// See [`Client::execute_once`].
+    pub async fn execute_or_replay_as<S: StateMachine>(
+        &self,
+        key: IdempotencyKey,
+        command: &S::Command,
+    ) -> Result<(S::Reply, bool), ClientError> {
+        self.check_service::<S>()?;
+        let reply = send::<S, _, _, _>(command, |bytes| self.run_once(key.clone(), bytes)).await?;
+        let replayed = marks::replayed_in(&reply);
+        Ok((decode_reply::<S>(replayed.as_ref().unwrap_or(&reply))?, replayed.is_some()))
+    }
+
+    /// [`Client::query`] with the types of a state machine.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn query_as<S: StateMachine>(
+        &self,
+        query: &S::Query,
+        level: ReadLevel,
+    ) -> Result<Read<S::Answer>, ClientError> {
+        self.check_service::<S>()?;
+        let Read { answer, source } =
+            send::<S, _, _, _>(query, |bytes| self.query(bytes, level)).await?;
+        let answer =
+            decode_result::<S, _>(&answer).map_err(|error| undecodable("the answer", &error))?;
+        Ok(Read { answer, source })
+    }
+}
+
+/// Sends a command or query. A cluster that has not yet switched to the self-describing encoding
+/// gets it again in the compact one.
+async fn send<S: StateMachine, T: Serialize, R, F>(
+    request: &T,
+    call: impl Fn(Bytes) -> F,
+) -> Result<R, ClientError>
+where
+    F: Future<Output = Result<R, ClientError>>,
+{
+    let mut encoding = S::ENCODING;
+    loop {
+        let bytes = encode_request::<S, T>(request, encoding)
+            .map_err(|error| ClientError::Configuration(error.to_string()))?;
+        match call(bytes.into()).await {
+            Err(ClientError::Rejected(Rejection::NotACommand)) if !encoding.is_compact() => {
+                encoding = Encoding::Compact
+            }
+            done => return done,
+        }
+    }
+}
+
+fn decode_reply<S: StateMachine>(reply: &[u8]) -> Result<S::Reply, ClientError> {
+    decode_result::<S, _>(reply).map_err(|error| match undecodable("its reply", &error) {
+        ClientError::ServiceFault(why) => ClientError::ReplyLost(why),
+        error => error,
+    })
+}
+
+pub(super) fn undecodable(what: &str, error: &EncodingError) -> ClientError {
+    match error.is_foreign() {
+        true => ClientError::Undecodable(error.to_string()),
+        false => ClientError::ServiceFault(format!("{what} cannot be decoded: {error}")),
+    }
+}
