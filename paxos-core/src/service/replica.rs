@@ -252,6 +252,10 @@ impl<S: StateMachine> Replica<S> {
         if self.is_extended() {
             self.extension.values = hash_after(self.extension.values, value);
             self.extension.log_bytes = self.extension.log_bytes.saturating_add(bytes_of(value));
+            let (from, newest) = self.configurations.newest();
+            if *from == self.next && newest.quorums != self.configurations.at(slot).quorums {
+                self.extension.offsets.on_new_quorums();
+            }
         }
         Ok(applied)
     }

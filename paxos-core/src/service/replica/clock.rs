@@ -13,11 +13,16 @@ use crate::value::Batch;
 /// its election. A late batch of the old leader still contains that time, which can be hours. The
 /// proposers follow its stamp, but replicated time does not.
 ///
-/// Invariant: a batch never advances replicated time if a higher ballot stamped an earlier one.
+/// Ballots are ordered only among the same acceptors: new ones may elect a leader with a lower
+/// ballot than the old ones have promised. So the order begins again with their first batch.
+///
+/// Invariant: a batch with a lower ballot than `newest_leader` never advances replicated time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StampOffsets {
-    /// The highest ballot that has stamped a batch.
+    /// The highest ballot that has stamped a batch under the quorums of the last batch.
     newest_leader: Ballot,
+    /// Whether the quorums have changed since the last batch.
+    has_new_quorums: bool,
     /// By how much late batches have raised the highest stamp, in microseconds.
     skipped: u64,
     /// The last announced date, and replicated time at that moment.
@@ -42,16 +47,23 @@ impl StampOffsets {
     }
 
     pub(super) fn is_late(&self, batch: &Batch) -> bool {
-        batch.by < self.newest_leader
+        batch.by < self.newest_leader && !self.has_new_quorums
+    }
+
+    pub(super) fn on_new_quorums(&mut self) {
+        self.has_new_quorums = true;
     }
 
     /// `highest` is the highest stamp before the batch. `date` is the one that the batch announces.
     pub(super) fn on_batch(&mut self, highest: Time, batch: &Batch, date: Option<Duration>) {
-        if self.is_late(batch) {
+        if batch.by < self.newest_leader {
             self.skipped = self.skipped.saturating_add(batch.stamp.0.saturating_sub(highest.0));
+        }
+        if self.is_late(batch) {
             return;
         }
         self.newest_leader = batch.by;
+        self.has_new_quorums = false;
         let now = self.time(highest.max(batch.stamp));
         self.announced = date.map(|date| (date, now)).or(self.announced);
         self.date =
