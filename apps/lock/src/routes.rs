@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::web::{Path, Query, ServiceConfig, delete, get, post, put};
+use actix_web::{HttpRequest, HttpResponse};
 use paxos_actors::http::{
     HttpCaller, HttpError, JsonBody, ReadParameter, Routes, WithSource, answer, answer_from,
 };
 use paxos_core::{ReadLevel, TopicFilter, parse_duration};
+use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
@@ -83,6 +84,7 @@ struct Acquired<'a> {
 )]
 async fn acquire(
     caller: HttpCaller,
+    request: HttpRequest,
     name: Path<String>,
     body: JsonBody<Acquire>,
 ) -> Result<HttpResponse, HttpError> {
@@ -93,10 +95,9 @@ async fn acquire(
     };
     let if_held = if body.wait { IfHeld::Wait } else { IfHeld::Return };
     let (mode, start) = (body.mode, None);
-    let request = Command::Acquire { session, name: name.clone(), mode, if_held, start };
-    let (token, place) = match caller.execute::<LockService>(&request).await? {
-        Ok(Done::State(LockState::Held(token))) => (Some(token), None),
-        Ok(Done::State(LockState::Waiting(place))) => (None, Some(place)),
+    let command = Command::Acquire { session, name: name.clone(), mode, if_held, start };
+    let mut state = match caller.execute::<LockService>(&command).await? {
+        Ok(Done::State(state)) if state != LockState::Taken => state,
         refused => {
             if body.session.is_none() {
                 run(&caller, &Command::Close { session }).await.ok();
@@ -105,7 +106,64 @@ async fn acquire(
             return Err(HttpError::rejected(&format!("{name} is held by another client")));
         }
     };
+    if may_be_repeat(&request) {
+        state = present_state(&caller, session, &name, mode).await?;
+    }
+    let (token, place) = match state {
+        LockState::Held(token) => (Some(token), None),
+        LockState::Waiting(place) => (None, Some(place)),
+        LockState::Taken => {
+            return Err(HttpError::rejected(&format!(
+                "session {session} has expired or has released {name}: acquire it again with a \
+                 new Idempotency-Key"
+            )));
+        }
+    };
     Ok(answer(Acquired { name: &name, session, token, place }))
+}
+
+/// Whether the replies to a request may be stored ones, which prove nothing about the present.
+/// [`HttpCaller::is_replayed`] is not enough: a cluster that still admits nodes of release 056cc99
+/// does not mark stored replies.
+fn may_be_repeat(request: &HttpRequest) -> bool {
+    request.headers().contains_key("Idempotency-Key")
+}
+
+/// The present state of a session that has acquired a lock or joined its queue. Also renews the
+/// session, because the caller counts the ttl from its last attempt.
+async fn present_state(
+    caller: &HttpCaller,
+    session: LockSession,
+    name: &str,
+    mode: LockMode,
+) -> Result<LockState, HttpError> {
+    let locks = LockClient::new(caller.client().clone());
+    let lock = locks.show(name, ReadLevel::Linearizable).await.map_err(unconfirmed)?.answer;
+    let lists_all = lock.waiting == 0 && lock.holding == lock.holders.len() as u64;
+    if lists_all && lock.holders.iter().all(|holder| holder.session != session) {
+        // The command below could acquire the lock a second time.
+        return Ok(LockState::Taken);
+    }
+    let name = name.to_owned();
+    let command = Command::Acquire { session, name, mode, if_held: IfHeld::Return, start: None };
+    match confirm(caller, &command).await? {
+        Done::State(state) => Ok(state),
+        _ => Err(HttpError::invalid("the answer does not match the command")),
+    }
+}
+
+/// Runs a command without the key of the request, so that its reply is current.
+async fn confirm(caller: &HttpCaller, command: &Command) -> Result<Done, HttpError> {
+    caller.client().execute_as::<LockService>(command).await.map_err(unconfirmed)?.map_err(error)
+}
+
+/// The commands under the key have run, so the error must not say that nothing has changed.
+fn unconfirmed(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Unknown { why, .. } => ClientError::KeyedOutcomeUnknown(why),
+        error if error.may_be_temporary() => ClientError::KeyedOutcomeUnknown(error.to_string()),
+        error => error,
+    }
 }
 
 async fn open(caller: &HttpCaller, body: &Acquire) -> Result<LockSession, HttpError> {
@@ -127,8 +185,16 @@ async fn open(caller: &HttpCaller, body: &Acquire) -> Result<LockSession, HttpEr
     params(("session" = u64, Path)),
     responses((status = 200))
 )]
-async fn renew(caller: HttpCaller, session: Path<LockSession>) -> Result<HttpResponse, HttpError> {
-    run(&caller, &Command::Renew { session: *session }).await?;
+async fn renew(
+    caller: HttpCaller,
+    request: HttpRequest,
+    session: Path<LockSession>,
+) -> Result<HttpResponse, HttpError> {
+    let command = Command::Renew { session: *session };
+    run(&caller, &command).await?;
+    if may_be_repeat(&request) {
+        confirm(&caller, &command).await?;
+    }
     Ok(done(*session))
 }
 
@@ -254,5 +320,20 @@ fn error(error: LockServiceError) -> HttpError {
         }
         LockServiceError::BadTimes => HttpError::invalid(error.to_string()),
         error => HttpError::rejected(&error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::ResponseError;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_confirmation_asks_for_a_repeat_only_if_that_can_help() {
+        let status = |error| HttpError::from(unconfirmed(error)).status_code();
+        assert_eq!(status(ClientError::Busy), 504);
+        assert_eq!(status(ClientError::ReplyLost(String::new())), 500);
+        assert_eq!(status(ClientError::ServiceFault(String::new())), 500);
     }
 }
