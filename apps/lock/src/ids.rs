@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The number of a lock session.
 ///
 /// Invariant: the number comes from a counter in the replicated state, so it is never reused.
+/// After a restore, the counter continues at [`paxos_core::Context::first_number`], as tokens do.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

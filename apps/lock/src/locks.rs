@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use paxos_core::Time;
+use paxos_core::{Context, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::error::LockServiceError;
@@ -112,7 +112,7 @@ impl LockTable {
     /// waits for it. Also returns whether this changed anything.
     pub(crate) fn acquire(
         &mut self,
-        now: Time,
+        context: &Context<'_>,
         name: &str,
         session: LockSession,
         mode: LockMode,
@@ -128,11 +128,11 @@ impl LockTable {
                 false => Err(LockServiceError::OtherMode { name: name.to_owned() }),
             };
         }
-        if lock.queue.is_empty() && lock.admits(mode) {
+        if lock.queue.is_empty() && lock.admits(mode, context.first_number()) {
             if lock.holders.is_empty() {
                 self.free.remove(&(lock.last, name.to_owned()));
             }
-            return Ok((LockState::Held(lock.grant(now, session, mode)), true));
+            return Ok((LockState::Held(lock.grant(context, session, mode)), true));
         }
         if !waits {
             return Ok((LockState::Taken, false));
@@ -140,7 +140,7 @@ impl LockTable {
         if lock.queue.len() >= QUEUE_MAX {
             return Err(LockServiceError::QueueFull);
         }
-        lock.queue.push_back(Waiter { session, mode, since: now });
+        lock.queue.push_back(Waiter { session, mode, since: context.time });
         Ok((LockState::Waiting(lock.queue.len() as u64), true))
     }
 
@@ -178,12 +178,14 @@ impl LockTable {
     /// these sessions.
     ///
     /// Invariant: the sessions get the lock in order of arrival.
-    pub(crate) fn grant_next(&mut self, now: Time, name: &str) -> Vec<(Waiter, Token)> {
+    pub(crate) fn grant_next(&mut self, context: &Context<'_>, name: &str) -> Vec<(Waiter, Token)> {
         let Some(lock) = self.locks.get_mut(name) else { return Vec::new() };
         let mut granted = Vec::new();
-        while let Some(first) = lock.queue.front().copied().filter(|it| lock.admits(it.mode)) {
+        while let Some(first) = lock.queue.front().copied()
+            && lock.admits(first.mode, context.first_number())
+        {
             lock.queue.pop_front();
-            granted.push((first, lock.grant(now, first.session, first.mode)));
+            granted.push((first, lock.grant(context, first.session, first.mode)));
         }
         if lock.holders.is_empty() {
             self.free.insert((lock.last, name.to_owned()));
@@ -210,8 +212,12 @@ impl Lock {
     }
 
     /// Whether a session can hold the lock in this mode together with the present holders.
-    pub(crate) fn admits(&self, mode: LockMode) -> bool {
-        self.holders.is_empty() || (self.mode, mode) == (LockMode::Shared, LockMode::Shared)
+    ///
+    /// No session joins a grant from before a restore, which is below `first_token`. The old
+    /// cluster may have granted higher tokens since.
+    pub(crate) fn admits(&self, mode: LockMode, first_token: u64) -> bool {
+        let is_shared = self.mode == LockMode::Shared && mode == LockMode::Shared;
+        self.holders.is_empty() || (is_shared && self.last.0 >= first_token)
     }
 
     /// The state and the mode for a session that holds the lock or waits for it.
@@ -223,19 +229,19 @@ impl Lock {
         Some((LockState::Waiting(ahead as u64 + 1), self.queue[ahead].mode))
     }
 
-    fn grant(&mut self, now: Time, session: LockSession, mode: LockMode) -> Token {
+    fn grant(&mut self, context: &Context<'_>, session: LockSession, mode: LockMode) -> Token {
         if self.holders.is_empty() {
-            self.last = Token(self.last.0.saturating_add(1));
+            self.last = Token(self.last.0.saturating_add(1).max(context.first_number()));
             self.mode = mode;
         }
-        self.holders.insert(session, now);
+        self.holders.insert(session, context.time);
         self.last
     }
 }
 
 #[cfg(test)]
 impl LockTable {
-    pub(crate) fn check(&self, is_live: impl Fn(&str, LockSession) -> bool) {
+    pub(crate) fn check(&self, first_token: u64, is_live: impl Fn(&str, LockSession) -> bool) {
         assert!(self.locks.len() <= LOCKS_MAX);
         let mut free = BTreeSet::new();
         for (name, lock) in &self.locks {
@@ -247,7 +253,8 @@ impl LockTable {
                 free.insert((lock.last, name.clone()));
             }
             if let Some(first) = lock.queue.front() {
-                assert!(!lock.admits(first.mode), "{name} is not granted to the first session");
+                let is_admitted = lock.admits(first.mode, first_token);
+                assert!(!is_admitted, "{name} is not granted to the first session");
             }
             let mut seen = BTreeSet::new();
             for waiter in &lock.queue {
@@ -263,6 +270,8 @@ impl LockTable {
 
 #[cfg(test)]
 mod tests {
+    use paxos_core::{SessionId, Slot};
+
     use super::*;
 
     #[test]
@@ -275,17 +284,19 @@ mod tests {
 
     #[test]
     fn f6_tokens_keep_rising_after_a_lock_was_removed_from_the_table() {
+        let mut events = Vec::new();
+        let context = Context::new(Slot(1), Time(1), SessionId(1), "client/ada", &mut events);
         let mut locks = LockTable::default();
         let held = |locks: &mut LockTable, name: &str| {
             let acquired =
-                locks.acquire(Time(1), name, LockSession(1), LockMode::Exclusive, false).unwrap();
+                locks.acquire(&context, name, LockSession(1), LockMode::Exclusive, false).unwrap();
             let (LockState::Held(token), _) = acquired else { panic!("{name} is held") };
             token
         };
         for token in 1..=3 {
             assert_eq!(held(&mut locks, "first"), Token(token));
             locks.end_grant("first", LockSession(1));
-            locks.grant_next(Time(1), "first");
+            locks.grant_next(&context, "first");
         }
         for number in 1..LOCKS_MAX {
             held(&mut locks, &format!("{number}"));
@@ -293,10 +304,10 @@ mod tests {
         // "first" was the only free lock, so it was removed.
         assert_eq!(held(&mut locks, "one more"), Token(4));
         assert!(locks.get("first").is_none());
-        let full = locks.acquire(Time(1), "first", LockSession(1), LockMode::Exclusive, true);
+        let full = locks.acquire(&context, "first", LockSession(1), LockMode::Exclusive, true);
         assert!(matches!(full, Err(LockServiceError::TooManyLocks)));
         locks.end_grant("7", LockSession(1));
-        locks.grant_next(Time(1), "7");
+        locks.grant_next(&context, "7");
         assert_eq!(held(&mut locks, "first"), Token(4));
     }
 }

@@ -163,9 +163,10 @@ pub struct HolderView {
     pub identity: String,
     /// The client's description of itself.
     pub client: ClientInfo,
-    /// How long the lock has been held, in replicated time as of the last batch.
+    /// How long the lock has been held, as estimated by the answering node.
     pub held_ms: u64,
-    /// Replicated time until the session expires, unless it is renewed.
+    /// The time until the session expires, unless it is renewed. It is an estimate for display, and
+    /// includes the grace period and the margin for clock drift.
     pub left_ms: u64,
 }
 
@@ -180,7 +181,7 @@ pub struct WaiterView {
     pub identity: String,
     /// The client's description of itself.
     pub client: ClientInfo,
-    /// How long the session has waited, in replicated time as of the last batch.
+    /// How long the session has waited, as estimated by the answering node.
     pub waited_ms: u64,
 }
 
@@ -193,7 +194,7 @@ pub struct LockService {
     sessions: SessionTable,
     locks: LockTable,
     starts: StartTable,
-    /// Replicated time of the last change. Answers compute durations from it.
+    /// Replicated time of the last change. A query without a time computes durations from it.
     now: Time,
 }
 
@@ -212,8 +213,7 @@ impl StateMachine for LockService {
         self.now = context.time;
         match command {
             Command::Open { times, client } => {
-                let session = self.sessions.open(context.time, context.identity, times, client);
-                session.map(Done::Opened)
+                self.sessions.open(context, times, client).map(Done::Opened)
             }
             Command::Acquire { session, name, mode, if_held, start } => {
                 self.acquire(context, session, &name, (mode, if_held), start).map(Done::State)
@@ -258,14 +258,22 @@ impl StateMachine for LockService {
     }
 
     fn query(&self, query: Query) -> Answer {
+        self.query_at(self.now, query)
+    }
+
+    /// Invariant: `now` changes only the durations in the answer. A session holds its locks until
+    /// the log ends it, even if no time is left.
+    fn query_at(&self, now: Time, query: Query) -> Answer {
         match query {
             Query::Show { name } => {
-                Answer::Lock(self.view(&name, self.locks.get(&name), HOLDERS_SHOWN_MAX))
+                Answer::Lock(self.view(now, &name, self.locks.get(&name), HOLDERS_SHOWN_MAX))
             }
             Query::List { prefix, after } => {
                 let held = self.locks.with_prefix_after(&prefix, &after);
                 let held = held.filter(|(_, lock)| !lock.holders.is_empty()).take(PAGE_MAX);
-                Answer::Locks(held.map(|(name, lock)| self.view(name, Some(lock), 1)).collect())
+                Answer::Locks(
+                    held.map(|(name, lock)| self.view(now, name, Some(lock), 1)).collect(),
+                )
             }
             Query::Queue { name, skip } => {
                 let queue = self.locks.get(&name).into_iter().flat_map(|lock| &lock.queue);
@@ -276,7 +284,7 @@ impl StateMachine for LockService {
                     session: waiter.session,
                     identity: self.identity(waiter.session),
                     client: self.client(waiter.session),
-                    waited_ms: millis(self.now.since(waiter.since)),
+                    waited_ms: millis(now.since(waiter.since)),
                 });
                 Answer::Queue(waiters.collect())
             }
@@ -348,7 +356,7 @@ impl LockService {
             self.steal(context, id, name, mode)?;
         }
         let waits = if_held != IfHeld::Return;
-        let (state, is_new) = self.locks.acquire(context.time, name, id, mode, waits)?;
+        let (state, is_new) = self.locks.acquire(context, name, id, mode, waits)?;
         if let (LockState::Held(token), Some(request)) = (state, &start) {
             self.starts.record(context.time, name, token, request);
         }
@@ -382,7 +390,7 @@ impl LockService {
         if !self.sessions.may_close(&holders, context.identity) {
             return Err(LockServiceError::HeldByOther { name: name.to_owned() });
         }
-        let can_share = lock.admits(mode);
+        let can_share = lock.admits(mode, context.first_number());
         self.locks.put_first(context.time, name, id, mode);
         self.sessions.add_name(id, name);
         if !can_share {
@@ -467,7 +475,7 @@ impl LockService {
     /// Grants the lock to the next sessions in the queue, if it has become free for them. Only
     /// these sessions are notified on their own topics.
     fn grant_next(&mut self, context: &mut Context<'_>, name: &str) {
-        for (Waiter { session, mode, .. }, token) in self.locks.grant_next(context.time, name) {
+        for (Waiter { session, mode, .. }, token) in self.locks.grant_next(context, name) {
             let identity = self.identity(session);
             let event = LockEvent::Granted { session, token, mode, identity };
             context.publish(&session_topic(session), &event);
@@ -483,15 +491,15 @@ impl LockService {
         self.sessions.get(session).map(|session| session.client.clone()).unwrap_or_default()
     }
 
-    fn view(&self, name: &str, lock: Option<&Lock>, holders_max: usize) -> LockView {
+    fn view(&self, now: Time, name: &str, lock: Option<&Lock>, holders_max: usize) -> LockView {
         let holder = |(session, since): (&LockSession, &Time)| {
             let expires = self.sessions.get(*session).map(|session| session.expires);
             HolderView {
                 session: *session,
                 identity: self.identity(*session),
                 client: self.client(*session),
-                held_ms: millis(self.now.since(*since)),
-                left_ms: expires.map_or(0, |expires| millis(expires.since(self.now))),
+                held_ms: millis(now.since(*since)),
+                left_ms: expires.map_or(0, |expires| millis(expires.since(now))),
             }
         };
         let held = lock.filter(|lock| !lock.holders.is_empty());
@@ -503,7 +511,7 @@ impl LockService {
             holders: holders.take(holders_max).map(holder).collect(),
             holding: lock.map_or(0, |lock| lock.holders.len() as u64),
             waiting: lock.map_or(0, |lock| lock.queue.len() as u64),
-            last_start: self.starts.last(self.now, name, held.map(|lock| lock.last)),
+            last_start: self.starts.last(now, name, held.map(|lock| lock.last)),
         }
     }
 }
@@ -514,9 +522,9 @@ fn millis(time: Duration) -> u64 {
 
 #[cfg(test)]
 impl LockService {
-    pub(crate) fn check(&self) {
+    pub(crate) fn check(&self, first_token: u64) {
         self.sessions.len();
-        self.locks.check(|name, session| {
+        self.locks.check(first_token, |name, session| {
             self.sessions.get(session).is_some_and(|session| session.names.contains(name))
         });
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::Time;
+use paxos_core::{Context, Time};
 use paxos_net::is_admin;
 use serde::{Deserialize, Serialize};
 
@@ -44,8 +44,7 @@ pub(crate) struct SessionEntry {
 impl SessionTable {
     pub(crate) fn open(
         &mut self,
-        now: Time,
-        identity: &str,
+        context: &Context<'_>,
         times: SessionTimes,
         client: ClientInfo,
     ) -> Result<LockSession, LockServiceError> {
@@ -53,9 +52,11 @@ impl SessionTable {
         if self.open.len() >= SESSIONS_MAX {
             return Err(LockServiceError::TooManySessions);
         }
-        self.opened += 1;
-        let (id, expires) = (LockSession(self.opened), now.after(times.span()));
-        let (identity, names) = (identity.to_owned(), BTreeSet::new());
+        self.opened = (self.opened + 1).max(context.first_number());
+        let id = LockSession(self.opened);
+        let expires = context.time.after(times.span());
+        let identity = context.identity.to_owned();
+        let names = BTreeSet::new();
         let client = client.sanitized();
         self.open.insert(id, SessionEntry { identity, client, times, expires, names });
         self.deadlines.insert((expires, id));

@@ -17,8 +17,10 @@ use crate::{
 
 mod clients;
 mod faults;
+mod restores;
 mod shared;
 mod streams;
+mod times;
 
 type Reply = Result<Done, LockServiceError>;
 
@@ -43,6 +45,8 @@ struct Scenario {
     /// The published events with their topics.
     events: Vec<(String, crate::event::LockEvent)>,
     sequences: [u64; 3],
+    /// The number at which the last restore has continued.
+    first_number: u64,
 }
 
 impl Scenario {
@@ -50,8 +54,15 @@ impl Scenario {
         let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
         let genesis = Configurations::genesis(Membership::of_voters(voters).unwrap());
         let replica = Replica::new(genesis);
-        let mut scenario =
-            Scenario { replica, slot: 0, now: 1, leader: 1, events: Vec::new(), sequences: [0; 3] };
+        let mut scenario = Scenario {
+            replica,
+            slot: 0,
+            now: 1,
+            leader: 1,
+            events: Vec::new(),
+            sequences: [0; 3],
+            first_number: 1,
+        };
         scenario.operate(0, Operation::Open);
         scenario.operate(1, Operation::Open);
         scenario.operate(ADMIN, Operation::Open);
@@ -69,7 +80,7 @@ impl Scenario {
         for event in applied.events {
             self.events.push((event.topic, postcard::from_bytes(&event.bytes).unwrap()));
         }
-        self.replica.machine().check();
+        self.replica.machine().check(self.first_number);
         applied.outcomes
     }
 
@@ -142,6 +153,14 @@ impl Scenario {
     /// Lets another leader stamp the next batches.
     fn change_leader(&mut self) {
         self.leader += 1;
+    }
+
+    /// Continues as a new cluster with a backup of the present state.
+    fn restore(&mut self, first_number: u64) {
+        self.replica.begin_cluster(self.replica.configurations().clone(), first_number);
+        self.replica = Replica::restore(&self.replica.snapshot()).unwrap();
+        self.slot = first_number - 1;
+        self.first_number = first_number;
     }
 
     fn holder(&self, name: &str) -> Option<(LockSession, Token)> {

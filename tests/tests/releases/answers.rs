@@ -31,6 +31,36 @@ pub fn assert_same_values(cluster: &SampleCluster, file: &Path) {
     }
 }
 
+/// Like [`assert_same_values`] for a restored lock service. The releases reused tokens and sessions
+/// of the old cluster. Grants after the restore must have higher ones now.
+pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) {
+    let mut released = false;
+    let mut answers = Vec::new();
+    for recorded in read(file) {
+        answers.push((repeat(cluster, &recorded), recorded));
+    }
+    let first_number = answers.last().unwrap().0[0]["token"].as_u64().unwrap();
+    assert!((1_000_000_000_000_000..1 << 53).contains(&first_number), "{first_number}");
+    let mut sessions = first_number..;
+    for (new, Recorded { line, output: mut old, .. }) in answers {
+        released |= line.starts_with("release");
+        if line.starts_with("acquire") {
+            old[0]["token"] = json!(first_number);
+            old[0]["session"] = json!(sessions.next());
+        } else if line.starts_with("list") && released {
+            // These two locks have passed to their waiting sessions.
+            let locks = old[0]["locks"].as_array_mut().unwrap().iter_mut();
+            for lock in locks.filter(|lock| lock["name"] == "snapshot" || lock["name"] == "tail") {
+                lock["last"] = json!(first_number);
+                if let Some(holder) = lock.get_mut("holder") {
+                    holder["token"] = json!(first_number);
+                }
+            }
+        }
+        assert!(is_kept(&old, &new), "{}: {line}\n{old}\n{new}", file.display());
+    }
+}
+
 /// Asserts that each command in a file prints the recorded fields.
 pub fn assert_same_fields(cluster: &SampleCluster, file: &Path) {
     for recorded in read(file) {

@@ -7,7 +7,7 @@ use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
 
-use crate::answers::{assert_same_fields, assert_same_values};
+use crate::answers::{assert_same_fields, assert_same_values, assert_same_values_with_new_tokens};
 use crate::sample_cluster::SampleCluster;
 use crate::samples::{FIRST, releases, sample};
 
@@ -53,7 +53,11 @@ fn backups_are_restored() {
     for release in releases() {
         for app in APPS {
             let cluster = SampleCluster::restore(release, app);
-            assert_same_values(&cluster, &sample(release, app).join("restored.jsonl"));
+            let file = sample(release, app).join("restored.jsonl");
+            match app {
+                "lock" => assert_same_values_with_new_tokens(&cluster, &file),
+                _ => assert_same_values(&cluster, &file),
+            }
         }
     }
 }

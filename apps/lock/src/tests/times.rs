@@ -1,0 +1,77 @@
+//! The times in answers, and periods while replicated time differs from the stamps of batches.
+
+use paxos_core::StateMachine;
+
+use super::*;
+use crate::starts::{Period, StartRequest};
+
+const PERIOD: Duration = Duration::from_secs(20);
+const PERIOD_MICROS: u64 = PERIOD.as_micros() as u64;
+
+impl Scenario {
+    fn query_after(&self, seconds: u64, query: Query) -> Answer {
+        let now = self.replica.time().after(Duration::from_secs(seconds));
+        self.replica.machine().query_at(now, query)
+    }
+
+    /// Whether a periodic command starts on a host whose clock shows `at`.
+    fn starts_at(&mut self, at: Duration) -> bool {
+        let session = self.open();
+        let period = Period { length: PERIOD, repeats_killed: false };
+        let reply = self.run(&Command::Acquire {
+            session,
+            name: "job".to_owned(),
+            mode: LockMode::Exclusive,
+            if_held: IfHeld::Return,
+            start: Some(StartRequest { at_ms: at.as_millis() as u64, period }),
+        });
+        self.run(&Command::Close { session }).unwrap();
+        matches!(reply, Ok(Done::State(LockState::Held(_))))
+    }
+
+    /// Applies a batch of the previous leader, whose stamps are a period ahead.
+    fn apply_late_batch(&mut self) {
+        self.change_leader();
+        self.advance(1);
+        self.leader -= 1;
+        self.advance(PERIOD_MICROS);
+        self.leader += 2;
+    }
+}
+
+#[test]
+fn answers_show_the_current_time_and_end_no_session() {
+    let mut scenario = Scenario::new();
+    for session in [scenario.open(), scenario.open()] {
+        scenario.acquire(session, "x").unwrap();
+    }
+    for (seconds, left_ms) in [(0, 12_500), (4, 8_500), (60, 0)] {
+        let shown = scenario.query_after(seconds, Query::Show { name: "x".to_owned() });
+        let Answer::Lock(lock) = shown else { panic!("{shown:?}") };
+        assert_eq!(lock.holders[0].held_ms, seconds * 1000);
+        assert_eq!(lock.holders[0].left_ms, left_ms);
+        let list = Query::List { prefix: String::new(), after: String::new() };
+        assert_eq!(scenario.query_after(seconds, list), Answer::Locks(vec![lock]));
+        let shown = scenario.query_after(seconds, Query::Queue { name: "x".to_owned(), skip: 0 });
+        let Answer::Queue(queue) = shown else { panic!("{shown:?}") };
+        assert_eq!(queue[0].waited_ms, seconds * 1000);
+    }
+}
+
+#[test]
+fn neither_a_restore_nor_a_late_batch_changes_a_period() {
+    let mut scenario = Scenario::new();
+    assert!(scenario.starts_at(Duration::ZERO));
+    scenario.restore(1_000);
+    scenario.advance(1);
+    assert!(!scenario.starts_at(PERIOD / 2));
+    assert!(scenario.starts_at(PERIOD), "the hosts count the time since the backup");
+
+    scenario.apply_late_batch();
+    assert!(!scenario.starts_at(PERIOD), "the late stamp must not end the period");
+    assert!(scenario.starts_at(2 * PERIOD), "the hosts count the time that the log has lost");
+    scenario.advance(PERIOD_MICROS - 1);
+    assert!(!scenario.starts_at(9 * PERIOD), "under one leader, only the log counts");
+    scenario.advance(1);
+    assert!(scenario.starts_at(Duration::ZERO));
+}
