@@ -37,6 +37,21 @@ def ask_restored(program: Path, backup: Path, folder: Path, lines: list[str]) ->
         return ask(cluster, lines)
 
 
+def expect_new_tokens(old: list[Answer], new: list[Answer]) -> None:
+    """Corrects the answers of a restored lock service of a release, which reused numbers."""
+    first_number = new[-1]["output"][0]["token"]
+    require(10**15 <= first_number < 2**53, f"the first token after a restore is {first_number}")
+    listing, *acquisitions = (one["output"][0] for one in old[-3:])
+    for session, acquired in enumerate(acquisitions, first_number):
+        acquired.update(token=first_number, session=session)
+    for lock in listing["locks"]:
+        # These two locks have passed to their waiting sessions.
+        if lock["name"] in ("snapshot", "tail"):
+            lock["last"] = first_number
+            if "holder" in lock:
+                lock["holder"]["token"] = first_number
+
+
 def require_same(old: list[Answer], new: list[Answer]) -> None:
     for before, after in zip(old, new, strict=True):
         require(is_kept(before, after), f"an answer has changed:\n  {before}\n  {after}")
