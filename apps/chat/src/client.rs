@@ -7,7 +7,7 @@ use paxos_net::client::{Client, ClientError, Read};
 
 use crate::machine::{Answer, Chat, ChatError, Command, MessageIds, Query, RoomSummary};
 use crate::message::Line;
-use crate::room::{Digest, RoomPage, Span};
+use crate::room::{CONSECUTIVE_LIMIT, Digest, RoomPage, Span};
 
 impl Line {
     /// A line with the current time of this machine.
@@ -24,7 +24,8 @@ impl Line {
 ///
 /// # Errors
 /// Client errors. After [`ClientError::Unknown`], the messages may have been sent or may yet be
-/// sent. After any other error, they were not sent.
+/// sent. After [`ClientError::ReplyLost`], the command has run. Send them again only if
+/// [`ClientError::certainly_not_applied`].
 pub async fn say(
     client: &Client,
     room: &str,
@@ -43,6 +44,8 @@ pub async fn history(
     (span, limit): (Span, u64),
     level: ReadLevel,
 ) -> Result<Read<RoomPage>, ClientError> {
+    // A higher limit gives a page of the same size, which continues across a gap.
+    let limit = if limit == CONSECUTIVE_LIMIT { limit + 1 } else { limit };
     let query = Query::History { room: room.to_owned(), span, limit };
     match client.query_as::<Chat>(&query, level).await? {
         Read { answer: Answer::History(answer), source } => Ok(Read { answer, source }),

@@ -25,7 +25,7 @@ pub enum RoomUpdate {
     },
 }
 
-/// A page of a node has a gap or is not ordered by id.
+/// A page of a node lacks a message or is not ordered by id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("received message {found} instead of message {due}")]
 pub struct OutOfOrder {
@@ -39,7 +39,7 @@ pub struct OutOfOrder {
 ///
 /// Invariant: the follower receives messages in the order of their ids, each once, and a
 /// [`RoomUpdate::Gone`] in place of missing ones. This holds even if pages and events are repeated
-/// or come from different nodes.
+/// or come from different nodes. Ids that a restore has skipped are not missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     next: u64,
@@ -90,17 +90,21 @@ impl Cursor {
         page: RoomPage,
         news: &mut VecDeque<RoomUpdate>,
     ) -> Result<(), OutOfOrder> {
-        let due = self.next.max(page.first)..;
-        for (message, due) in page.messages.iter().zip(due) {
-            if message.id != due {
+        let mut due = self.next.max(page.first);
+        let mut chain = None;
+        for message in &page.messages {
+            let follows_restore =
+                message.may_skip(due) && chain.is_none_or(|chain| message.continues(chain));
+            if message.id != due && !follows_restore {
                 return Err(OutOfOrder { found: message.id, due });
             }
+            due = message.id.saturating_add(1);
+            chain = Some(message.chain);
         }
         if page.first > self.next {
             news.push_back(RoomUpdate::Gone { first: self.next, last: page.first - 1 });
-            self.next = page.first;
         }
-        self.next += page.messages.len() as u64;
+        self.next = due;
         news.extend(page.messages.into_iter().map(RoomUpdate::Said));
         self.next_slot = self.next_slot.max(next_slot);
         self.caught_up = self.next > page.last;
@@ -124,7 +128,7 @@ impl Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Line;
+    use crate::message::{Line, RESTORED_ID_MIN};
     use crate::room::Room;
 
     fn room(count: u64) -> Room {
@@ -195,6 +199,28 @@ mod tests {
             let page = RoomPage { first: 1, last: 3, messages };
             assert!(cursor.read(Slot(1), page, &mut news).is_err());
             assert!(cursor == before && news.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_cursor_of_the_old_cluster_continues_after_a_restore() {
+        let mut room = room(2);
+        let new = [0, 1, 2].map(|offset| RESTORED_ID_MIN + offset);
+        for id in new {
+            room.say_with_id(id, "ada", Line { said_at: 0, text: "new".to_owned() });
+        }
+        let mut news = VecDeque::new();
+        for (next, old) in [(2, &[2][..]), (3, &[]), (9, &[])] {
+            let mut cursor = Cursor::before(next);
+            let (span, limit) = cursor.wants();
+            cursor.read(Slot(1), room.page(span, limit), &mut news).unwrap();
+            assert_eq!(ids(&mut news), [old, &new].concat());
+            assert!(cursor.is_caught_up());
+        }
+        for missing in 1..=3 {
+            let mut page = room.page(Span::After(0), 9);
+            page.messages.remove(missing);
+            assert!(Cursor::before(1).read(Slot(1), page, &mut news).is_err());
         }
     }
 }

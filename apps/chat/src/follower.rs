@@ -185,9 +185,24 @@ impl Follower {
         let Start::Newest(count) = self.start else { return Ok(()) };
         let newest = (Span::Before(u64::MAX), 0);
         let page = history(&self.client, &self.room, newest, ReadLevel::Stale).await?.answer;
-        let first = (page.last + 1).saturating_sub(count).max(page.first);
+        let first = match page.may_have_gaps() {
+            true => self.count_back(page.last + 1, count).await?,
+            false => (page.last + 1).saturating_sub(count).max(page.first),
+        };
         self.cursor = Some(Cursor::before(first));
         Ok(())
+    }
+
+    /// The id that lies `count` messages before `id`, or that of the oldest message.
+    async fn count_back(&self, mut id: u64, mut count: u64) -> Result<u64, ClientError> {
+        while count > 0 {
+            let span = (Span::Before(id), count);
+            let page = history(&self.client, &self.room, span, ReadLevel::Stale).await?.answer;
+            let Some(oldest) = page.messages.first() else { break };
+            id = oldest.id;
+            count = count.saturating_sub(page.messages.len() as u64);
+        }
+        Ok(id)
     }
 
     /// Processes a page. After the last page, it starts to watch for later events.

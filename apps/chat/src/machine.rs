@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::message::{ChatMessage, Line, TEXT_MAX};
-use crate::room::{Digest, Room, RoomPage, Span};
+use crate::room::{CONSECUTIVE_LIMIT, Digest, Room, RoomPage, Span};
 
 pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
 
@@ -66,7 +66,9 @@ pub enum Query {
         room: String,
         /// Which messages.
         span: Span,
-        /// Maximum number of messages.
+        /// Maximum number of messages. With [`Span::After`] and exactly 500, a page ends before ids
+        /// that a restore has skipped, and the next page reports them as deleted. Clients of
+        /// release 056cc99 need that; [`crate::client::history`] avoids it.
         limit: u64,
     },
     /// All rooms, ordered by name; the answer is [`Answer::Rooms`].
@@ -204,7 +206,10 @@ impl StateMachine for Chat {
     fn query(&self, query: Query) -> Answer {
         match query {
             Query::History { room, span, limit } => {
-                let page = self.rooms.get(&room).map(|room| room.page(span, limit));
+                let page = self.rooms.get(&room).map(|room| match span {
+                    Span::After(id) if limit == CONSECUTIVE_LIMIT => room.consecutive_page(id),
+                    _ => room.page(span, limit),
+                });
                 Answer::History(page.unwrap_or(RoomPage {
                     first: 1,
                     last: 0,
@@ -237,10 +242,10 @@ impl Chat {
             return Err(ChatError::TooMany);
         }
         let room = self.rooms.entry(name.to_owned()).or_default();
-        let first = room.last() + 1;
+        let first = (room.last() + 1).max(context.first_number());
         let topic = topic(name);
-        for line in lines {
-            let message = room.say(author, line).clone();
+        for (id, line) in (first..).zip(lines) {
+            let message = room.say_with_id(id, author, line).clone();
             context.publish(&topic, &ChatEvent::Said(message));
         }
         Ok(MessageIds { first, last: room.last() })

@@ -14,13 +14,17 @@ pub const TEXT_MAX: usize = 4096;
 /// Estimated size of a message without its text and author, in bytes.
 const OVERHEAD: u64 = 64;
 
+/// No restored cluster continues below this id: see [`paxos_core::StateMachine::on_restore`].
+pub(crate) const RESTORED_ID_MIN: u64 = 1_000_000_000_000_000;
+
 /// The initial hash of every room: the offset basis of 64-bit FNV-1a.
 pub const CHAIN_BEGINS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// A message in a room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ChatMessage {
-    /// Its number in the room: from 1, without gaps, never reused. It defines the order.
+    /// Its number in the room: from 1, never reused. It defines the order. The only gap is before
+    /// the first message after a restore.
     pub id: u64,
     /// The author, named as in the client's certificate.
     pub author: String,
@@ -65,6 +69,11 @@ impl ChatMessage {
     /// Its estimated size in a room, page or frame, in bytes.
     pub fn size(&self) -> u64 {
         OVERHEAD + (self.author.len() + self.text.len()) as u64
+    }
+
+    /// Whether a restore can explain that this message comes in place of the id `due`.
+    pub fn may_skip(&self, due: u64) -> bool {
+        self.id > due && self.id >= RESTORED_ID_MIN
     }
 
     /// Whether its hash is correct, given the hash of the previous message.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{CHAIN_BEGINS, ChatMessage, Line, chained};
+use crate::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
 
 #[doc(hidden)]
 pub use crate::compat::in_room::*;
@@ -22,12 +22,15 @@ pub const PAGE_MESSAGES_MAX: usize = 500;
 /// Maximum size of a page in bytes, by [`ChatMessage::size`]. A single message always fits.
 pub const PAGE_BYTES_MAX: u64 = 256 << 10;
 
+/// The limit with which `tail` and `verify` of release 056cc99 read. They fail at a gap in a page.
+pub(crate) const CONSECUTIVE_LIMIT: u64 = 500;
+
 /// A room with its newest messages.
 ///
-/// Invariant: the stored messages have consecutive ids, up to the newest one.
+/// Invariant: the ids of the stored messages rise by 1, except where the cluster was restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Room {
-    /// The id of the oldest stored message, or of the next one if there is none.
+    /// The id after that of the last deleted message; 1 if none is deleted.
     first: u64,
     /// The hash of all messages before `first`.
     before: u64,
@@ -47,7 +50,8 @@ pub enum Span {
 /// Some messages of a room, in order, and the range of ids in the room.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoomPage {
-    /// The id of the oldest stored message; earlier ones are deleted.
+    /// Messages below this id are deleted. It is the id of the oldest stored message, unless a
+    /// restore has skipped it.
     pub first: u64,
     /// The id of the newest message; 0 if the room does not exist.
     pub last: u64,
@@ -67,6 +71,14 @@ pub struct Digest {
     pub chain: Option<u64>,
 }
 
+impl RoomPage {
+    /// Whether a restore may have skipped ids between `first` and `last`. The difference of two ids
+    /// is then no number of messages.
+    pub fn may_have_gaps(&self) -> bool {
+        self.last >= RESTORED_ID_MIN
+    }
+}
+
 impl Default for Room {
     fn default() -> Self {
         Room { first: 1, before: CHAIN_BEGINS, messages: VecDeque::new(), bytes: 0 }
@@ -76,12 +88,12 @@ impl Default for Room {
 impl Room {
     /// The id of the oldest stored message, or of the next one if there is none.
     pub fn first(&self) -> u64 {
-        self.first
+        self.messages.front().map_or(self.first, |oldest| oldest.id)
     }
 
     /// The id of the newest message; 0 if there is none yet.
     pub fn last(&self) -> u64 {
-        self.first + self.messages.len() as u64 - 1
+        self.newest().map_or(self.first - 1, |newest| newest.id)
     }
 
     /// The newest message.
@@ -91,8 +103,12 @@ impl Room {
 
     /// Adds a message, and deletes the oldest ones if the room exceeds its limits.
     pub fn say(&mut self, author: &str, line: Line) -> &ChatMessage {
+        self.say_with_id(self.last() + 1, author, line)
+    }
+
+    /// Like [`Room::say`], with an id above [`Room::last`].
+    pub(crate) fn say_with_id(&mut self, id: u64, author: &str, line: Line) -> &ChatMessage {
         let Line { said_at, text } = line;
-        let id = self.last() + 1;
         let mut message = ChatMessage { id, author: author.to_owned(), said_at, text, chain: 0 };
         message.chain = chained(self.chain(), &message);
         self.bytes += message.size();
@@ -124,16 +140,26 @@ impl Room {
         RoomPage { first: self.first, last: self.last(), messages }
     }
 
+    /// The page after an id for [`CONSECUTIVE_LIMIT`]. It ends before a gap, and the next page
+    /// presents the gap as deleted messages.
+    pub(crate) fn consecutive_page(&self, after: u64) -> RoomPage {
+        let mut page = self.page(Span::After(after), CONSECUTIVE_LIMIT);
+        let Some(start) = page.messages.first().map(|oldest| oldest.id) else { return page };
+        let consecutive = page.messages.iter().zip(start..).take_while(|(it, id)| it.id == *id);
+        page.messages.truncate(consecutive.count());
+        if start - 1 > after {
+            page.first = start;
+        }
+        page
+    }
+
     /// The hash of all messages up to `upto`.
     pub fn digest(&self, upto: u64) -> Digest {
-        let chain = match upto.checked_sub(self.first) {
-            Some(index) => usize::try_from(index)
-                .ok()
-                .and_then(|index| self.messages.get(index))
-                .map(|message| message.chain),
-            None => (upto + 1 == self.first).then_some(self.before),
-        };
-        Digest { first: self.first, last: self.last(), chain }
+        let chain = (self.first - 1..=self.last()).contains(&upto).then(|| {
+            let newest = self.messages.range(..self.index(upto + 1)).next_back();
+            newest.map_or(self.before, |message| message.chain)
+        });
+        Digest { first: self.first(), last: self.last(), chain }
     }
 
     /// The hash of all messages so far.
@@ -143,8 +169,7 @@ impl Room {
 
     /// The index of the first message with this id or a higher one; the length if there is none.
     fn index(&self, id: u64) -> usize {
-        let index = id.saturating_sub(self.first).min(self.messages.len() as u64);
-        index as usize
+        self.messages.partition_point(|message| message.id < id)
     }
 }
 
@@ -240,5 +265,48 @@ mod tests {
         assert_eq!(room.digest(4), Digest { first: 1, last: 3, chain: None });
         assert_eq!(room.digest(u64::MAX).chain, None);
         assert_eq!(Room::default().digest(0).chain, Some(CHAIN_BEGINS));
+    }
+
+    const JUMP: u64 = RESTORED_ID_MIN + 7;
+
+    /// A room with `count` messages before a restore, and two after it.
+    fn restored(count: usize) -> Room {
+        let mut room = room(count, "old");
+        room.say_with_id(JUMP, "ada", line("new"));
+        room.say("ada", line("new"));
+        room
+    }
+
+    #[test]
+    fn pages_and_digests_cross_the_gap_of_a_restore() {
+        let room = restored(2);
+        assert_eq!(ids(&room.page(Span::After(1), 2)), [2, JUMP]);
+        assert_eq!(ids(&room.page(Span::After(5), 9)), [JUMP, JUMP + 1]);
+        assert_eq!(ids(&room.page(Span::Before(JUMP + 1), 2)), [2, JUMP]);
+        assert_eq!(ids(&room.page(Span::Before(5), 9)), [1, 2]);
+        // The search for a difference between nodes also probes skipped ids.
+        assert_eq!(room.digest(JUMP / 2).chain, Some(room.messages[1].chain));
+        assert_eq!(room.digest(JUMP).chain, Some(room.messages[2].chain));
+    }
+
+    #[test]
+    fn skipped_ids_do_not_count_as_deleted() {
+        let new = restored(0);
+        assert_eq!((new.first(), new.page(Span::After(0), 9).first), (JUMP, 1));
+        let mut full = restored(2);
+        while full.first() < JUMP {
+            full.say("", line("x"));
+        }
+        assert_eq!((full.first(), full.page(Span::After(0), 9).first), (JUMP, 3));
+        assert!(full.messages[0].continues(full.digest(JUMP - 1).chain.unwrap()));
+    }
+
+    #[test]
+    fn clients_of_release_056cc99_get_no_gap_within_a_page() {
+        let room = restored(2);
+        let pages = [0, 2, JUMP, u64::MAX].map(|after| room.consecutive_page(after));
+        let expected =
+            [(1, vec![1, 2]), (JUMP, vec![JUMP, JUMP + 1]), (1, vec![JUMP + 1]), (1, vec![])];
+        assert_eq!(pages.map(|page| (page.first, ids(&page))), expected);
     }
 }

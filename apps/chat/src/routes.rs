@@ -12,7 +12,7 @@ use paxos_net::client::{Client, ClientError, Watched, Watcher};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use chat::client::{history, rooms};
+use chat::client::{digest, history, rooms};
 use chat::cursor::{Cursor, RoomUpdate};
 use chat::follower::{read, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
@@ -141,7 +141,13 @@ async fn messages(
         let limit = query.limit.unwrap_or(50).min(PAGE_MESSAGES_MAX as u64);
         let read = history(caller.client(), &room, (span, limit), query.read).await?;
         let messages = read.answer.messages.iter().map(|it| JsonMessage::of(&room, it)).collect();
-        let answer = Page { first: read.answer.first, last: read.answer.last, messages };
+        let mut first = read.answer.first;
+        if read.answer.may_have_gaps() {
+            let stored = digest(caller.client(), &room, 0, query.read).await?.answer.first;
+            // The room may have deleted messages of the page between the two reads.
+            first = read.answer.messages.first().map_or(stored, |oldest| oldest.id.min(stored));
+        }
+        let answer = Page { first, last: read.answer.last, messages };
         let source = read.source;
         return Ok(answer_from(source, answer));
     }

@@ -128,11 +128,13 @@ impl VerifyRoom {
             }
             for message in page.messages.iter().take_while(|message| message.id <= upto) {
                 let follows = before.is_none_or(|before| message.continues(before));
-                if message.id != next || !follows {
-                    let words = format!("the hash of #{next} does not match the earlier messages");
+                let is_due = message.id == next || message.may_skip(next);
+                if !is_due || !follows {
+                    let id = if is_due { message.id } else { next };
+                    let words = format!("the hash of #{id} does not match the earlier messages");
                     return Err(Fault::new(Exit::CheckFailed, words).into());
                 }
-                (next, before) = (next + 1, Some(message.chain));
+                (next, before) = (message.id + 1, Some(message.chain));
             }
         }
         let checked = Checked { room: &self.room, from, upto };
