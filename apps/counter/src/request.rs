@@ -69,8 +69,8 @@ impl RequestOption {
             None => client.execute(bytes).await,
             Some(id) => client.execute_in(id.session, id.sequence, bytes).await,
         };
-        // After a failure, the timeout may have elapsed already, so there is no time left to close.
-        if result.is_ok() {
+        // After other failures, the timeout may have elapsed, so there is no time left to close.
+        if matches!(result, Ok(_) | Err(ClientError::ReplyLost(_))) {
             client.close().await;
         }
         match result {
