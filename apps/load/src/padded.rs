@@ -10,7 +10,7 @@ use std::process::Command;
 use std::{env, io};
 
 use bytes::Bytes;
-use paxos_core::{Context, StateMachine};
+use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// Nodes and clients with this environment variable use padded commands.
@@ -40,6 +40,14 @@ impl<S: StateMachine> StateMachine for Padded<S> {
     fn query(&self, query: S::Query) -> S::Answer {
         self.0.query(query)
     }
+
+    fn query_at(&self, now: Time, query: S::Query) -> S::Answer {
+        self.0.query_at(now, query)
+    }
+
+    fn on_restore(&mut self, first_number: u64) {
+        self.0.on_restore(first_number);
+    }
 }
 
 /// Whether this process uses padded commands.
@@ -59,7 +67,7 @@ pub fn restart_enabled() -> io::Result<Infallible> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{SessionId, Slot, Time};
+    use paxos_core::{SessionId, Slot};
 
     #[derive(Default, Serialize, Deserialize)]
     struct Sum(u64);
