@@ -126,18 +126,21 @@ impl<'a> StatusResult<'a> {
 /// The state as a table.
 pub fn table(status: &ClusterStatus) -> String {
     let width = status.nodes.iter().map(|node| node.addr.len()).max().unwrap_or(0).max(7);
+    // The slots of a restored cluster have 16 digits.
+    let slots = status.nodes.iter().flat_map(|node| [node.chosen, node.applied, node.saved]);
+    let digits = slots.flatten().max().unwrap_or(0).to_string().len().max(10);
     let mut text = match status.leader {
         Some(leader) => format!("leader: node {leader}\n"),
         None => "leader: none\n".to_owned(),
     };
     text.push_str(&format!(
-        "node  {:width$}  role          up       chosen    applied   snapshot",
-        "address"
+        "node  {:width$}  role          up   {:>digits$} {:>digits$} {:>digits$}",
+        "address", "chosen", "applied", "snapshot"
     ));
     for node in &status.nodes {
         let number = |slot: Option<u64>| slot.map_or("-".to_owned(), |slot| slot.to_string());
         text.push_str(&format!(
-            "\n{:>4}  {:width$}  {:12}  {:3}  {:>10} {:>10} {:>10}",
+            "\n{:>4}  {:width$}  {:12}  {:3}  {:>digits$} {:>digits$} {:>digits$}",
             node.node,
             node.addr,
             node.role.unwrap_or("-"),
@@ -170,7 +173,7 @@ mod tests {
     fn table_is_aligned() {
         let node = |node, up| {
             let addr = format!("127.0.0.1:740{node}");
-            NodeStatus { node, addr, up, applied: up.then_some(9), ..NodeStatus::default() }
+            NodeStatus { node, addr, up, applied: up.then_some(1 << 51), ..NodeStatus::default() }
         };
         let nodes = vec![node(1, true), node(2, false)];
         let table = table(&ClusterStatus { leader: Some(1), nodes });

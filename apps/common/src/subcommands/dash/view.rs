@@ -134,7 +134,7 @@ fn cells(node: &NodeStatus, leader: Option<u64>, last: u64) -> [String; 10] {
         node.node.to_string(),
         node.state.to_owned(),
         node.ballot.clone().unwrap_or_default(),
-        number(node.applied),
+        node.applied.map_or(String::new(), short_slot),
         number(node.applied.map(|applied| last.saturating_sub(applied))),
         slots(node, last),
         if node.gaps > 0 { node.gaps.to_string() } else { String::new() },
@@ -142,6 +142,14 @@ fn cells(node: &NodeStatus, leader: Option<u64>, last: u64) -> [String; 10] {
         millis(node.write_us),
         suspected.collect::<Vec<_>>().join(" "),
     ]
+}
+
+/// A slot, or its last digits. The 16 digits of a restored cluster do not fit into 80 columns.
+fn short_slot(slot: u64) -> String {
+    match slot {
+        ..1_000_000_000_000 => grouped(slot),
+        _ => format!("…{:03},{:03}", slot / 1000 % 1000, slot % 1000),
+    }
 }
 
 /// One character for each of the last slots of the cluster: applied, chosen or missing.
@@ -206,5 +214,11 @@ mod tests {
     fn small_terminals_show_a_part_of_the_picture() {
         assert!(drawn(30, 5).contains("node 2 leads"));
         drawn(1, 1);
+    }
+
+    #[test]
+    fn only_the_slots_of_a_restored_cluster_are_shortened() {
+        assert_eq!(short_slot(1_234_567), "1,234,567");
+        assert_eq!(short_slot(1_800_000_000_012_005), "…012,005");
     }
 }
