@@ -77,6 +77,8 @@ pub struct Cluster {
     layout: RoleLayout,
     nodes: BTreeMap<u64, Process>,
     addresses: BTreeMap<u64, String>,
+    /// The addresses of the nodes that serve HTTP.
+    http: BTreeMap<u64, String>,
     /// The machines of nodes with a wrong clock or a slow disk.
     machines: BTreeMap<u64, Machine>,
     folder: TempDir,
@@ -125,6 +127,17 @@ impl Cluster {
         Cluster::create(COUNTER, RoleLayout::Combined, &["restore", path_text(backup)])
     }
 
+    /// Creates the files of a cluster of an app with three voters that serve HTTP. `command` is
+    /// `init`, or `restore` with a backup. Starts no node.
+    ///
+    /// # Panics
+    /// If that fails.
+    pub fn with_http(app: &'static str, command: &[&str]) -> Cluster {
+        let mut cluster = Cluster::create(app, RoleLayout::Combined, command);
+        cluster.http = (1..).zip(free_addresses(3).expect("there are free ports")).collect();
+        cluster
+    }
+
     fn create(app: &'static str, layout: RoleLayout, command: &[&str]) -> Cluster {
         Cluster::create_on(Machine::default(), app, layout, command)
     }
@@ -144,7 +157,7 @@ impl Cluster {
         run_command(command).assert_ok();
         let addresses = (1..).zip(addresses).collect();
         let (nodes, machines) = (BTreeMap::new(), BTreeMap::new());
-        Cluster { app, layout, nodes, addresses, machines, folder }
+        Cluster { app, layout, nodes, addresses, http: BTreeMap::new(), machines, folder }
     }
 
     /// Starts a counter cluster with three voters, and waits until its nodes are ready.
@@ -227,6 +240,14 @@ impl Cluster {
         self.addresses.get(&node).unwrap_or_else(|| panic!("there is no node {node}"))
     }
 
+    /// The address of the HTTP server of a node.
+    ///
+    /// # Panics
+    /// If the node has none.
+    pub fn http_address(&self, node: u64) -> &str {
+        &self.http[&node]
+    }
+
     /// Changes the address of a stopped node in the cluster file. Running nodes do not read it
     /// again.
     ///
@@ -293,6 +314,9 @@ impl Cluster {
         let mut line = vec!["serve", "--node", &node, "--until-stdin-closes"];
         let file = self.file();
         line.extend(["--cluster", path_text(&file)]);
+        if let Some(address) = self.http.get(&number) {
+            line.extend(["--http", address]);
+        }
         line.extend(options);
         let mut command = app_command(self.app, line);
         self.machines.get(&number).copied().unwrap_or_default().apply(&mut command);

@@ -1,0 +1,133 @@
+//! A restored cluster reuses no number of the old one, nor of an earlier restore.
+
+use paxos_net::Client;
+use paxos_tests::processes::binary::COUNTER;
+use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::locks::{LOCK, LONG_TIMEOUT};
+use paxos_tests::processes::{Cluster, CommandOutput};
+use serde_json::Value;
+
+use crate::http_client::{first_event, get};
+
+fn started(app: &'static str, command: &[&str]) -> Cluster {
+    let mut cluster = Cluster::with_http(app, command);
+    cluster.start_all();
+    cluster
+}
+
+/// Returns the path of the backup.
+fn back_up(cluster: &Cluster) -> String {
+    let backup = path_text(&cluster.folder().join("backup")).to_owned();
+    cluster.run_as_admin(&["backup", &backup]).assert_ok();
+    backup
+}
+
+fn run(cluster: &Cluster, line: &str) -> CommandOutput {
+    cluster.run(&Vec::from_iter(line.split(' ').chain(LONG_TIMEOUT)))
+}
+
+fn json_lines(cluster: &Cluster, line: &str) -> Vec<Value> {
+    let output = run(cluster, &format!("{line} -o json"));
+    output.assert_ok().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// Acquires and releases a lock. Returns the token and the session.
+fn grant(cluster: &Cluster) -> [u64; 2] {
+    let granted = json_lines(cluster, "acquire job --ttl 1h").remove(0);
+    run(cluster, &format!("release --session {}", granted["session"])).assert_ok();
+    ["token", "session"].map(|field| granted[field].as_u64().unwrap())
+}
+
+#[test]
+fn tokens_and_sessions_rise_with_each_restore_of_one_backup() {
+    let mut old = started(LOCK, &["init"]);
+    assert_eq!(grant(&old), [1, 1]);
+    let backup = back_up(&old);
+    assert_eq!(grant(&old), [2, 2]);
+    let mut last = grant(&old);
+    old.kill_all();
+    for _ in 0..2 {
+        let next = grant(&started(LOCK, &["restore", &backup]));
+        for (last, next) in last.into_iter().zip(next) {
+            assert!(last < next && next < 1 << 53, "{next} after {last}");
+        }
+        last = next;
+    }
+}
+
+/// The first request id of a new session.
+async fn request_id(cluster: &Cluster) -> String {
+    let client = Client::new(cluster.client_config()).unwrap();
+    format!("{}:1", client.open().await.unwrap())
+}
+
+#[tokio::test]
+async fn streams_and_request_ids_of_the_old_counter_are_recognized() {
+    let path = "/v1/counters/hits";
+    let mut old = started(COUNTER, &["init"]);
+    old.incr("hits", 1);
+    let backup = back_up(&old);
+    let repeat = format!("incr hits --request-id {}", request_id(&old).await);
+    assert_eq!(run(&old, &repeat).assert_ok(), "2");
+    let (old_id, _) = first_event(old.http_address(1), path, None);
+    old.kill_all();
+
+    let new = started(COUNTER, &["restore", &backup]);
+    let (new_id, event) = first_event(new.http_address(1), path, Some(&old_id));
+    assert!(event["value"] == 1 && event["lagged"] == true, "{event}");
+    run(&new, &format!("incr hits --request-id {}", request_id(&new).await)).assert_ok();
+    let refused = run(&new, &repeat);
+    assert!(refused.code != Some(0) && refused.stderr.contains("has expired"), "{refused:?}");
+    assert_eq!(first_event(new.http_address(2), path, Some(&new_id)).1["value"], 2);
+}
+
+/// The ids of the messages that a command prints. It must report no deleted messages.
+fn printed_ids(cluster: &Cluster, line: &str) -> Vec<u64> {
+    let lines = json_lines(cluster, line);
+    assert!(lines.iter().all(|line| line.get("gone").is_none()), "{lines:?}");
+    ids(&lines)
+}
+
+fn ids(messages: &[Value]) -> Vec<u64> {
+    messages.iter().filter_map(|message| message["seq"].as_u64()).collect()
+}
+
+#[test]
+fn readers_of_a_room_cross_the_ids_that_a_restore_skips() {
+    let path = "/v1/rooms/tea/messages";
+    let say = |cluster: &Cluster, room: &str| printed_ids(cluster, &format!("say {room} hi"))[0];
+    let mut old = started("chat", &["init"]);
+    assert_eq!([say(&old, "tea"), say(&old, "tea")], [1, 2]);
+    let backup = back_up(&old);
+    assert_eq!(say(&old, "tea"), 3);
+    old.kill_all();
+
+    let new = started("chat", &["restore", &backup]);
+    let mut tail = new.spawn(&["tail", "tea", "-f", "--from", "4", "-o", "json"]);
+    tail.wait_for_line("caught_up_to");
+    let jump = say(&new, "tea");
+    assert!((4..1 << 53).contains(&jump), "{jump}");
+    assert_eq!([say(&new, "tea"), say(&new, "later")], [jump + 1, jump]);
+    for id in [jump, jump + 1] {
+        assert!(tail.wait_for_line("seq").contains(&id.to_string()));
+    }
+    new.await_caught_up();
+    for (line, expected) in [
+        ("history tea", &[1, 2, jump, jump + 1][..]),
+        ("tail tea -n 3", &[2, jump, jump + 1]),
+        ("tail tea", &[1, 2, jump, jump + 1]),
+        ("history later", &[jump]),
+        ("tail later --from start", &[jump]),
+    ] {
+        assert_eq!(printed_ids(&new, line), expected, "{line}");
+    }
+    assert_eq!(run(&new, "verify tea").assert_ok(), format!("intact from #1 to #{}", jump + 1));
+    assert_eq!(run(&new, "verify later").assert_ok(), format!("intact from #{jump} to #{jump}"));
+    run(&new, "verify tea --all-nodes").assert_ok();
+
+    let node = new.http_address(1);
+    assert_eq!(first_event(node, path, Some("3")).1["seq"], jump);
+    let page = get(node, &format!("{path}?after=1&limit=500"));
+    assert_eq!(ids(page["messages"].as_array().unwrap()), [2, jump, jump + 1]);
+    assert_eq!(get(node, "/v1/rooms/later/messages")["first"], jump);
+}
