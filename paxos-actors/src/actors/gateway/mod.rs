@@ -419,6 +419,9 @@ impl Actor for GatewayActor {
                 oversight.tick(&actor.router, &peers.links);
             }
             actor.request_table.set_log_capacity(now, actor.log_capacity());
+            if actor.router.health.is_blocked() {
+                actor.request_table.state_machine_blocked(now);
+            }
             actor.request_table.tick(now);
             actor.run_actions(context);
         });

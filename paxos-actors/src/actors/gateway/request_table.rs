@@ -276,6 +276,15 @@ impl RequestTable {
         self.unsent = Some(now);
     }
 
+    /// The state machine is blocked, so this node learns no outcomes. As soon as another node
+    /// leads, the requests in its batches go there. Sessions make it safe to send them again.
+    pub(super) fn state_machine_blocked(&mut self, now: Time) {
+        if self.leader.node().is_some_and(|leader| leader != self.me) {
+            self.queues.requeue(self.batches.remove(|_| true));
+            self.unsent = Some(now);
+        }
+    }
+
     /// Asks the leader for its latest slot, unless this was done recently. The answer shows how old
     /// the state of this node is.
     pub fn ask_progress(&mut self, now: Time) {

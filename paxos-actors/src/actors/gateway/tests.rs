@@ -201,6 +201,22 @@ fn a_batch_covered_by_a_snapshot_is_proposed_again_and_never_refused() {
 }
 
 #[test]
+fn a_blocked_node_relays_its_proposed_commands_to_the_next_leader() {
+    let mut table = table(GatewayOptions::default());
+    table.link_changed(Time(0), OTHER, true);
+    table.on_effect(Time(0), led_by(Some(ME)));
+    table.requests(Time(0), caller(), vec![run(1, 1000)]);
+    assert_eq!(batches(&mut table).len(), 1);
+    table.state_machine_blocked(Time(1));
+    assert!(table.actions().is_empty(), "no other node leads yet");
+    table.on_effect(Time(2), led_by(Some(OTHER)));
+    table.state_machine_blocked(Time(2));
+    assert!(matches!(table.actions()[..], [GatewayAction::Relay(OTHER, _)]));
+    table.tick(Time(2_000_000));
+    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+}
+
+#[test]
 fn cli6_a_command_above_the_limit_is_refused_with_the_limit() {
     let mut table = table(GatewayOptions::default());
     let operation = |size: usize| Operation::Run {
