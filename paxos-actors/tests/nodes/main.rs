@@ -6,6 +6,7 @@ mod compat;
 mod election_policy;
 mod external_detector;
 mod http;
+mod own_service;
 mod slow;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;

@@ -2,6 +2,7 @@
 
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 /// Loopback addresses with ports that were free at the time of the call. They are below those that
 /// the system gives to clients, so that no client takes the port of a node that restarts.
@@ -13,4 +14,15 @@ pub fn addresses(count: usize) -> Vec<String> {
     });
     let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
     addresses.filter(|address| UdpSocket::bind(address).is_ok()).take(count).collect()
+}
+
+/// Waits until a condition holds, for at most 60 s.
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let mut checks = tokio::time::interval(Duration::from_millis(20));
+    let waiting = async {
+        while !holds().await {
+            checks.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect(what);
 }

@@ -5,10 +5,11 @@ mod service;
 mod unreadable_snapshots;
 
 use std::path::Path;
-use std::time::Duration;
 
 use paxos_actors::{ClusterFile, Node, NodeConfig, NodeId, ReadLevel, StartError, StateMachine};
 use paxos_net::{Client, ClientError, Credentials};
+
+use crate::support::until;
 
 async fn start<S: StateMachine>(folder: &Path, node: u64) -> Result<Node<S>, StartError> {
     let file = folder.join("cluster.toml");
@@ -46,14 +47,4 @@ async fn answered<T>(mut call: impl AsyncFnMut() -> Result<T, ClientError>) -> T
 fn admin(folder: &Path) -> Client {
     let cluster = ClusterFile::load(&folder.join("cluster.toml")).unwrap();
     Client::new(cluster.client(Credentials::load(&folder.join("admin")).unwrap())).unwrap()
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let mut checks = tokio::time::interval(Duration::from_millis(20));
-    let waiting = async {
-        while !holds().await {
-            checks.tick().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect(what);
 }

@@ -1,0 +1,198 @@
+//! Replicas that differ raise an alarm, and the order of a `HashMap` does not.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::RangeInclusive;
+
+use paxos_core::{
+    Context, DivergenceCheck, Encoding, NodeId, Replica, RestoreError, Slot, SnapshotSchedule,
+    StateMachine,
+};
+use serde::{Deserialize, Serialize};
+
+use super::fixtures::jobs::{Command, Jobs};
+use super::fixtures::{Cluster, Driver, assert_says};
+
+/// A service with hashed collections in its state and in its replies.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Index<const IS_DESCRIBED: bool> {
+    tags: HashMap<u8, HashSet<u8>>,
+    listed: Vec<u8>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+enum IndexCommand {
+    Fill(u8),
+    /// Iterates over the map.
+    List,
+}
+
+impl<const IS_DESCRIBED: bool> StateMachine for Index<IS_DESCRIBED> {
+    const ENCODING: Encoding =
+        if IS_DESCRIBED { Encoding::SelfDescribing } else { Encoding::Compact };
+    type Command = IndexCommand;
+    type Reply = Self;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, command: IndexCommand) -> Self {
+        match command {
+            IndexCommand::Fill(keys) => {
+                self.tags.extend((0..keys).map(|key| (key, (0..key).collect())));
+            }
+            IndexCommand::List => self.listed = self.tags.keys().copied().collect(),
+        }
+        self.clone()
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+/// A service that encodes its own snapshots.
+#[derive(Default, Serialize, Deserialize)]
+struct JsonSet(HashSet<u8>);
+
+impl StateMachine for JsonSet {
+    type Command = u8;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, keys: u8) {
+        self.0.extend(0..keys);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self, _: u32) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap()
+    }
+
+    fn restore(snapshot: &[u8], _: u32) -> Result<Self, RestoreError> {
+        serde_json::from_slice(snapshot).map_err(|error| RestoreError(error.to_string()))
+    }
+}
+
+/// The check of a node that runs these commands from slot 2 on. It makes a snapshot and a report
+/// after each of them.
+fn check_of<S: StateMachine<Command: Clone>>(node: u64, log: &[S::Command]) -> DivergenceCheck {
+    let mut driver = Driver::<S>::new();
+    let mut check = DivergenceCheck::new(NodeId(node), 1, Replica::<S>::family());
+    check.on_restored(driver.replica.log_digest());
+    for command in log {
+        driver.run(command.clone());
+        check.on_applied(driver.replica.log_digest());
+        let stored = Replica::<S>::restore_verified(&driver.replica.snapshot()).unwrap();
+        check.on_snapshot(stored.state_digest());
+        check.report();
+    }
+    check
+}
+
+/// The alarms of node 1 after one report of node 2.
+fn alarms<S: StateMachine<Command: Clone>>(own: &[S::Command], peer: &[S::Command]) -> Vec<String> {
+    let report = check_of::<S>(2, peer).report().unwrap();
+    check_of::<S>(1, own).on_report(NodeId(2), &report).iter().map(ToString::to_string).collect()
+}
+
+fn slots_in(alarm: &str) -> RangeInclusive<u64> {
+    let range = alarm.split_once("slots ").unwrap().1.split_once('.').unwrap().0;
+    let (first, last) = range.split_once(" to ").unwrap();
+    first.parse().unwrap()..=last.parse().unwrap()
+}
+
+#[test]
+fn hash_maps_and_hash_sets_in_states_and_replies_raise_no_alarm() {
+    let log = [IndexCommand::Fill(30), IndexCommand::Fill(50)];
+    assert_eq!(alarms::<Index<false>>(&log, &log), [""; 0]);
+    assert_eq!(alarms::<Index<true>>(&log, &log), [""; 0]);
+}
+
+#[test]
+fn an_alarm_says_if_order_cannot_be_told_from_content_and_advises_no_replacement() {
+    let log = [IndexCommand::Fill(50), IndexCommand::List];
+    let [replies, states] = alarms::<Index<false>>(&log, &log).try_into().unwrap();
+    assert_says(&replies, &["replies of node 1 and node 2", "slots 3 to 3"]);
+    assert_says(&states, &["states of node 1 and node 2", "slots 3 to 3"]);
+    let [own_form] = alarms::<JsonSet>(&[50], &[50]).try_into().unwrap();
+    assert_says(&own_form, &["its own snapshots"]);
+    for alarm in [replies, states, own_form] {
+        assert_says(&alarm, &["order cannot be told from content"]);
+        assert!(!alarm.to_lowercase().contains("replace"), "{alarm}");
+    }
+}
+
+#[test]
+fn one_report_of_a_lagging_peer_shows_another_chosen_value_and_its_slot() {
+    let own = [1, 2, 3, 4].map(IndexCommand::Fill);
+    assert_eq!(alarms::<Index<false>>(&own, &own[..3]), [""; 0]);
+    let peer = [1, 0, 3].map(IndexCommand::Fill);
+    let [alarm] = alarms::<Index<false>>(&own, &peer).try_into().unwrap();
+    assert_says(alarm, &["chosen values of node 1 and node 2", "slots 3 to 3"]);
+}
+
+#[test]
+fn a_backup_does_not_shift_the_slots_of_regular_snapshots() {
+    let regular_slots = |backup: Option<Slot>| {
+        let mut jobs = Driver::<Jobs>::new();
+        let mut schedule = SnapshotSchedule::new(10_000, 0);
+        let mut slots = Vec::new();
+        for _ in 0..40 {
+            jobs.run(Command::Pad("x".repeat(1000)));
+            let (slot, value) = jobs.log.last().unwrap();
+            schedule.add(*slot, value, jobs.replica.configurations());
+            schedule.align(jobs.replica.log_bytes());
+            if backup == Some(*slot) {
+                schedule.request();
+                assert!(schedule.due().is_some());
+            } else if schedule.due().is_some() {
+                slots.push(*slot);
+            }
+            schedule.on_stored(100);
+        }
+        slots
+    };
+    assert_eq!(regular_slots(None).len(), 4);
+    assert_eq!(regular_slots(Some(Slot(5))), regular_slots(None));
+}
+
+/// Runs a command, and returns the slots that it may have.
+async fn run(cluster: &Cluster, command: Command) -> RangeInclusive<u64> {
+    let first = cluster.admin.read_index().await.unwrap().0;
+    cluster.run::<Jobs>(1, command).await;
+    first..=cluster.admin.read_index().await.unwrap().0 - 1
+}
+
+#[actix_rt::test]
+async fn the_system_time_in_a_reply_raises_an_alarm_without_a_snapshot() {
+    let cluster = Cluster::started::<Jobs>(3).await;
+    cluster.run::<Jobs>(1, Command::Add).await;
+    let mut slots = run(&cluster, Command::ReturnSystemTime).await;
+    let alarm = cluster.alarm("the replies of node").await;
+    assert_says(&alarm, &["not deterministic"]);
+    assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapshot() {
+    let mut cluster = Cluster::started::<Jobs>(3).await;
+    let pad = async |cluster: &Cluster, kilobytes| {
+        for _ in 0..kilobytes {
+            cluster.run::<Jobs>(1, Command::Pad("x".repeat(1000))).await;
+        }
+    };
+    // Two nodes make snapshots for backups, at different slots.
+    for node in [2, 3] {
+        pad(&cluster, 4).await;
+        cluster.snapshot(node).await;
+    }
+    cluster.stop(3).await;
+    cluster.start::<Jobs>(3).await.unwrap();
+    let mut slots = run(&cluster, Command::StoreSystemTime).await;
+    // The log passes 20 kB.
+    pad(&cluster, 12).await;
+    let alarm = cluster.alarm("the states of node 2 and node 3").await;
+    assert_says(&alarm, &["not deterministic"]);
+    assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
+    cluster.stop_all().await;
+}

@@ -1,0 +1,14 @@
+//! Ordinary Rust in a user's service neither loses data nor stops the cluster.
+
+mod dates;
+mod divergence;
+mod edits;
+mod encoding_switch;
+mod fixtures;
+mod forms;
+mod limits;
+mod old_disk;
+mod panics_and_hangs;
+mod replays;
+mod restores;
+mod timers;
