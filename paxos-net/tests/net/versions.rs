@@ -1,6 +1,11 @@
 //! Connections between programs of different releases.
 
-use paxos_core::{ExtendedMessage, FrameworkVersion, NodeId, Synced, VersionEnvelope};
+use std::sync::Arc;
+
+use paxos_core::encoding::marks;
+use paxos_core::{
+    ExtendedMessage, FrameworkVersion, NodeId, Outcome, Rejection, Synced, VersionEnvelope,
+};
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
     PeerRefusal, Refused, Response, VERSION,
@@ -10,11 +15,12 @@ use quinn::{Connection, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::support::{CLUSTER, Stub, World, address, raw, until};
+use crate::support::{Behavior, CLUSTER, Stub, World, address, raw, until};
 
 /// A program of another release, connected to a node of this one.
 struct Program {
     _endpoints: (Endpoint, quinn::Endpoint),
+    stub: Arc<Stub>,
     connection: Connection,
     send: SendStream,
     receive: RecvStream,
@@ -24,7 +30,8 @@ struct Program {
 impl Program {
     async fn connect(protocol: Protocol, codec: Codec, hello: impl Serialize) -> Self {
         let world = World::new();
-        let node = world.endpoint(&Stub::new(1));
+        let stub = Stub::new(1);
+        let node = world.endpoint(&stub);
         let leaf = world.leaf(&match protocol {
             Protocol::Peer => Identity::peer(CLUSTER, NodeId(2)),
             Protocol::Client => Identity::client(CLUSTER, "ada").unwrap(),
@@ -33,13 +40,25 @@ impl Program {
         let (own, connection) =
             raw::dial(target, &leaf.authority, Some(&leaf), protocol.alpn(codec)).await.unwrap();
         let (send, receive) = connection.open_bi().await.unwrap();
-        let mut program = Program { _endpoints: (node, own), connection, send, receive, codec };
+        let mut program =
+            Program { _endpoints: (node, own), stub, connection, send, receive, codec };
         program.write(&codec.encode(&hello)).await;
         program
     }
 
     async fn client(codec: Codec, version: u32) -> Self {
         Self::connect(Protocol::Client, codec, ClientHello { version }).await
+    }
+
+    /// What this client receives if the node answers a call with `response`.
+    async fn receives(&mut self, response: Response) -> Response {
+        self.stub.set_behavior(Behavior::Hold);
+        let request = ClientRequest { id: 7, timeout_ms: 0, call: Call::Status };
+        self.write(&self.codec.encode(&request)).await;
+        until("the request arrives", || !self.stub.held.lock().is_empty()).await;
+        let (caller, _) = self.stub.held.lock().remove(0);
+        caller.replies.send(vec![ClientResponse { id: 7, leader: None, response }]);
+        self.read::<ClientResponse>().await.response
     }
 
     async fn write(&mut self, frame: &[u8]) {
@@ -78,6 +97,34 @@ async fn a_client_gets_the_lower_version_or_is_told_that_it_is_too_old() {
     let old = Program::client(Codec::Binary, 2).await;
     let reason = old.connection.closed().await.to_string();
     assert!(reason.contains("too old") && reason.contains("258"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_client_of_protocol_13_receives_only_rejections_that_it_knows() {
+    let unreadable = Rejection::Unreadable("it is too deep".to_owned());
+    let responses = |rejection: &Rejection| {
+        [
+            Response::Refused(Refused::Rejected(rejection.clone())),
+            Response::Done(Outcome::Rejected(rejection.clone())),
+        ]
+    };
+    for (version, known) in [(13, &Rejection::NotACommand), (VERSION, &unreadable)] {
+        let mut client = Program::client(Codec::Binary, version).await;
+        client.read::<ClientWelcome>().await;
+        for (sent, expected) in responses(&unreadable).into_iter().zip(responses(known)) {
+            assert_eq!(client.receives(sent).await, expected, "protocol {version}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_client_of_protocol_13_receives_a_replayed_reply_without_its_mark() {
+    for codec in [Codec::Binary, Codec::Json] {
+        let mut client = Program::client(codec, 13).await;
+        client.read::<ClientWelcome>().await;
+        let marked = Response::Done(Outcome::Replied(marks::replayed(b"reply")));
+        assert_eq!(client.receives(marked).await, Response::Done(Outcome::Replied("reply".into())));
+    }
 }
 
 #[tokio::test]
