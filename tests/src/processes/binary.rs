@@ -1,7 +1,7 @@
 //! Builds the programs under test.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
@@ -25,7 +25,7 @@ pub const COUNTER: &str = "counter";
 /// The apps that tests run.
 pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 
-/// Returns the path of an app.
+/// Returns the path of an app. An absolute path names a program that is built already.
 ///
 /// Cargo does not build the binaries of other packages for a test. The first call therefore builds
 /// all apps in parallel, with the profile and the target directory of the test.
@@ -34,6 +34,9 @@ pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 /// If the build fails.
 pub fn app(name: &str) -> PathBuf {
     static PROGRAMS: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
+    if Path::new(name).is_absolute() {
+        return name.into();
+    }
     PROGRAMS.get_or_init(|| build(APPS.map(|app| ["--bin", app]).as_flattened()))[name].clone()
 }
 
