@@ -30,10 +30,31 @@ pub struct ServiceTypes {
 const TYPE_NAMES: [&str; 4] = ["Command", "Reply", "Query", "Answer"];
 
 impl ServiceTypes {
-    /// The change by which a program with the types `new` would misread compact values of these.
+    /// The change by which a program with the types `new` would misread compact data of these.
+    /// Queries and answers are not stored, so a higher version may change them.
     pub(crate) fn conflict(&self, new: &Self) -> Option<String> {
-        let mut pairs = self.layouts.iter().zip(&new.layouts).zip(TYPE_NAMES);
-        pairs.find_map(|((old, new), name)| old.conflict(new, name, FieldCounts::MayChange))
+        let compared = if new.version > self.version { 2 } else { TYPE_NAMES.len() };
+        self.conflict_in_first(compared, new, FieldCounts::MayChange)
+    }
+
+    /// The same for commands alone.
+    pub(crate) fn conflict_of_commands(&self, new: &Self) -> Option<String> {
+        self.conflict_in_first(1, new, FieldCounts::MayChange)
+    }
+
+    /// Whether a compact client with these types can use a program with the types `new`.
+    pub(crate) fn can_call(&self, new: &Self) -> bool {
+        new.encoding.is_compact()
+            || self.conflict_in_first(TYPE_NAMES.len(), new, FieldCounts::Fixed).is_none()
+    }
+
+    fn conflict_in_first(&self, types: usize, new: &Self, counts: FieldCounts) -> Option<String> {
+        let mut pairs = self.layouts.iter().zip(&new.layouts).zip(TYPE_NAMES).take(types);
+        let change = pairs.find_map(|((old, new), name)| old.conflict(new, name, counts))?;
+        Some(format!(
+            "{change}. The cluster has compact data, which stores positions and no names. Undo \
+             that change, and add variants only at the end"
+        ))
     }
 
     /// Two programs with the same result have equal hashes for equal replies and states. With the

@@ -41,6 +41,9 @@ pub const APPLY_QUEUE_MAX: usize = 32 << 20;
 /// Beyond this limit, it learns no more values until there is space.
 pub const UNSAVED_MAX: u64 = 256 << 20;
 
+/// Decoders are recursive. This is the stack of the main thread, which restores the state.
+const STACK_BYTES: usize = 8 << 20;
+
 /// The addresses and the shared state of one node's actors. It is complete before the first actor
 /// runs.
 pub struct Router {
@@ -308,7 +311,7 @@ impl Router {
         work: impl FnOnce() + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
         let router = self.clone();
-        thread::Builder::new().name(name.to_owned()).spawn(move || {
+        thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
             if catch_unwind(AssertUnwindSafe(work)).is_err() {
                 router.fail(Failure::Actor(part));
             }

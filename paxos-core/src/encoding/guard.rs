@@ -14,6 +14,22 @@ use serde::forward_to_deserialize_any;
 use super::EncodingError;
 use super::survey::WrappedNil;
 
+/// Values with up to this many levels need no check of the stack.
+const SHALLOW: usize = 16;
+
+/// Without optimisation, one level of a large enum can take many kilobytes of the stack.
+#[cold]
+fn with_enough_stack<T>(visit: impl FnOnce() -> T) -> T {
+    let (mut visit, mut visited) = (Some(visit), None);
+    grow_stack_for(&mut || visited = visit.take().map(|visit| visit()));
+    visited.expect("the closure has run")
+}
+
+/// It is not generic, so that it is compiled once.
+fn grow_stack_for(visit: &mut dyn FnMut()) {
+    stacker::maybe_grow(512 << 10, 4 << 20, visit);
+}
+
 /// The state of one decoding.
 #[derive(Default)]
 pub(super) struct DecodeGuard<'a, 'de> {
@@ -33,10 +49,17 @@ pub(super) struct DecodeGuard<'a, 'de> {
 pub(super) struct Seen<'de> {
     /// The number of numbers and strings that are not zero or empty, without the keys of maps.
     pub(super) content: u64,
-    pub(super) unknown_field: Option<&'de str>,
-    pub(super) unknown_field_with_content: Option<&'de str>,
+    pub(super) ignored: Ignored<'de>,
+    pub(super) ignored_with_content: Ignored<'de>,
     /// A part was read without its type. serde may have ignored fields of it later.
     pub(super) has_buffered: bool,
+}
+
+/// Fields that the type has ignored.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Ignored<'de> {
+    pub(super) count: u64,
+    pub(super) last: &'de str,
 }
 
 impl<'a, 'de> DecodeGuard<'a, 'de> {
@@ -78,7 +101,7 @@ impl<'a, 'de> DecodeGuard<'a, 'de> {
             return Err(E::custom(EncodingError::too_deep(self.depth_max)));
         }
         self.depth.set(depth + levels);
-        let visited = visit();
+        let visited = if depth < SHALLOW { visit() } else { with_enough_stack(visit) };
         self.depth.set(depth);
         visited
     }
@@ -147,12 +170,14 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, '_, 'de, D> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        let field = Some(self.guard.text.get());
-        let before = self.guard.seen().content;
+        let last = self.guard.text.get();
+        let before = self.guard.seen();
         let value = self.inner.deserialize_ignored_any(self.guard.around(visitor))?;
-        let mut seen = Seen { unknown_field: field, ..self.guard.seen() };
-        if seen.content > before {
-            seen.unknown_field_with_content = field;
+        let mut seen = Seen { content: self.guard.seen().content, ..before };
+        seen.ignored = Ignored { count: seen.ignored.count + 1, last };
+        if seen.content > before.content {
+            seen.ignored_with_content =
+                Ignored { count: seen.ignored_with_content.count + 1, last };
         }
         self.guard.seen.set(seen);
         Ok(value)

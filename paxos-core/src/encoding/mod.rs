@@ -79,7 +79,7 @@ impl Encoding {
     ///
     /// # Errors
     /// If the bytes are no value of `T`, or contain more than `T` can hold.
-    pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
         match Self::of(bytes) {
             Self::Compact => compact::decode_all(bytes, usize::MAX),
             Self::SelfDescribing => self_describing::decode_all(bytes),

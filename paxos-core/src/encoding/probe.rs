@@ -1,11 +1,12 @@
 //! Asks the `Deserialize` of a type what it expects at one place within a value.
 //!
 //! A probe follows a path of fields and variants, and ends with an error that describes the type
-//! there. It builds no value on the way, except for earlier elements of a tuple. So it also passes
-//! types that validate their input.
+//! there. It builds no value on the way, except for earlier elements of a tuple. Those samples
+//! never reach a conversion or a parser of the service, which could panic.
 
 use std::any::type_name;
 use std::fmt::Display;
+use std::marker::PhantomData;
 
 use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
@@ -43,6 +44,8 @@ pub(super) struct Probed {
     pub(super) kind: ShapeKind,
     /// Equal for equal types within one program. `None` for the content of a variant.
     pub(super) identity: Option<Name>,
+    /// The name of the type in Rust. `None` for the content of a variant.
+    built: Option<Name>,
     pub(super) name: Name,
     /// The names of the fields or variants, with their aliases.
     pub(super) names: Names,
@@ -72,8 +75,8 @@ pub(super) fn probe<T: DeserializeOwned>(path: &[usize]) -> Probed {
 #[derive(Clone, Copy)]
 enum Probe<'a> {
     Path(&'a [usize]),
-    /// Builds any value, at this depth.
-    Sample(usize),
+    /// Builds any value of the type with this name, at this depth.
+    Sample(Name, usize),
 }
 
 /// The parts of a value. The part at `target` gets `inner`, and those before it get samples.
@@ -94,17 +97,28 @@ impl<'a> Probe<'a> {
             Probe::Path([target, rest @ ..]) => Ok(Parts {
                 target: *target,
                 inner: Probe::Path(rest),
-                sample: Probe::Sample(0),
+                sample: Probe::Sample("", 0),
                 next: 0,
                 length,
             }),
-            Probe::Sample(SAMPLE_DEPTH_MAX) => Err(Probed::default()),
-            Probe::Sample(depth) => {
-                let sample = Probe::Sample(depth + 1);
+            Probe::Sample(_, SAMPLE_DEPTH_MAX) => Err(Probed::default()),
+            // The wanted type would be converted from this one.
+            Probe::Sample(wanted, _) if here.built.is_some_and(|built| built != wanted) => {
+                Err(Probed::default())
+            }
+            Probe::Sample(_, depth) => {
+                let sample = Probe::Sample("", depth + 1);
                 let length = if here.kind == ShapeKind::Fields { length } else { 0 };
                 Ok(Parts { target: 0, inner: sample, sample, next: 0, length })
             }
         }
+    }
+
+    fn build<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Probed> {
+        seed.deserialize(match self {
+            Probe::Path(_) => self,
+            Probe::Sample(_, depth) => Probe::Sample(type_name::<S::Value>(), depth),
+        })
     }
 
     /// A struct can begin with any field if it is read as a map.
@@ -116,14 +130,26 @@ impl<'a> Probe<'a> {
         let parts = self.enter(here)?;
         match self {
             Probe::Path(_) => visitor.visit_map(Field(parts)),
-            Probe::Sample(_) => visitor.visit_seq(parts),
+            Probe::Sample(..) => visitor.visit_seq(parts),
         }
     }
 }
 
 /// The type that the visitor `V` builds.
-fn type_of<V>(kind: ShapeKind, unnamed: usize) -> Probed {
-    Probed { kind, identity: Some(type_name::<V>()), unnamed, ..Probed::default() }
+fn type_of<'de, V: Visitor<'de>>(kind: ShapeKind, unnamed: usize) -> Probed {
+    Probed {
+        kind,
+        identity: Some(type_name::<V>()),
+        built: Some(type_name::<V::Value>()),
+        unnamed,
+        ..Probed::default()
+    }
+}
+
+/// Whether a type is part of Rust, or is one of two common ones that accept any bytes.
+fn is_standard(name: &str) -> bool {
+    name.split_once("::")
+        .is_none_or(|(from, _)| ["core", "alloc", "std", "bytes", "uuid"].contains(&from))
 }
 
 /// Methods for values without parts.
@@ -131,6 +157,9 @@ macro_rules! leaves {
     ($($kind:ident, $visit:ident $sample:tt: $($method:ident)*;)*) => {$($(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Probed> {
             self.enter(type_of::<V>(ShapeKind::$kind, 0))?;
+            if !is_standard(type_name::<V::Value>()) {
+                return Err(Probed::default());
+            }
             visitor.$visit $sample
         }
     )*)*};
@@ -167,7 +196,10 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         _: Name,
         visitor: V,
     ) -> Result<V::Value, Probed> {
-        visitor.visit_newtype_struct(self)
+        match self {
+            Probe::Path(_) => visitor.visit_newtype_struct(self),
+            Probe::Sample(..) => self.deserialize_tuple(1, visitor),
+        }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Probed> {
@@ -237,7 +269,7 @@ impl<'de> SeqAccess<'de> for Parts<'_> {
         let position = self.next;
         self.next += 1;
         let probe = if position == self.target { self.inner } else { self.sample };
-        (position < self.length).then(|| seed.deserialize(probe)).transpose()
+        (position < self.length).then(|| probe.build(seed)).transpose()
     }
 }
 
@@ -291,11 +323,11 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     type Error = Probed;
 
     fn unit_variant(self) -> Result<(), Probed> {
-        <()>::deserialize(self)
+        self.build(PhantomData)
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Probed> {
-        seed.deserialize(self)
+        self.build(seed)
     }
 
     fn tuple_variant<V: Visitor<'de>>(

@@ -6,7 +6,7 @@
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::guard::{DecodeGuard, Seen};
+use super::guard::{DecodeGuard, Ignored, Seen};
 use super::survey::{Survey, WrappedNil};
 use super::{DEPTH_MAX, Encoding, EncodingError, marks};
 
@@ -41,11 +41,12 @@ pub(crate) fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Encod
 }
 
 /// Refuses a field that serde reports as unknown. See also [`check_nothing_dropped`].
-pub(crate) fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
-    match decode(bytes, DECODED_DEPTH_MAX)? {
-        (_, Seen { unknown_field: Some(field), .. }) => Err(unknown::<T>(Some(field))),
-        (value, _) => Ok(value),
-    }
+pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<T, EncodingError> {
+    let (value, seen) = decode(bytes, DECODED_DEPTH_MAX)?;
+    check_ignored(&value, seen, |seen| seen.ignored)?;
+    Ok(value)
 }
 
 /// Decodes a command or a query. A field that `T` lacks must be empty: `None`, zero, false, or
@@ -54,9 +55,7 @@ pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, EncodingError> {
     let (value, seen) = decode::<T>(bytes, DEPTH_MAX)?;
-    if seen.unknown_field_with_content.is_some() {
-        return Err(unknown::<T>(seen.unknown_field_with_content));
-    }
+    check_ignored(&value, seen, |seen| seen.ignored_with_content)?;
     if seen.has_buffered {
         check_nothing_dropped::<T>(bytes, &encode(&value, STATE_DEPTH_MAX)?)?;
     }
@@ -69,6 +68,24 @@ pub(crate) fn check_nothing_dropped<T>(stored: &[u8], again: &[u8]) -> Result<()
     let content = |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|it| it.1.content);
     if stored.len() != again.len() && content(again)? < content(stored)? {
         return Err(unknown::<T>(None));
+    }
+    Ok(())
+}
+
+/// A type may ignore the fields that it writes itself, such as the `tag` of a struct.
+fn check_ignored<T: Serialize + DeserializeOwned>(
+    value: &T,
+    seen: Seen<'_>,
+    select: fn(Seen<'_>) -> Ignored<'_>,
+) -> Result<(), EncodingError> {
+    let ignored = select(seen);
+    if ignored.count == 0 {
+        return Ok(());
+    }
+    let again = encode(value, STATE_DEPTH_MAX)?;
+    let own = decode::<T>(&again, DECODED_DEPTH_MAX)?.1.ignored;
+    if ignored.count > own.count {
+        return Err(unknown::<T>(Some(ignored.last).filter(|name| *name != own.last)));
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ macro_rules! types {
 
 types! {
     struct Marker;
+    #[serde(tag = "type")] struct Labelled { id: u8 }
     struct Id(Option<u8>);
     struct Job { #[serde(default, skip_serializing_if = "Option::is_none")] note: Option<Value> }
     struct Flat { id: u8, #[serde(flatten)] job: Job }
@@ -64,7 +65,7 @@ proptest! {
             (Some(Marker), Some(Id(None)), f64::INFINITY, BTreeMap::from([((1, 2), wide)])),
             Flat { id: 1, job: Job { note: note.clone() } },
             (host(), Adjacent::Unit, Adjacent::Some(Some(None)), Untagged::Nothing),
-            (Untagged::Number(7), note, nested),
+            (Untagged::Number(7), note, nested, Labelled { id: 1 }),
         );
         let bytes = named(&value);
         prop_assert_eq!(Encoding::decode(&bytes), Ok(value.clone()));
@@ -159,7 +160,7 @@ fn layouts_conflict_only_if_old_bytes_would_be_misread() {
         enum Inner { Deposit(u64), Withdraw { to: u8, from: u8 } }
         enum Signed { Deposit(i64) }
         enum Longer { Deposit(u64), Withdraw { from: u8, to: u8, fee: u8 } }
-        struct Around<T> { tree: Tree, all: HashMap<IpAddr, (NonZeroU64, Tree, Option<Vec<T>>)> }
+        struct Around<T> { tree: Tree, all: HashMap<IpAddr, (NonZeroU64, Tree, Id, Vec<T>)> }
     }
     fn conflict<New: DeserializeOwned>() -> String {
         let (old, new) = (TypeLayout::of::<Around<Old>>(), TypeLayout::of::<Around<New>>());
@@ -170,4 +171,16 @@ fn layouts_conflict_only_if_old_bytes_would_be_misread() {
     assert!(conflict::<Inner>().starts_with("in `Inner::Withdraw`, the field `from` has moved"));
     assert_eq!(conflict::<Signed>(), "in `Signed::Deposit`, an unsigned number has become signed");
     assert_eq!(conflict::<Longer>(), "in `Longer::Withdraw`, the field `fee` is new");
+}
+
+#[test]
+fn no_conversion_of_a_service_receives_an_invented_value() {
+    types! { #[serde(from = "String")] struct Key(String); }
+    impl From<String> for Key {
+        fn from(text: String) -> Self {
+            Key(text.strip_prefix("key-").unwrap().to_owned())
+        }
+    }
+    let (old, new) = (TypeLayout::of::<(u64, Key, u64)>(), TypeLayout::of::<(i64, Key, u64)>());
+    assert!(old.conflict(&new, "State", FieldCounts::Fixed).is_some());
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use self::snapshot::ReplicaExtension;
+use self::types::CompactData;
 use crate::announcement::Announcement;
 use crate::divergence::LogDigest;
 use crate::encoding::Encoding;
@@ -56,8 +57,7 @@ pub struct Replica<S> {
     extension: ReplicaExtension,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
-    /// Why this program would misread a compact command, if it would.
-    misreads: Option<String>,
+    compact: CompactData,
     /// The sum of the hashes of all replies that this instance has computed.
     replies: ContentHash,
     /// See [`Replica::replayed`].
@@ -111,7 +111,7 @@ impl<S: StateMachine> Replica<S> {
             leader: Ballot::ZERO,
             extension: ReplicaExtension::default(),
             reported_deadline: None,
-            misreads: None,
+            compact: CompactData::default(),
             replies: ContentHash::default(),
             replayed: Vec::new(),
         }
@@ -471,6 +471,7 @@ impl<S: StateMachine> Replica<S> {
         encoding: Encoding,
         command: S::Command,
     ) -> Vec<u8> {
+        self.compact.exists |= encoding.is_compact();
         let place = ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index));
         let (reply, hash) = encode_result::<S, _>(&self.machine.apply(context, command), encoding);
         self.replies = self.replies.plus(hash.then(place));

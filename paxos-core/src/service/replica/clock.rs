@@ -70,8 +70,9 @@ impl StampOffsets {
             self.date.max(self.announced.map(|(date, at)| date.saturating_add(now.since(at))));
     }
 
-    /// The ballots of a new cluster begin again.
+    /// The ballots of a new cluster begin again. So does its date, which wrong clocks may have
+    /// moved into the future.
     pub(super) fn forget_leaders(&mut self) {
-        self.newest_leader = Ballot::ZERO;
+        *self = StampOffsets { skipped: self.skipped, ..Self::default() };
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::snapshot::Snapshot;
-use super::types::LACKS_ENCODING;
+use super::types::{CompactData, LACKS_ENCODING};
 use super::{Applied, Replica};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
@@ -139,10 +139,11 @@ impl<S: StateMachine> Replica<S> {
             leader: snapshot.leader,
             extension: snapshot.extension,
             reported_deadline: None,
-            misreads: None,
+            compact: CompactData::default(),
             replies: ContentHash::default(),
             replayed: Vec::new(),
         };
+        replica.compact.exists = Encoding::of(snapshot.machine).is_compact();
         replica.compare_types();
         Ok(replica)
     }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::RestoreError;
 use crate::ids::NodeId;
 use crate::membership::{ChangeError, Membership};
 use crate::service::batch::{Entry, Operation};

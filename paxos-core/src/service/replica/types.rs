@@ -18,6 +18,16 @@ pub struct AcceptedEncodings {
     self_describing_from: u32,
 }
 
+/// How this program stands to the compact data of its cluster. It is no replicated state.
+#[derive(Debug, Default)]
+pub(super) struct CompactData {
+    /// This replica has read a compact command or snapshot.
+    pub(super) exists: bool,
+    /// Why this program would misread a compact command, if it would.
+    misreads: Option<String>,
+    refuses_clients: bool,
+}
+
 impl AcceptedEncodings {
     /// Checks the encoding of a command while the cluster runs this version of the service.
     ///
@@ -57,7 +67,7 @@ impl<S: StateMachine> Replica<S> {
     /// The encodings that this program accepts from clients.
     pub fn accepted_encodings(&self) -> AcceptedEncodings {
         AcceptedEncodings {
-            compact: self.misreads.is_none(),
+            compact: !self.compact.refuses_clients,
             self_describing_from: self.self_describing_from(),
         }
     }
@@ -65,25 +75,14 @@ impl<S: StateMachine> Replica<S> {
     /// Why this program must not run a node of this cluster, if its types differ from those that
     /// the last leader has announced. A driver checks this when it has applied its log.
     pub fn type_conflict(&self) -> Option<String> {
-        let ServiceTypes { version, encoding, .. } = self.extension.types.as_ref()?;
-        match (encoding, S::ENCODING) {
-            (Encoding::SelfDescribing, Encoding::SelfDescribing) => None,
-            (Encoding::SelfDescribing, Encoding::Compact) => Some(LACKS_ENCODING.to_owned()),
-            (Encoding::Compact, Encoding::SelfDescribing) if *version >= S::VERSION => {
-                Some(format!(
-                    "version {version} of the service has the compact encoding. Raise its \
-                     `VERSION` to switch to the self-describing one"
-                ))
-            }
-            (Encoding::Compact, _) => self.misreads.clone(),
-        }
+        conflict(self.extension.types.as_ref()?, &Self::types())
     }
 
     /// Why this program cannot apply a command of the log; `None` if it can, or if the reason is
     /// not known.
     pub fn explain(&self, command: &[u8]) -> Option<String> {
         match Encoding::of(command) {
-            Encoding::Compact => self.misreads.clone(),
+            Encoding::Compact => self.compact.misreads.clone(),
             _ if S::ENCODING.is_compact() => Some(LACKS_ENCODING.to_owned()),
             _ => match decode_request::<S, S::Command>(command) {
                 Err(Rejection::Unreadable(why)) => Some(why),
@@ -98,14 +97,21 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn self_describing_from(&self) -> u32 {
-        let announced = self.extension.types.as_ref().filter(|types| !types.encoding.is_compact());
-        announced.map_or(S::VERSION, |types| types.version)
+        match &self.extension.types {
+            Some(types) if types.encoding.is_compact() => {
+                S::VERSION.max(types.version.saturating_add(1))
+            }
+            Some(types) => types.version,
+            // Nodes of release 056cc99 may still take part, and they announce nothing.
+            None if self.compact.exists && !self.is_extended() => u32::MAX,
+            None => S::VERSION,
+        }
     }
 
     /// Decodes a chosen command. Earlier releases had no limit on its nesting.
     pub(super) fn decode_command(&self, bytes: &[u8]) -> Option<S::Command> {
         match Encoding::of(bytes) {
-            Encoding::Compact if self.misreads.is_some() => None,
+            Encoding::Compact if self.compact.misreads.is_some() => None,
             Encoding::Compact => decode(bytes),
             Encoding::SelfDescribing => decode_request::<S, _>(bytes).ok(),
         }
@@ -113,12 +119,13 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn adopt_types(&mut self, mut types: ServiceTypes) {
         if let Some(earlier) = &self.extension.types {
+            if conflict(earlier, &types).is_some() {
+                // That leader did not know the log yet. Its types must not lock out the right ones.
+                return;
+            }
             if !types.encoding.is_compact() {
                 // These types may change their order. Compact clients keep the last compact one.
                 types.layouts = earlier.layouts.clone();
-            } else if !earlier.encoding.is_compact() || earlier.conflict(&types).is_some() {
-                // That leader did not know the log yet. Its types must not lock out the right ones.
-                return;
             }
         }
         self.extension.types = Some(types);
@@ -126,13 +133,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn compare_types(&mut self) {
-        let conflict = self.extension.types.as_ref().and_then(|old| old.conflict(&Self::types()));
-        self.misreads = conflict.map(|change| {
-            format!(
-                "{change}. The cluster has compact data, which stores positions and no names. Undo \
-                 that change, and add variants only at the end"
-            )
-        });
+        if let Some(announced) = &self.extension.types {
+            let own = Self::types();
+            self.compact.misreads = announced.conflict_of_commands(&own);
+            self.compact.refuses_clients =
+                self.compact.misreads.is_some() || !announced.can_call(&own);
+        }
     }
 
     /// The layout with which this program reads and writes a compact state of this version; `None`
@@ -158,6 +164,22 @@ impl<S: StateMachine> Replica<S> {
                  change, or raise `VERSION` and convert the old form in `snapshot` and `restore`"
             ))),
         }
+    }
+}
+
+/// Why a program with the types `new` must not follow one with the types `old`.
+fn conflict(old: &ServiceTypes, new: &ServiceTypes) -> Option<String> {
+    match (old.encoding, new.encoding) {
+        (Encoding::SelfDescribing, Encoding::SelfDescribing) => None,
+        (Encoding::SelfDescribing, Encoding::Compact) => Some(LACKS_ENCODING.to_owned()),
+        (Encoding::Compact, Encoding::SelfDescribing) if old.version >= new.version => {
+            Some(format!(
+                "version {} of the service has the compact encoding. Raise its `VERSION` to \
+                 switch to the self-describing one",
+                old.version
+            ))
+        }
+        (Encoding::Compact, _) => old.conflict(new),
     }
 }
 

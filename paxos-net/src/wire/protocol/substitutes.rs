@@ -41,6 +41,13 @@ impl ClientResponse {
         {
             *rejection = Rejection::NotACommand;
         }
+        // That release ignores bytes after a reply, so it would take a mark for a float or a byte.
+        if let Response::Done(Outcome::Replied(bytes)) | Response::Answer { answer: bytes, .. } =
+            &mut self.response
+            && marks::failure_in(bytes).is_some()
+        {
+            bytes.clear();
+        }
     }
 
     /// On the connection of a client, a repeated reply has the same bytes as the first one.
