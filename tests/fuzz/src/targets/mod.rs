@@ -29,6 +29,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub mod seeds;
+mod service_values;
 
 const CLUSTER: ClusterId = ClusterId(0xfeed);
 const NODE: NodeId = NodeId(1);
@@ -41,7 +42,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 10] = [
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
@@ -49,6 +50,7 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("log", log),
     ("old_state", old_state),
     ("peer_frames", peer_frames),
+    ("service_values", service_values::decode),
     ("snapshot_file", snapshot_file),
     ("state", state),
 ];

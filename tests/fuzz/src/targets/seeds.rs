@@ -42,6 +42,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "hellos" => hellos(),
         "log" => vec![log()],
         "peer_frames" => peer_frames(),
+        "service_values" => super::service_values::seeds(),
         "snapshot_file" => vec![snapshot_file()],
         "state" => {
             let [counter, lock, chat] = batches();
