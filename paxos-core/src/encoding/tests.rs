@@ -1,7 +1,8 @@
 #![allow(dead_code, reason = "the types exist for their layouts")]
+#![allow(clippy::disallowed_types, reason = "services may use unordered maps")]
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::net::IpAddr;
 use std::num::NonZeroU64;
 
 use proptest::prelude::*;

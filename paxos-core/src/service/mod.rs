@@ -2,6 +2,7 @@
 //! and the code that applies the log to it.
 
 pub mod batch;
+mod default_restore;
 pub mod event_buffer;
 pub mod events;
 pub mod keyed_replies;

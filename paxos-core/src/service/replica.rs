@@ -160,7 +160,7 @@ impl<S: StateMachine> Replica<S> {
         self.report(self.next_deadline())
     }
 
-    /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch in
+    /// Like [`Replica::report_deadline`]. While the service has a timer, it also asks for a batch
     /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
     pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
         // With whole seconds, the report changes once per second and not with every batch.

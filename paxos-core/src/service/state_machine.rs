@@ -11,6 +11,7 @@ use crate::encoding::{Encoding, compact, marks};
 use crate::ids::SessionId;
 use crate::ids::{Slot, Time};
 use crate::migrated::StoredPart;
+use crate::service::default_restore;
 use crate::service::events::{Event, Position};
 
 /// A replicated service: a deterministic state machine.
@@ -239,6 +240,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// [`RestoreError`] if the bytes are not a snapshot of this state machine.
     fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
         let _ = version;
+        default_restore::note::<Self>(snapshot);
         let decoded = if const { Self::ENCODING.is_compact() } {
             compact::decode_all(snapshot, usize::MAX)
         } else {

@@ -1,4 +1,4 @@
-//! The types of a service change, and its `VERSION` does not.
+//! The types of a service change, and nothing converts its data.
 
 use paxos_core::{Context, Encoding, Replica, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -28,13 +28,17 @@ enum Order {
 
 /// Defines one program of an account, by its encoding, its command and the fields of its state.
 macro_rules! account {
-    ($name:ident, $encoding:ident, $command:ident, { $($(#[$serde:meta])* $field:ident),* }) => {
+    (
+        $name:ident $(version $version:literal)?, $encoding:ident, $command:ident,
+        { $($(#[$serde:meta])* $field:ident),* }
+    ) => {
         #[derive(Default, Serialize, Deserialize)]
         struct $name {
             $($(#[$serde])* $field: i64),*
         }
 
         impl StateMachine for $name {
+            $(const VERSION: u32 = $version;)?
             const ENCODING: Encoding = Encoding::$encoding;
             type Command = $command;
             type Reply = ();
@@ -59,6 +63,7 @@ macro_rules! account {
 account!(Original, Compact, Command, { credit, debit });
 account!(SwappedVariants, Compact, SwappedCommand, { credit, debit });
 account!(SwappedFields, Compact, Command, { debit, credit });
+account!(SwappedLater version 2, Compact, Command, { debit, credit });
 account!(Renamed, Compact, Order, { #[serde(rename = "income")] credit, debit });
 account!(Longer, Compact, Command, { credit, debit, fees });
 account!(Described, SelfDescribing, Command, { credit, debit });
@@ -120,6 +125,15 @@ async fn swapped_fields_of_a_snapshot_are_refused_by_name_and_the_original_start
     let error = cluster.start::<SwappedFields>(1).await.unwrap_err();
     assert_says(error, &["`credit` has moved", "`debit` has moved"]);
     assert_eq!(balance_with::<Original>(&mut cluster).await, 100);
+}
+
+#[test]
+fn a_higher_version_alone_does_not_hide_swapped_fields() {
+    let snapshot = Driver::<Original>::new().replica.snapshot();
+    assert_says(
+        Replica::<SwappedLater>::restore(&snapshot).err().unwrap(),
+        &["`credit` has moved"],
+    );
 }
 
 #[test]

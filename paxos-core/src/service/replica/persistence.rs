@@ -5,13 +5,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::snapshot::Snapshot;
-use super::types::{CompactData, LACKS_ENCODING};
+use super::types::{CompactData, LACKS_ENCODING, check_state_layout};
 use super::{Applied, Replica};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
 use crate::ids::{Ballot, Slot};
 use crate::membership::Configurations;
 use crate::service::batch::Undecodable;
+use crate::service::default_restore;
 use crate::service::state_machine::{RestoreError, StateMachine};
 use crate::value::Value;
 use crate::version::FrameworkVersion;
@@ -149,10 +150,15 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn restore_machine(snapshot: &Snapshot<'_>, version: u32) -> Result<S, RestoreError> {
-        if let Some(layout) = &snapshot.layout {
-            Self::check_state_layout(layout, version)?;
+        let (restored, used_layout) =
+            default_restore::observe(snapshot.machine, || S::restore(snapshot.machine, version));
+        if let Some(stored) = &snapshot.layout
+            && let Some(own) = used_layout
+                .map(|layout| layout())
+                .or_else(|| Self::state_layout(version).filter(|_| version == S::VERSION))
+        {
+            check_state_layout(stored, &own)?;
         }
-        let restored = S::restore(snapshot.machine, version);
         if Encoding::of(snapshot.machine).is_compact() {
             return restored;
         }

@@ -32,7 +32,7 @@ impl AcceptedEncodings {
     /// Checks the encoding of a command while the cluster runs this version of the service.
     ///
     /// # Errors
-    /// [`Rejection::NotACommand`] if the cluster is still compact: a client then encodes the command
+    /// [`Rejection::NotACommand`] if the cluster is still compact: a client then encodes it
     /// again. [`Rejection::Unreadable`] if it no longer reads compact commands.
     pub fn check(&self, command: &[u8], version: u32) -> Result<(), Rejection> {
         match Encoding::of(command) {
@@ -151,19 +151,18 @@ impl<S: StateMachine> Replica<S> {
         let is_default = is_known && Self::is_default_form(&sample, &bytes, S::ENCODING);
         is_default.then(TypeLayout::of::<S>)
     }
+}
 
-    pub(super) fn check_state_layout(
-        stored: &TypeLayout,
-        version: u32,
-    ) -> Result<(), RestoreError> {
-        let own = Self::state_layout(version);
-        match own.and_then(|own| stored.conflict(&own, "the state", FieldCounts::Fixed)) {
-            None => Ok(()),
-            Some(change) => Err(RestoreError(format!(
-                "{change}. The snapshot is compact, so it stores positions and no names. Undo that \
-                 change, or raise `VERSION` and convert the old form in `snapshot` and `restore`"
-            ))),
-        }
+pub(super) fn check_state_layout(
+    stored: &TypeLayout,
+    own: &TypeLayout,
+) -> Result<(), RestoreError> {
+    match stored.conflict(own, "the state", FieldCounts::Fixed) {
+        None => Ok(()),
+        Some(change) => Err(RestoreError(format!(
+            "{change}. The snapshot is compact, so it stores positions and no names. Undo that \
+             change, or raise `VERSION` and convert the old form in `snapshot` and `restore`"
+        ))),
     }
 }
 
