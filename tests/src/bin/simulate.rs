@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use paxos_simulator::checkers::locks::LockCounts;
-use paxos_simulator::simulation::{Plan, Report, Service, run_traced, run_with};
+use paxos_simulator::simulation::{Counts, Plan, Report, Service, run_traced, run_with};
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +78,7 @@ struct Sums {
     rollbacks: u64,
     switches: u64,
     locks: LockCounts,
+    counts: Counts,
     /// Faults that happened, by kind.
     faults: BTreeMap<String, u64>,
     /// Simulated milliseconds of clusters with at least three nodes.
@@ -102,6 +103,7 @@ impl Sums {
             rollbacks: report.rollbacks,
             switches: report.switched.into(),
             locks: report.locks,
+            counts: report.counts,
             faults: faults.by_kind().collect(),
             millis: if nodes >= 3 { duration.as_millis() as u64 } else { 0 },
         })
@@ -119,6 +121,7 @@ impl Sums {
         self.rollbacks += other.rollbacks;
         self.switches += other.switches;
         self.locks.add(other.locks);
+        self.counts.add(other.counts);
         self.millis += other.millis;
         for (kind, count) in other.faults {
             *self.faults.entry(kind).or_default() += count;
@@ -133,8 +136,28 @@ impl Sums {
         format!(
             "{hours:.1} simulated hours of clusters with at least three nodes ({speed:.0} per \
              CPU-hour), {operations} client operations, {slots} slots, {snapshots} snapshots \
-             saved, {restored} fetched, {resumed} fetches resumed after a restart; {}",
+             saved, {restored} fetched, {resumed} fetches resumed after a restart; {}; {}",
+            self.describe_counts(),
             faults.join(", ")
+        )
+    }
+
+    fn describe_counts(&self) -> String {
+        let Counts {
+            keys,
+            repeated_keys,
+            quiet_seconds,
+            late_batches,
+            direct_snapshots,
+            hash_reports,
+            closed_ports,
+        } = self.counts;
+        format!(
+            "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
+             of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
+             encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports",
+            self.switches,
+            quiet_seconds / 3600
         )
     }
 }

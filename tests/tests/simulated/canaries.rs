@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
     Applied, Effect, EventBuffer, Input, NodeId, Page, Recovered, Replica, Role, RoleKind, Slot,
-    Time, Undecodable, Value,
+    SnapshotSchedule, Time, Undecodable, Value,
 };
 use paxos_simulator::canaries::{Canary, Detection, Property, all};
 use paxos_simulator::simulation::{
-    AnyRole, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run, run_with,
-    run_with_bug,
+    AnyRole, Comparison, NoPlantedBug, Plan, PlantedBug, Service, Services, WatchQuery, run,
+    run_with, run_with_bug,
 };
 
 /// A plant that counts its calls and changes nothing.
@@ -109,6 +109,12 @@ fn each_checker_detects_a_canary() {
         ("window-is-doubled", "window"),
         ("lag-is-not-reported", "watches"),
         ("event-differs-from-state", "followers"),
+        ("no-ticks", "timers"),
+        ("leaders-stamp-ahead", "time"),
+        ("late-batch-advances-time", "time"),
+        ("late-batch-expires-a-young-key", "keys"),
+        ("leader-announces-its-own-date", "date"),
+        ("backups-shift-regular-snapshots", "snapshots"),
     ];
     for (id, checker) in quick {
         let canary = Canary::named(id).unwrap();
@@ -119,6 +125,50 @@ fn each_checker_detects_a_canary() {
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
+fn the_nodes_report_what_differs_and_name_the_node() {
+    for (id, part) in [
+        ("chosen-values-differ", "chosen values"),
+        ("replies-differ", "replies"),
+        ("states-differ-after-backups", "states"),
+    ] {
+        for seed in 0..5 {
+            let message = Canary::named(id).unwrap().run(seed).expect(id).message;
+            let is_alarm = message.contains(&format!("alarms: the {part} of node"));
+            assert!(is_alarm && message.contains("node 2"), "{id}, seed {seed}: {message}");
+        }
+    }
+}
+
+/// A bug in `apply`, on nodes that do not align their snapshots.
+struct Unaligned(Box<dyn PlantedBug>);
+
+impl PlantedBug for Unaligned {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByNodes
+    }
+
+    fn align(&mut self, _: &mut SnapshotSchedule, _: Option<u64>) {}
+
+    fn apply(
+        &mut self,
+        node: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        self.0.apply(node, replica, slot, value)
+    }
+}
+
+#[test]
+fn unaligned_snapshots_hide_states_that_differ() {
+    let canary = Canary::named("states-differ-after-backups").unwrap();
+    let Detection::Seeds(plan) = canary.detected_by else { panic!("the canary has no plan") };
+    let is_hidden = |seed| run_with_bug(seed, plan, &mut Unaligned((canary.bug)())).is_ok();
+    assert!((0..5).any(|seed| is_hidden(seed) && canary.run(seed).is_some()));
+}
+
+#[test]
 fn plans_and_scenarios_of_canaries_pass_without_the_bugs() {
     let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
     for canary in all() {

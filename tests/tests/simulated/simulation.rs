@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{MemberRole, NodeId, Quorums, ReadLevel};
+use paxos_core::{FrameworkVersion, MemberRole, NodeId, Quorums, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{
-    FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, Settings, Situation, run, run_traced,
-    run_with,
+    Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, Settings, Situation, run,
+    run_traced, run_with,
 };
 
 /// Number of seeds in every test run.
@@ -72,6 +72,13 @@ fn two_hundred_seeds_pass_all_checks() {
     assert!(resumed > 5, "too few fetches continued after a restart: {resumed}");
     let leaders: usize = reports.iter().map(|report| report.leaders).sum();
     assert!(leaders > 600, "too few changes of leader: {leaders}");
+    let switched = reports.iter().filter(|report| report.switched).count();
+    assert!((150..200).contains(&switched), "{switched} runs have the latest framework");
+    let mut counts = Counts::default();
+    reports.iter().for_each(|report| counts.add(report.counts));
+    assert!(counts.repeated_keys > 50 && counts.late_batches > 10, "{counts:?}");
+    assert!(counts.direct_snapshots > 1000 && counts.hash_reports > 1000, "{counts:?}");
+    assert!(counts.closed_ports > 1000, "{counts:?}");
 }
 
 #[test]
@@ -239,7 +246,7 @@ fn a_lease_counts_only_if_its_holder_may_read() {
 }
 
 /// A partitioned leader stamps batches by its clock, which runs on while replicated time stands
-/// still. If these batches follow those of its successor, replicated time jumps.
+/// still. If these batches follow those of its successor, the stamps jump.
 #[test]
 fn the_clock_of_an_older_leader_expires_no_lock_session() {
     let mut cluster =
@@ -259,6 +266,72 @@ fn the_clock_of_an_older_leader_expires_no_lock_session() {
     cluster.crash(cluster.leader().unwrap());
     cluster.heal();
     cluster.run_until_situation(Situation::LateBatchPassesDeadline);
+    cluster.finish();
+}
+
+/// A partitioned leader stamps batches for longer than a lock session lasts. They are chosen after
+/// those of its successor, at which clients have renewed their sessions.
+fn choose_a_long_series_of_late_batches(framework: FrameworkVersion) {
+    let mut passed_deadlines = 0;
+    for seed in 0..10 {
+        let mut cluster = Cluster::planned(3, seed, |mut plan| {
+            plan.settings.proposer.quorum_timeout = Duration::from_secs(8);
+            plan.settings.election.heartbeat_interval = Duration::from_millis(250);
+            plan.settings.election.suspect_after = Duration::from_secs(1);
+            Plan { clients: 8, framework, ..plan.with_service(Service::Lock) }
+        });
+        let limit = Duration::from_secs(30);
+        cluster.run_for(Duration::from_secs(3));
+        let old = cluster.leader().unwrap();
+        let [one, other] = followers(old);
+        cluster.keep_only(&[]);
+        cluster.run_until("the leader resigns", limit, |it| !it.leads(old));
+        let known = cluster.applied(old);
+        cluster.keep_only(&[(one, other)]);
+        cluster.run_until("the successor stamps the log", limit, |it| it.applied(one) > known + 12);
+        cluster.crash(cluster.leader().unwrap());
+        cluster.heal();
+        cluster.run_for(Duration::from_secs(5));
+        let situations = cluster.finish().situations;
+        passed_deadlines += u64::from(situations.contains(&Situation::LateBatchPassesDeadline));
+    }
+    assert!(passed_deadlines >= 3, "late batches pass a deadline in {passed_deadlines} runs");
+}
+
+#[test]
+fn a_long_series_of_late_batches_expires_no_lock_session() {
+    choose_a_long_series_of_late_batches(FrameworkVersion::LATEST);
+}
+
+/// The rules of a released version cannot change. This also shows that the scenario has an effect.
+#[test]
+#[should_panic(expected = "but still claims")]
+fn under_framework_version_1_such_a_series_expires_a_lock_session() {
+    choose_a_long_series_of_late_batches(FrameworkVersion::V1);
+}
+
+/// The new acceptors have promised nothing, so their leader can have a lower ballot than the old
+/// one. If its batches counted as late, no timer would fire again.
+#[test]
+fn time_continues_under_a_lower_ballot_after_all_acceptors_are_replaced() {
+    let mut cluster = Cluster::planned(2, 1, |plan| Plan { service_timers: true, ..plan });
+    for _ in 0..5 {
+        let leader = cluster.run_until_led();
+        cluster.transfer(leader, None);
+        cluster.run_for(Duration::from_secs(1));
+    }
+    let leader = cluster.run_until_led();
+    // Node 3 starts when the leader has resigned, and so never sees its ballot.
+    cluster.crash(3);
+    cluster.change_membership(leader, |it| {
+        it.added(MemberRole::Voter, "n3:1".to_owned())?.without(NodeId(1))?.without(NodeId(2))
+    });
+    cluster.run_for(Duration::from_secs(5));
+    cluster.restart(3);
+    cluster.run_until_situation(Situation::LowerBallotTakesOver);
+    let before = cluster.time_of(3);
+    cluster.run_for(Duration::from_secs(5));
+    assert!(cluster.time_of(3).since(before) >= Duration::from_secs(4));
     cluster.finish();
 }
 

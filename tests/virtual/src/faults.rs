@@ -148,7 +148,11 @@ impl<'a> FaultInjector<'a> {
                 self.cluster.change_role(target)?;
                 false
             }
-            FaultKind::Kill | FaultKind::Freeze | FaultKind::SlowStateMachine => {
+            FaultKind::Kill
+            | FaultKind::Freeze
+            | FaultKind::SlowStateMachine
+            | FaultKind::Backup
+            | FaultKind::QuietHours => {
                 unreachable!("no plan contains this kind")
             }
             FaultKind::ClockJump => {

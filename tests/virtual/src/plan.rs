@@ -173,6 +173,8 @@ impl Plan {
             FaultKind::Kill,
             FaultKind::Freeze,
             FaultKind::SlowStateMachine,
+            FaultKind::Backup,
+            FaultKind::QuietHours,
         ];
         for fault in FAULT_KINDS.into_iter().filter(|fault| !excluded.contains(fault)) {
             // Draw for every kind, so that omitting one does not change the others.

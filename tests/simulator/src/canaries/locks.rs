@@ -14,10 +14,10 @@ use serde_json::{Value as Json, json};
 use super::Detection::Seeds;
 use super::plans::frequent_faults;
 use super::role_bugs::{edit, effects};
-use super::services::State;
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
-use crate::simulation::{AnyRole, Plan, PlantedBug, Service, Services};
+use crate::simulation::snapshot_fields::{State, edit_replica};
+use crate::simulation::{AnyRole, Comparison, Plan, PlantedBug, Service, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -101,20 +101,22 @@ fn lock_service(plan: Plan) -> Plan {
 
 /// Changes the state of a replica. The locks are passed in their serialized form.
 fn change(replica: &mut Replica<Services>, change: impl FnOnce(&mut State, &mut Json)) {
-    let snapshot = replica.snapshot();
-    let mut state: State = postcard::from_bytes(&snapshot).expect("a snapshot has this form");
-    let mut services =
-        Services::restore(&state.machine, 1).expect("a snapshot contains the services");
-    edit(&mut services, |services| change(&mut state, &mut services["locks"]));
-    state.machine = services.snapshot(1);
-    let bytes = postcard::to_stdvec(&state).expect("plain data always encodes");
-    *replica = Replica::restore(&bytes).expect("a snapshot has this form");
+    edit_replica(replica, |state| {
+        let mut services =
+            Services::restore(&state.machine, 1).expect("a snapshot contains the services");
+        edit(&mut services, |services| change(state, &mut services["locks"]));
+        state.machine = services.snapshot(1);
+    });
 }
 
 /// Changes the locks before a batch is applied.
 struct ChangesLocks(fn(&Batch, &mut State, &mut Json));
 
 impl PlantedBug for ChangesLocks {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByCheckers
+    }
+
     fn apply(
         &mut self,
         _: NodeId,
@@ -204,7 +206,7 @@ fn share_all(_: &Batch, _: &mut State, locks: &mut Json) {
     }
 }
 
-/// This bug is visible only by the clocks of the holders. The log itself is consistent.
+/// This bug is visible only by real time. The log itself is consistent.
 fn leaders_stamp_ahead() -> Box<dyn PlantedBug> {
     effects(|_, mut effect| {
         if let Effect::Send(envelope) = &mut effect
@@ -224,6 +226,10 @@ fn leaders_stamp_ahead() -> Box<dyn PlantedBug> {
 struct ReversesQueues;
 
 impl PlantedBug for ReversesQueues {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByCheckers
+    }
+
     fn apply(
         &mut self,
         _: NodeId,
@@ -250,7 +256,7 @@ fn may_enqueue(value: &Value) -> bool {
     let Value::Commands(batch) = value else { return false };
     let entries = Commands::<Bytes>::decode(&batch.bytes).map(|commands| commands.entries);
     entries.into_iter().flatten().any(|entry| match entry.operation {
-        Operation::Run { command, .. } => {
+        Operation::Run { command, .. } | Operation::RunOnce { command, .. } => {
             let request = postcard::from_bytes(&command).ok().and_then(LockRequest::decode);
             matches!(request, Some(LockRequest::Acquire { .. }))
         }
@@ -266,6 +272,10 @@ struct OwnClock {
 }
 
 impl PlantedBug for OwnClock {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByCheckers
+    }
+
     fn handle(
         &mut self,
         me: NodeId,

@@ -6,6 +6,7 @@
 
 mod acceptors;
 mod disks;
+mod divergence;
 mod frameworks;
 mod leaderships;
 mod learners;
@@ -18,6 +19,7 @@ mod reads;
 pub(crate) mod role_bugs;
 mod services;
 mod snapshots;
+mod time;
 mod watches;
 
 use std::panic;
@@ -86,6 +88,8 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         frameworks::CANARIES,
         leaderships::CANARIES,
         watches::CANARIES,
+        divergence::CANARIES,
+        time::CANARIES,
     ]
     .into_iter()
     .flatten()

@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
-use paxos_core::ElectionPolicy;
+use paxos_core::{ElectionPolicy, FrameworkVersion};
 
 use crate::simulation::{DRIFT_PPM, FaultKind, FaultRate, Plan, Settings};
+
+/// The same plan for nodes with the latest release.
+pub(super) fn latest_framework(plan: Plan) -> Plan {
+    Plan { framework: FrameworkVersion::LATEST, ..plan }
+}
 
 /// Three voters with clock drift. Links fail for about the length of an election. Clients therefore
 /// also reach leaders that do not know yet that they were replaced.

@@ -4,17 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::service::keyed_replies::KeyedReplies;
-use paxos_core::{
-    Applied, Ballot, Batch, Configurations, NodeId, Operation, Replica, SessionId, Slot, Time,
-    Undecodable, Value,
-};
-use serde::{Deserialize, Serialize};
+use paxos_core::{Applied, Batch, NodeId, Operation, Replica, SessionId, Slot, Undecodable, Value};
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, many_clients};
 use super::{Canary, Property};
-use crate::simulation::{PlantedBug, Services};
+use crate::simulation::snapshot_fields::{State, edit_replica};
+use crate::simulation::{Comparison, PlantedBug, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -76,45 +72,14 @@ impl PlantedBug for OneThread {
     }
 }
 
-/// The fields of a replica's snapshot. If its format changes, decoding fails and the test panics.
-#[derive(Serialize, Deserialize)]
-pub(super) struct State {
-    applied: Slot,
-    pub(super) time: Time,
-    pub(super) leader: Ballot,
-    sessions: Sessions,
-    keyed_replies: KeyedReplies,
-    configurations: Configurations,
-    pub(super) machine: Vec<u8>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Sessions {
-    opened: u64,
-    /// In the order of their last use.
-    open: Vec<Session>,
-}
-
-impl Sessions {
-    fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
-        self.open.iter_mut().find(|session| session.id == id)
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-struct Session {
-    id: SessionId,
-    identity: String,
-    used_at: Time,
-    sequence: u64,
-    hash: u64,
-    reply: Vec<u8>,
-}
-
 /// Changes the state before a batch of commands is applied.
 struct ChangesState(fn(NodeId, &mut State, SessionId, u64));
 
 impl PlantedBug for ChangesState {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByCheckers
+    }
+
     fn apply(
         &mut self,
         node: NodeId,
@@ -127,11 +92,7 @@ impl PlantedBug for ChangesState {
             && let Some(Operation::Run { session, sequence, .. }) =
                 commands.entries.first().map(|entry| &entry.operation)
         {
-            let snapshot = replica.snapshot();
-            let mut state = postcard::from_bytes(&snapshot).expect("a snapshot has this form");
-            (self.0)(node, &mut state, *session, *sequence);
-            let bytes = postcard::to_stdvec(&state).expect("plain data always encodes");
-            *replica = Replica::restore(&bytes).expect("a snapshot has this form");
+            edit_replica(replica, |state| (self.0)(node, state, *session, *sequence));
         }
         replica.apply(slot, value)
     }

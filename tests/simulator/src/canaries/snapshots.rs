@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
-use paxos_core::service::sessions::Sessions;
 use paxos_core::{
-    Ballot, Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Membership,
-    Message, NodeId, Promise, ProposerMessage, Recovered, Role, Slot, Time,
+    Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message,
+    NodeId, Promise, ProposerMessage, Recovered, Role, Slot, Time,
 };
 use serde_json::json;
 
@@ -18,6 +17,7 @@ use super::disks::{DiskBug, FaultyDisk};
 use super::plans::frequent_faults;
 use super::role_bugs::{edit, effects, learners, proposers, roles};
 use super::{Canary, Property};
+use crate::simulation::snapshot_fields::{Sessions, State, edit_snapshot};
 use crate::simulation::{AnyRole, DRIFT_PPM, FaultKind, FaultRate, Plan, PlantedBug};
 
 pub(super) const CANARIES: &[Canary] = &[
@@ -246,38 +246,28 @@ impl PlantedBug for ForgetsTrim {
 }
 
 /// Changes the state that a node restores from its snapshot.
-struct ChangesSnapshot(fn(&mut Vec<u8>));
+struct ChangesSnapshot(fn(&mut State));
 
 impl PlantedBug for ChangesSnapshot {
     fn snapshot(&mut self, _: NodeId, state: &mut Vec<u8>) {
-        (self.0)(state);
+        *state = edit_snapshot(state, self.0);
     }
 }
 
-/// The encoded parts of a snapshot.
-type Parts = (Slot, Time, Ballot, Sessions, Configurations, Vec<u8>);
-
-fn rewrite(state: &mut Vec<u8>, change: impl FnOnce(&mut Parts)) {
-    let mut parts: Parts = postcard::from_bytes(state).expect("a snapshot has these parts");
-    change(&mut parts);
-    *state = postcard::to_stdvec(&parts).expect("plain data always encodes");
+fn without_sessions(state: &mut State) {
+    state.sessions = Sessions::default();
 }
 
-fn without_sessions(state: &mut Vec<u8>) {
-    rewrite(state, |parts| parts.3 = Sessions::default());
+fn without_memberships(state: &mut State) {
+    // A restarted node knows the membership that it was formatted with.
+    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
+    let membership = Membership::of_voters(voters).expect("three voters have quorums");
+    let membership = membership.with_alpha(state.configurations.alpha()).expect("known");
+    state.configurations = Configurations::genesis(membership);
 }
 
-fn without_memberships(state: &mut Vec<u8>) {
-    rewrite(state, |parts| {
-        // A restarted node knows the membership that it was formatted with.
-        let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-        let membership = Membership::of_voters(voters).expect("three voters have quorums");
-        parts.4 = Configurations::genesis(membership.with_alpha(parts.4.alpha()).expect("known"));
-    });
-}
-
-fn without_time(state: &mut Vec<u8>) {
-    rewrite(state, |parts| parts.1 = Time(0));
+fn without_time(state: &mut State) {
+    state.time = Time(0);
 }
 
 struct NoSnapshotSync;

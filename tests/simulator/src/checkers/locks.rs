@@ -18,7 +18,7 @@ use crate::simulation::lock_requests::{LockReply, LockRequest, times};
 /// The content of one slot, and the result of its execution.
 #[derive(Clone, Debug, Default)]
 pub struct SlotResult {
-    /// The stamp, and the ballot of the leader that set it.
+    /// For a batch: replicated time after it, and the ballot of the leader that stamped it.
     pub stamp: Option<(Time, Ballot)>,
     /// The command, if any.
     pub command: Option<LockCommand>,

@@ -4,10 +4,12 @@
 pub mod agreement;
 pub mod compare_and_set;
 pub mod counter_history;
+pub mod dates;
 pub mod durability;
 pub mod followers;
 pub mod history_file;
 pub mod holders;
+pub mod keys;
 pub mod leadership;
 pub mod leases;
 pub mod locks;
@@ -19,19 +21,23 @@ pub mod registers;
 pub mod replication;
 pub mod snapshots;
 pub mod stale_reads;
+pub mod time;
+pub mod timers;
 mod timing;
 pub mod tokens;
 pub mod watches;
 pub mod window;
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 20] = [
+pub const CHECKERS: [&str; 24] = [
     "agreement",
     "alarms",
     "answers",
+    "date",
     "durability",
     "followers",
     "history",
+    "keys",
     "leadership",
     "leases",
     "locks",
@@ -43,6 +49,8 @@ pub const CHECKERS: [&str; 20] = [
     "snapshots",
     "space",
     "stale reads",
+    "time",
+    "timers",
     "upgrades",
     "watches",
     "window",

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{NodeId, Operation, Origin, Random, ReadLevel, SessionId, Time};
+use paxos_core::{IdempotencyKey, NodeId, Operation, Origin, Random, ReadLevel, SessionId, Time};
 
 use super::lock_clients::LockClient;
 use super::lock_requests::{LockReply, LockRequest};
@@ -16,6 +16,9 @@ mod sum;
 
 pub use sum::Sum;
 
+/// If the plan has idempotency keys, one in this many commands has one. Each enlarges the state.
+pub(super) const KEY_ONE_IN: u64 = 32;
+
 /// A client.
 #[derive(Debug)]
 pub struct Client {
@@ -23,8 +26,14 @@ pub struct Client {
     pub id: u64,
     /// Its session, once open.
     pub session: Option<SessionId>,
-    /// The sequence number of its last command.
+    /// The sequence number of the last command in its session.
     pub sequence: u64,
+    /// The number of its commands, with a session or with a key.
+    commands: u64,
+    /// Whether its next command gets an idempotency key.
+    pub wants_key: bool,
+    /// Whether its current operation has one.
+    pub has_key: bool,
     /// The service that it uses.
     pub service: Service,
     /// Whether its reads may use leader leases.
@@ -79,6 +88,9 @@ impl Client {
             service,
             session: None,
             sequence: 0,
+            commands: 0,
+            wants_key: false,
+            has_key: false,
             leases,
             operations_left: operations,
             pending: None,
@@ -94,19 +106,20 @@ impl Client {
     /// Starts the next operation. Returns false if none is left. `finishing` says whether all
     /// faults have ended.
     pub fn start_operation(&mut self, now: Time, random: &mut Random, finishing: bool) -> bool {
+        self.has_key = false;
         let operation = match self.session {
             _ if self.operations_left == 0 => return false,
             None => ClientOperation::OpenSession,
             Some(_) if self.service == Service::Chat => {
-                self.sequence += 1;
+                self.begin_command();
                 ClientOperation::Chat(ChatCommand::new(
                     self.id,
-                    self.sequence,
+                    self.commands,
                     random.below(1 << 16),
                 ))
             }
             Some(_) if self.service == Service::Lock => {
-                self.sequence += 1;
+                self.begin_command();
                 ClientOperation::Lock(self.lock_client.next_request(
                     random,
                     finishing,
@@ -118,7 +131,7 @@ impl Client {
                 _ => ClientOperation::Read(ReadLevel::Linearizable),
             },
             Some(_) => {
-                self.sequence += 1;
+                self.begin_command();
                 ClientOperation::Add(1 + random.below(9))
             }
         };
@@ -136,13 +149,17 @@ impl Client {
             ClientOperation::Lock(request) => Some(request.encode()),
             ClientOperation::Read(_) => return None,
         };
-        let operation: Operation = match command {
+        let command = command.map(|command| postcard::to_stdvec(&command)).transpose().ok()?;
+        let operation: Operation = match command.map(Bytes::from) {
             None => Operation::Open,
-            Some(command) => Operation::Run {
-                session: self.session?,
-                sequence: self.sequence,
-                command: postcard::to_stdvec(&command).ok()?.into(),
-            },
+            Some(command) if self.has_key => {
+                // Other clients use the same keys.
+                let key = IdempotencyKey::new(&self.commands.to_string(), &command);
+                Operation::RunOnce { key, command }
+            }
+            Some(command) => {
+                Operation::Run { session: self.session?, sequence: self.sequence, command }
+            }
         };
         let commands = Commands {
             origin: Origin { node, incarnation, number: self.ticket() },
@@ -183,6 +200,12 @@ impl Client {
         };
         self.operations_left -= 1;
         self.history.push(Call { invoked: invoked.0, answered: Some(now.0), action });
+    }
+
+    fn begin_command(&mut self) {
+        self.commands += 1;
+        self.has_key = std::mem::take(&mut self.wants_key);
+        self.sequence += u64::from(!self.has_key);
     }
 
     /// Records the message ids that the chat returned.

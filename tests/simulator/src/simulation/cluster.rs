@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
 use paxos_core::{
-    DiskCondition, ElectionPolicy, Envelope, LocalMessage, Membership, NodeId, Random, ReadLevel,
-    Replica, Time,
+    DiskCondition, ElectionPolicy, Envelope, FrameworkVersion, LocalMessage, Membership, NodeId,
+    Random, ReadLevel, Replica, Time,
 };
 
 use super::client::{Client, ClientOperation, PendingOperation};
@@ -20,6 +20,7 @@ use super::planted_bug::NoPlantedBug;
 use super::report::Report;
 use super::services::{Service, Services};
 use super::situations::Situation;
+use super::snapshot_fields::edit_replica;
 use super::world::{PROGRESS_WITHIN, World};
 
 /// The key of the links that the scenario cuts, among all partitions.
@@ -75,6 +76,9 @@ impl Cluster {
             faults: BTreeMap::new(),
             fault_period: Duration::from_secs(1 << 30),
             service_timers: false,
+            framework: FrameworkVersion::LATEST,
+            idempotency_keys: false,
+            closed_ports: false,
             settings: Settings::default(),
             ..plan.with_window(64).of_voters(voters).with_lease(LEASE, 50_000)
         };
@@ -174,6 +178,7 @@ impl Cluster {
     /// Suspends a virtual machine together with its clock.
     pub fn freeze(&mut self, node: u64, duration: Duration) {
         self.pause(node, duration);
+        self.world.conditions.changed_clocks = true;
         if let Some(host) = self.world.hosts.get_mut(&NodeId(node)) {
             host.clock.stop_for(duration);
         }
@@ -346,6 +351,7 @@ impl Cluster {
 
     /// Sets the rate of a node's clock, in milliseconds of its clock per simulated second.
     pub fn set_clock_rate(&mut self, node: u64, rate: u64) {
+        self.world.conditions.changed_clocks = true;
         let now = self.world.now;
         if let Some(host) = self.world.hosts.get_mut(&NodeId(node)) {
             host.clock.set_rate(rate, now);
@@ -358,12 +364,13 @@ impl Cluster {
     /// If the node does not run.
     pub fn corrupt_state(&mut self, node: u64) {
         let running = self.world.running.get_mut(&NodeId(node)).expect("the node runs");
-        let mut state = running.replica.snapshot().to_vec();
-        // The value of the counter is the last field.
-        if let Some(last) = state.last_mut() {
-            *last ^= 1;
-        }
-        running.replica = Replica::restore(&state).expect("any value of the counter is valid");
+        edit_replica(&mut running.replica, |state| {
+            // The time of the counter's alarm is the last field.
+            if let Some(last) = state.machine.last_mut() {
+                *last ^= 1;
+            }
+        });
+        running.divergence.on_restored(running.replica.log_digest());
     }
 
     /// Stops each client after its current operation.
@@ -533,6 +540,7 @@ pub(super) struct Conditions {
     /// Nodes that stay off until the scenario restarts them.
     pub(super) down: BTreeSet<NodeId>,
     pub(super) ignores_leases: bool,
+    pub(super) changed_clocks: bool,
     pub(super) keeps_removed_nodes: bool,
     stalled: BTreeMap<NodeId, Time>,
     slow_links: BTreeMap<(NodeId, NodeId), SlowLink>,

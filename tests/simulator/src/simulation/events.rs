@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
 use super::frameworks::ExtendedEnvelope;
+use super::oversight::PeerReport;
 use super::plan::FaultKind;
 
 /// A simulated event.
@@ -15,6 +16,14 @@ pub(super) enum Event {
     Deliver(Box<Envelope>, u64),
     /// An extended message arrives.
     DeliverExtended(Box<ExtendedEnvelope>),
+    /// The date and the hashes of a peer arrive.
+    DeliverReport(Box<PeerReport>),
+    /// An incarnation sends its date and its hashes.
+    Oversee(NodeId, u64),
+    /// A node repeats a refused announcement.
+    Announce(NodeId),
+    /// The quiet hours begin if the cluster is idle.
+    CheckQuiet,
     /// The nodes call their upgraders.
     UpgraderTick,
     /// The timer of a role may have expired.

@@ -4,7 +4,10 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use paxos_actors::log::DiskOperation;
-use paxos_core::{Applied, Envelope, Input, Message, NodeId, RoleKind, Slot, StateMachine, Time};
+use paxos_core::{
+    ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, RoleKind, Slot, StateMachine,
+    Time,
+};
 
 use super::events::Event;
 use super::network;
@@ -73,10 +76,13 @@ impl World<'_> {
             FaultKind::ClockJump => self.advance_clock(target, duration),
             FaultKind::MembershipChange => self.change_membership(),
             FaultKind::LeadershipTransfer => self.transfer(),
+            FaultKind::Backup => self.back_up()?,
+            FaultKind::QuietHours => self.begin_quiet_hours(),
         };
         if injected {
-            // A membership change is counted when it is chosen.
-            let counted = u64::from(fault != FaultKind::MembershipChange);
+            // A membership change is counted when it is chosen, and quiet hours when they pass.
+            let counted =
+                u64::from(!matches!(fault, FaultKind::MembershipChange | FaultKind::QuietHours));
             *self.faults.counts.entry(fault).or_default() += counted;
             self.trace(target, || format!("-- {fault:?}"));
             self.schedule_fault(fault);
@@ -222,6 +228,21 @@ impl World<'_> {
         true
     }
 
+    /// A message has met a stopped node or a cut link. If it is a heartbeat, its sender learns of a
+    /// closed port. Behind a cut link, or after a quick restart, the node is in fact running.
+    pub(super) fn report_closed_port(&mut self, envelope: &Envelope) {
+        let Envelope { from, to, message } = envelope;
+        // The election role ignores the ports of other nodes than its leader.
+        if self.plan.closed_ports
+            && let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message
+            && heartbeat.leader.is_some_and(|leader| leader.node == *to)
+        {
+            self.counts.closed_ports += 1;
+            let delay = self.random_duration(self.plan.latency);
+            self.post(delay, Envelope::local(*from, LocalMessage::PortClosed { node: *to }));
+        }
+    }
+
     /// Sets a fault on the disk of a node. Returns false if the node does not run.
     pub(super) fn set_disk_fault(
         &mut self,
@@ -289,7 +310,7 @@ impl World<'_> {
                 .all(|membership| self.can_make_progress(membership, &remaining))
     }
 
-    fn advance_clock(&mut self, node: NodeId, by: Duration) -> bool {
+    pub(super) fn advance_clock(&mut self, node: NodeId, by: Duration) -> bool {
         let Some(host) = self.hosts.get_mut(&node) else { return false };
         host.clock.jump(by);
         ROLE_KINDS.into_iter().for_each(|kind| self.schedule_timer(node, kind));
@@ -349,22 +370,17 @@ impl World<'_> {
 
     fn start_roles(&mut self, node: NodeId, mut running: Running) -> Result<(), String> {
         // The previous process may have had chosen slots that it had not applied yet.
-        for (slot, value, Applied { outcomes, events, .. }) in
-            std::mem::take(&mut running.applied_at_start)
-        {
-            self.watches.applied(slot, &events)?;
-            self.check_lock_events(node, slot, &value, (&outcomes, &events))?;
+        for (value, applied) in std::mem::take(&mut running.applied_at_start) {
+            self.check_applied(node, &value, &applied)?;
         }
         let start_messages = std::mem::take(&mut running.start_messages);
-        let due = running.is_snapshot_due();
         self.running.insert(node, running);
         for message in start_messages {
             let message = Message::Local(message);
             self.post(Duration::ZERO, Envelope { from: node, to: node, message });
         }
-        if due {
-            self.schedule_snapshot(node);
-        }
+        self.snapshot_if_due(node)?;
+        self.start_oversight(node);
         self.report_deadline(node);
         self.input(node, RoleKind::Election, Input::Timeout)
     }

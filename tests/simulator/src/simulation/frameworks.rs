@@ -76,6 +76,14 @@ impl World<'_> {
         self.frameworks.upgraders.insert(node, upgrader);
     }
 
+    /// The version that the cluster requires, as far as a node knows; `None` with the old release.
+    pub(super) fn required_framework(&self, node: NodeId) -> Option<FrameworkVersion> {
+        match self.plan.mixed_frameworks {
+            true => self.frameworks.upgraders.get(&node).map(Upgrader::required),
+            false => Some(self.plan.framework).filter(|version| *version > FrameworkVersion::V1),
+        }
+    }
+
     /// The operator restarts every node that still runs the old release.
     pub(super) fn finish_framework_upgrade(&mut self) {
         for node in self.frameworks.old.clone() {
@@ -140,6 +148,15 @@ impl World<'_> {
             || newest.members.keys().all(knows)
     }
 
+    /// How long a message takes on the stream between two nodes; `None` if their link is cut.
+    pub(super) fn stream_delay(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
+        let is_cut = self.partitions.values().any(|links| links.contains(&(from, to)));
+        let has_fault = self.healed.is_none() && self.random.below(1000) < self.plan.loss;
+        // A stream repeats a lost packet, so the message arrives late.
+        let delay_max = if has_fault { Duration::from_secs(3) } else { self.plan.latency };
+        (!is_cut).then(|| self.random_duration(delay_max))
+    }
+
     fn old_member(&self) -> Option<NodeId> {
         let members = &self.agreement.memberships().newest().1.members;
         self.frameworks.old.iter().copied().find(|node| members.contains_key(node))
@@ -171,12 +188,7 @@ impl World<'_> {
 
     fn send_extended(&mut self, from: NodeId, to: NodeId, message: ExtendedMessage) {
         let Some(incarnation) = self.running.get(&to).map(Running::incarnation) else { return };
-        let is_cut = self.partitions.values().any(|links| links.contains(&(from, to)));
-        let has_fault = self.healed.is_none() && self.random.below(1000) < self.plan.loss;
-        // A stream repeats a lost packet, so the message arrives late.
-        let delay_max = if has_fault { Duration::from_secs(3) } else { self.plan.latency };
-        if !is_cut {
-            let delay = self.random_duration(delay_max);
+        if let Some(delay) = self.stream_delay(from, to) {
             let envelope = ExtendedEnvelope { from, to, incarnation, message };
             self.schedule(delay, Event::DeliverExtended(Box::new(envelope)));
         }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use lock::LockMode;
 use paxos_core::service::batch::Commands;
-use paxos_core::{Event, NodeId, Operation, Outcome, Random, Slot, Time, Value};
+use paxos_core::{Event, NodeId, Operation, Outcome, Random, SessionId, Slot, Time, Value};
 
+use super::client::Client;
 use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, times};
 use super::services::Service;
 use super::world::World;
@@ -223,7 +224,7 @@ impl World<'_> {
         }
         let mut result = SlotResult::default();
         if let Value::Commands(batch) = value {
-            result.stamp = Some((batch.stamp, batch.by));
+            result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));
             result.command = lock_command(&batch.bytes, outcomes);
         }
         for event in events {
@@ -306,11 +307,19 @@ impl World<'_> {
 fn lock_command(batch: &[u8], outcomes: &[Outcome]) -> Option<LockCommand> {
     let commands = Commands::<Bytes>::decode(batch)?;
     let [entry] = commands.entries.as_slice() else { return None };
-    let Operation::Run { session, sequence, command } = &entry.operation else { return None };
+    let (client, sequence, command) = match &entry.operation {
+        Operation::Run { session, sequence, command } => (*session, *sequence, command),
+        // A key acts as a session with one command.
+        Operation::RunOnce { key, command } => {
+            let (client, _) = Client::parse_ticket(commands.origin.number);
+            (SessionId(key.text().parse::<u64>().ok()? << 32 | client as u64), 1, command)
+        }
+        Operation::Open | Operation::Close { .. } => return None,
+    };
     let request = LockRequest::decode(postcard::from_bytes(command).ok()?)?;
     let reply = match outcomes {
         [Outcome::Replied(reply)] => postcard::from_bytes(reply).ok().map(LockReply::decode),
         _ => None,
     };
-    Some(LockCommand { client: *session, sequence: *sequence, request, reply })
+    Some(LockCommand { client, sequence, request, reply })
 }

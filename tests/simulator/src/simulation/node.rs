@@ -1,25 +1,27 @@
 //! A simulated node: its disk, its clock and, while it runs, its roles and the production log.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, LazyLock};
 
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
     self, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk, Snapshots,
 };
 use paxos_core::{
-    Acceptor, AcceptorOptions, Applied, ClusterId, Configurations, Effect, Election, Envelope,
-    EventBuffer, EventBufferOptions, HostedRoles, Input, Learner, LocalMessage, MemberRole,
-    MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind, Slot,
-    SnapshotSchedule, SnapshotSync, Status, Time, Value,
+    Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
+    Election, Envelope, EventBuffer, EventBufferOptions, HostedRoles, Input, Learner, LocalMessage,
+    MemberRole, MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role,
+    RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Value,
 };
 
 use super::clock::Clock;
+use super::oversight::Oversight;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
+use super::service_timers::ServiceTimers;
 use super::services::Services;
-use super::state_machine::StateMachineTask;
+use super::snapshots::{DueSnapshot, EncodedState};
+use super::state_machine::{AppliedSlot, StateMachineTask};
 
 /// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(7);
@@ -27,6 +29,9 @@ const SEGMENT: u64 = 32 << 10;
 
 /// Maximum number of events that a node keeps. It is low, so that slow watchers miss some.
 const EVENTS_MAX: usize = 12;
+
+/// Computed once, because it traces all types of the services.
+static FAMILY: LazyLock<u64> = LazyLock::new(Replica::<Services>::family);
 
 /// The parts of a node that survive a restart.
 #[derive(Debug)]
@@ -89,7 +94,8 @@ impl Host {
         bug.recovered(self.me, &mut recovered);
         let now = self.clock.time_at(now);
         let stored = (log, snapshots, &recovered);
-        let running = Running::new(self, stored, plan, seed, now, bug)?;
+        let mut running = Running::new(self, stored, plan, seed, now, bug)?;
+        running.apply_log(bug).map_err(|error| error.to_string())?;
         Ok((running, recovered))
     }
 }
@@ -135,11 +141,18 @@ pub struct Running {
     /// The waiting tasks.
     pub(super) queued_tasks: Vec<StateMachineTask>,
     /// The results of the slots that were applied at the start.
-    pub applied_at_start: Vec<(Slot, Value, Applied)>,
+    pub(super) applied_at_start: Vec<(Value, AppliedSlot)>,
+    /// Compares the hashes of the replica with those of its peers.
+    pub divergence: DivergenceCheck,
+    /// `None` with the old release.
+    pub(super) oversight: Option<Oversight>,
+    pub(super) service_timers: ServiceTimers,
+    /// The tickets of commands with a key that the proposer has neither proposed nor refused.
+    pub unproposed_keys: BTreeSet<u64>,
     /// The values that are in no snapshot yet.
     pub snapshot_schedule: SnapshotSchedule,
-    /// The values for the snapshot in progress.
-    pub snapshot_values: Option<Vec<(Slot, Value)>>,
+    /// The snapshot in progress.
+    pub(super) due_snapshot: Option<DueSnapshot>,
     /// Its snapshots.
     pub snapshots: Snapshots,
     /// The snapshot of the last fetched chunk.
@@ -175,13 +188,12 @@ impl Running {
         let initial = || Configurations::genesis(genesis.clone());
         let mut newest = snapshots.newest().map_err(|error| error.to_string())?;
         newest.iter_mut().for_each(|state| bug.snapshot(me, state));
-        let mut replica = Replica::from_snapshot(newest.as_deref(), initial())
+        let replica = Replica::from_snapshot(newest.as_deref(), initial())
             .map_err(|error| error.to_string())?;
         if host.role.learns() {
             snapshots.reaches(recovered.trimmed).map_err(|error| error.to_string())?;
         }
         let restored = replica.restored();
-        let next = restored.next;
         let options = settings.learner;
         let learner =
             host.role.learns().then(|| Learner::recover(me, options, restored, recovered));
@@ -192,18 +204,10 @@ impl Running {
         let learner = learner.map(|learner| learner.beside_acceptor(hosted.accepts));
         let election = Election::new(me, incarnation, settings.election, initial(), seed, now)
             .with_service_version(host.service_version);
-        let mut snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0);
+        let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0);
         let event_options =
             EventBufferOptions { events_max: EVENTS_MAX, ..EventBufferOptions::default() };
-        let mut recent_events = EventBuffer::new(event_options, replica.next());
-        let mut applied_at_start = Vec::new();
-        for (slot, value) in learner.iter().flat_map(|learner| learner.chosen(next)) {
-            let applied = bug.apply(me, &mut replica, slot, value);
-            let applied = applied.map_err(|error| error.to_string())?;
-            recent_events.add(slot, &applied.events);
-            snapshot_schedule.add(slot, value, replica.configurations());
-            applied_at_start.push((slot, value.clone(), applied));
-        }
+        let recent_events = EventBuffer::new(event_options, replica.next());
         let beside_replica = hosted.learns;
         let acceptor = || {
             let lease = genesis.lease;
@@ -227,7 +231,7 @@ impl Running {
             replica,
             recent_events,
             snapshot_schedule,
-            snapshot_values: None,
+            due_snapshot: None,
             snapshots,
             fetching: None,
             restored: BTreeMap::new(),
@@ -236,47 +240,100 @@ impl Running {
             reported_full: false,
             busy: false,
             queued_tasks: Vec::new(),
-            applied_at_start,
+            applied_at_start: Vec::new(),
+            divergence: DivergenceCheck::new(me, incarnation, *FAMILY),
+            oversight: None,
+            service_timers: ServiceTimers::default(),
+            unproposed_keys: BTreeSet::new(),
             queue: VecDeque::new(),
             writing: Vec::new(),
             timers: Default::default(),
         })
     }
 
-    /// Whether a snapshot is due with the slot that was just applied.
-    pub fn is_snapshot_due(&mut self) -> bool {
-        let due = self.snapshot_schedule.due();
-        let is_due = due.is_some();
-        self.snapshot_values = due.or(self.snapshot_values.take());
-        is_due
+    /// Applies the chosen slots that the snapshot of a starting node lacks.
+    fn apply_log(&mut self, bug: &mut dyn PlantedBug) -> Result<(), Undecodable> {
+        let Some(learner) = &self.learner else { return Ok(()) };
+        self.divergence.on_restored(self.replica.log_digest());
+        if !self.snapshots.stored().is_empty() {
+            self.divergence.on_snapshot(self.replica.state_digest());
+        }
+        let chosen = learner.chosen(self.replica.next()).map(|(slot, value)| (slot, value.clone()));
+        for (slot, value) in chosen.collect::<Vec<_>>() {
+            let applied = self.apply(slot, &value, bug)?;
+            self.applied_at_start.push((value, applied));
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        slot: Slot,
+        value: &Value,
+        bug: &mut dyn PlantedBug,
+    ) -> Result<AppliedSlot, Undecodable> {
+        let result = bug.apply(self.me, &mut self.replica, slot, value)?;
+        self.divergence.on_applied(self.replica.log_digest());
+        self.recent_events.add(slot, &result.events);
+        self.snapshot_schedule.add(slot, value, self.replica.configurations());
+        bug.align(&mut self.snapshot_schedule, self.replica.log_bytes());
+        Ok(AppliedSlot {
+            slot,
+            result,
+            time: self.replica.time(),
+            date: self.replica.date(),
+            replayed: self.replica.replayed().to_vec(),
+        })
     }
 
     /// Takes the due snapshot and stores it. If there is no space, the snapshot stays due.
     ///
     /// # Errors
     /// A description of a disk error. The node must then stop.
-    pub fn take_snapshot(
+    pub(super) fn take_snapshot(
         &mut self,
         genesis: Configurations,
         bug: &mut dyn PlantedBug,
-    ) -> Result<Option<(Slot, Bytes)>, String> {
-        let Some(values) = self.snapshot_values.take() else { return Ok(None) };
-        let previous = self.snapshots.newest().map_err(|error| error.to_string())?;
-        let me = self.me;
-        let taken = Replica::next_snapshot(previous, genesis, &values, |replica, slot, value| {
-            bug.apply(me, replica, slot, value)
-        });
-        let (end, state) = taken.map_err(|error| error.to_string())?;
-        match self.snapshots.save(end, &state) {
+    ) -> Result<Option<EncodedState>, String> {
+        let Some(DueSnapshot { values, state }) = self.due_snapshot.take() else { return Ok(None) };
+        let newest = self.snapshots.stored().last().map(|newest| newest.end);
+        let state = match state {
+            // Meanwhile, a newer snapshot was fetched from a peer.
+            Some(state) if newest >= Some(state.end) => {
+                self.snapshot_schedule.on_stored(0);
+                return Ok(None);
+            }
+            Some(state) => state,
+            None => self.rebuild(genesis, &values, bug)?,
+        };
+        match self.snapshots.save(state.end, &state.bytes) {
             Err(error) if error.is_no_space() => {
-                self.snapshot_values = Some(values);
+                self.due_snapshot = Some(DueSnapshot { values, state: None });
                 return Ok(None);
             }
             saved => saved.map_err(|error| error.to_string())?,
         }
+        self.divergence.on_snapshot(state.digest);
         // The interval between snapshots does not depend on the size of the state.
         self.snapshot_schedule.on_stored(0);
-        Ok(Some((end, state)))
+        Ok(Some(state))
+    }
+
+    /// Applies values to the newest snapshot.
+    fn rebuild(
+        &mut self,
+        genesis: Configurations,
+        values: &[(Slot, Value)],
+        bug: &mut dyn PlantedBug,
+    ) -> Result<EncodedState, String> {
+        let previous = self.snapshots.newest().map_err(|error| error.to_string())?;
+        let mut replica = Replica::from_snapshot(previous.as_deref(), genesis)
+            .map_err(|error| error.to_string())?;
+        let next = replica.next();
+        for (slot, value) in values.iter().filter(|(slot, _)| *slot >= next) {
+            bug.apply(self.me, &mut replica, *slot, value).map_err(|error| error.to_string())?;
+        }
+        Ok(EncodedState::of(&replica))
     }
 
     /// The incarnation of the node.
@@ -312,6 +369,23 @@ impl Running {
     /// The timer of a role.
     pub fn timer(&mut self, kind: RoleKind) -> &mut Timer {
         &mut self.timers[kind as usize]
+    }
+
+    /// The ballot with which its proposer campaigns or leads.
+    pub fn ballot(&self) -> Option<Ballot> {
+        self.proposer.as_ref()?.ballot()
+    }
+
+    /// The ballot with which its proposer leads.
+    pub fn leads_under(&self) -> Option<Ballot> {
+        self.proposer.as_ref().filter(|proposer| proposer.leads())?.ballot()
+    }
+
+    /// The number of proposals that its proposer does not know to be chosen.
+    pub fn in_flight(&self) -> u64 {
+        let mut status = Status::default();
+        self.proposer.iter().for_each(|proposer| proposer.describe(&mut status));
+        status.in_flight
     }
 
     /// Whether its proposer holds a lease at this time of the node's clock.

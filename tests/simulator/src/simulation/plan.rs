@@ -3,13 +3,13 @@
 //! Each seed omits some kinds of faults and draws the rates of the others (Groce et al., *Swarm
 //! Testing*, 2012). A bug that one kind of fault hides can therefore show with another seed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorOptions, ElectionOptions, ElectionPolicy, LearnerOptions, Member, MemberRole,
-    Membership, NodeId, ProposerOptions, Quorums, Random, SessionLimits, SnapshotSyncOptions,
-    StateMachine,
+    AcceptorOptions, ElectionOptions, ElectionPolicy, FrameworkVersion, LearnerOptions, Member,
+    MemberRole, Membership, NodeId, ProposerOptions, Quorums, Random, SessionLimits,
+    SnapshotSyncOptions, StateMachine,
 };
 
 use super::services::{Service, Services};
@@ -49,6 +49,16 @@ pub struct Plan {
     pub upgrades: bool,
     /// Whether nodes restart with different releases of the framework.
     pub mixed_frameworks: bool,
+    /// The version of the framework that all nodes run, unless their releases are mixed.
+    pub framework: FrameworkVersion,
+    /// Whether clients send some commands with an idempotency key instead of a session.
+    pub idempotency_keys: bool,
+    /// Whether nodes encode snapshots from their live state, as they do if it is small.
+    pub direct_snapshots: bool,
+    /// Whether hosts report the closed port of a stopped node, and firewalls that of a cut link.
+    pub closed_ports: bool,
+    /// The nodes whose clocks show a wrong date.
+    pub wrong_dates: BTreeSet<NodeId>,
     /// Whether any replica that can reach the leader may answer a read that the leader has
     /// confirmed.
     pub follower_reads: bool,
@@ -180,6 +190,10 @@ pub enum FaultKind {
     MembershipChange,
     /// An operator transfers leadership to another node.
     LeadershipTransfer,
+    /// A backup makes one node take a snapshot between two regular ones.
+    Backup,
+    /// No client sends a command for more than an hour.
+    QuietHours,
 }
 
 impl FaultKind {
@@ -189,14 +203,14 @@ impl FaultKind {
     }
 
     /// Whether a run is valid even if this planned fault never occurs, because the cluster could
-    /// not make progress after it.
+    /// not make progress after it, or never becomes idle.
     pub fn may_not_occur(self) -> bool {
-        self.is_permanent() || self == FaultKind::MembershipChange
+        self.is_permanent() || matches!(self, FaultKind::MembershipChange | FaultKind::QuietHours)
     }
 }
 
 /// All kinds, in the order in which plans draw them.
-pub const FAULT_KINDS: [FaultKind; 16] = [
+pub const FAULT_KINDS: [FaultKind; 18] = [
     FaultKind::Crash,
     FaultKind::Kill,
     FaultKind::CrashAll,
@@ -213,6 +227,8 @@ pub const FAULT_KINDS: [FaultKind; 16] = [
     FaultKind::ClockJump,
     FaultKind::MembershipChange,
     FaultKind::LeadershipTransfer,
+    FaultKind::Backup,
+    FaultKind::QuietHours,
 ];
 
 impl Plan {
@@ -223,17 +239,22 @@ impl Plan {
         let fault_period = between(random, 20_000, 100_000);
         let mut faults = BTreeMap::new();
         let (mut separate, shared) = (separate_random(random), random);
+        let mut third = separate_random(&separate);
         for fault in FAULT_KINDS {
             // These kinds were added later. Separate draws keep the plans of old seeds the same.
-            let added_later =
-                matches!(fault, FaultKind::Kill | FaultKind::Freeze | FaultKind::SlowStateMachine);
-            let random = if added_later { &mut separate } else { &mut *shared };
+            let random = match fault {
+                FaultKind::Kill | FaultKind::Freeze | FaultKind::SlowStateMachine => &mut separate,
+                FaultKind::Backup | FaultKind::QuietHours => &mut third,
+                _ => &mut *shared,
+            };
             // Draws are made for every kind, so that omitting one does not change the others.
             let (draw, fraction) = (random.below(10), 7 + random.below(8));
             let duration = between(random, 20, 2500);
             let single_node = membership.members.len() == 1;
             let chance = if matches!(fault, FaultKind::Crash) { 7 } else { 3 };
             if draw < chance && !(single_node && needs_other_nodes(fault)) {
+                // Clients pause before quiet hours, and the other faults need their commands.
+                let fraction = if fault == FaultKind::QuietHours { 3 } else { fraction };
                 let interval = fault_period / fraction as u32;
                 faults.insert(fault, FaultRate { interval, duration });
             }
@@ -252,6 +273,12 @@ impl Plan {
         let operations = 60 + random.below(80);
         let think_time = fault_period * (1 + random.below(50)) as u32 / (20 * operations as u32);
         settings.election.policy = policy(random);
+        let idempotency_keys = third.below(2) == 0;
+        if idempotency_keys {
+            // Snapshots contain the replies.
+            settings.snapshot_sync.chunk_bytes *= 3;
+            settings.snapshot_sync.bytes_per_second *= 3;
+        }
         Plan {
             service: Service::default(),
             clients: 3 + random.below(6),
@@ -269,6 +296,14 @@ impl Plan {
             service_timers: operations.is_multiple_of(2),
             upgrades: separate_random(random).below(4) == 0,
             mixed_frameworks: false,
+            framework: match third.below(8) {
+                0 => FrameworkVersion::V1,
+                _ => FrameworkVersion::LATEST,
+            },
+            idempotency_keys,
+            direct_snapshots: third.below(3) > 0,
+            closed_ports: third.below(2) == 0,
+            wrong_dates: minority(&mut third, membership.members.len() as u64),
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,
@@ -387,6 +422,11 @@ impl Plan {
 /// A random duration from `low` to `high` milliseconds.
 fn between(random: &mut Random, low: u64, high: u64) -> Duration {
     Duration::from_millis(low + random.below(high - low + 1))
+}
+
+/// Fewer than half of the nodes from 1 to `count`.
+fn minority(random: &mut Random, count: u64) -> BTreeSet<NodeId> {
+    (0..random.below(count.div_ceil(2))).map(|_| NodeId(1 + random.below(count))).collect()
 }
 
 /// Half of the plans use the policy `heartbeat`; a quarter each use `fixed` and `phi`.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, EventBuffer, Input, Learner, Membership, MembershipStatus,
-    NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind, Slot, SnapshotSync,
-    Status, Time, TopicFilter, Undecodable, Value,
+    Acceptor, Applied, Effect, Election, EventBuffer, Input, Learner, LocalMessage, Membership,
+    MembershipStatus, NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind, Slot,
+    SnapshotSchedule, SnapshotSync, Status, Time, TopicFilter, Undecodable, Value,
 };
 
 use super::services::Services;
@@ -18,6 +18,11 @@ use super::services::Services;
 pub trait PlantedBug {
     /// Called at the start of a run, with the members of the cluster.
     fn on_start(&mut self, _: &Membership) {}
+
+    /// What compares the replicas in this run.
+    fn comparison(&self) -> Comparison {
+        Comparison::ByBoth
+    }
 
     /// The disk that the log of a starting node uses.
     fn disk(&mut self, _: NodeId, disk: &Arc<Mutex<MemoryDisk>>) -> Box<dyn Disk + Send> {
@@ -56,6 +61,21 @@ pub trait PlantedBug {
         replica.apply(slot, value)
     }
 
+    /// Tells the snapshot schedule the size of the log after a slot.
+    fn align(&mut self, schedule: &mut SnapshotSchedule, log_bytes: Option<u64>) {
+        schedule.align(log_bytes);
+    }
+
+    /// The message that asks the proposer for the next batch without commands.
+    fn report_deadline_or_tick(&mut self, replica: &mut Replica<Services>) -> Option<LocalMessage> {
+        replica.report_deadline_or_tick()
+    }
+
+    /// Whether the announcer of a node receives the dates of its peers.
+    fn uses_dates_of_peers(&self) -> bool {
+        true
+    }
+
     /// How long the node blocks its roles after it has applied a slot.
     fn blocks_roles_for(&mut self, _: Slot) -> Duration {
         Duration::ZERO
@@ -70,6 +90,17 @@ pub trait PlantedBug {
     ) -> Page {
         recent_events.page(query.topics, query.after, query.max)
     }
+}
+
+/// What compares the states, events, times and snapshot slots of the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comparison {
+    /// The checkers, and the nodes by their hashes.
+    ByBoth,
+    /// Only the checkers. For a bug that replaces a replica, which alone would change its hashes.
+    ByCheckers,
+    /// Only the nodes. For a bug that the checkers would report before any node could.
+    ByNodes,
 }
 
 /// A request of a watcher for events.

@@ -5,9 +5,11 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use paxos_core::{NodeId, Time};
+use serde::{Deserialize, Serialize};
 
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, SnapshotSettings};
+use super::planted_bug::Comparison;
 use super::situations::Situation;
 use super::world::World;
 use crate::checkers::counter_history;
@@ -50,10 +52,44 @@ pub struct Report {
     pub rollbacks: u64,
     /// Whether the cluster switched to the latest version of the framework.
     pub switched: bool,
+    /// Further statistics.
+    pub counts: Counts,
     /// The rare situations that occurred.
     pub situations: BTreeSet<Situation>,
     /// The virtual duration of the run.
     pub duration: Duration,
+}
+
+/// How often a run has used keys, time, hashes and closed ports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    /// Commands with an idempotency key.
+    pub keys: u64,
+    /// Repeats of them that got the stored reply.
+    pub repeated_keys: u64,
+    /// The length of all quiet hours, in seconds.
+    pub quiet_seconds: u64,
+    /// Batches that followed one of a higher ballot, and had the highest stamp so far.
+    pub late_batches: u64,
+    /// Snapshots that were encoded from the live state.
+    pub direct_snapshots: u64,
+    /// Reports of hashes that nodes received.
+    pub hash_reports: u64,
+    /// Reports that a leader's port is closed.
+    pub closed_ports: u64,
+}
+
+impl Counts {
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: Counts) {
+        self.keys += other.keys;
+        self.repeated_keys += other.repeated_keys;
+        self.quiet_seconds += other.quiet_seconds;
+        self.late_batches += other.late_batches;
+        self.direct_snapshots += other.direct_snapshots;
+        self.hash_reports += other.hash_reports;
+        self.closed_ports += other.closed_ports;
+    }
 }
 
 impl World<'_> {
@@ -137,7 +173,8 @@ impl World<'_> {
         let learners = self.running.values().filter(|running| running.next().is_some());
         let mut states = learners.map(|running| running.replica.snapshot());
         let first = states.next();
-        if !states.all(|state| Some(state) == first) {
+        let compares = self.bug.comparison() != Comparison::ByNodes;
+        if compares && !states.all(|state| Some(state) == first) {
             return Err("replication: replicas of the same slots differ".to_owned());
         }
         if let Some(false_alarm) = self.running.values().find(|node| node.status().alarms > 0) {
@@ -170,6 +207,13 @@ impl World<'_> {
             snapshots: self.snapshots_taken,
             restored: self.restored,
             resumed: self.resumed,
+            counts: Counts {
+                keys: self.keys.count(),
+                repeated_keys: self.keys.repeats(),
+                quiet_seconds: self.quiet_hours.skipped.as_secs(),
+                late_batches: self.timeline.late_batches(),
+                ..self.counts
+            },
             situations: self.situations.occurred().clone(),
             duration: self.now.since(Time(0)),
         })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Slot, StateMachine};
 
-use super::client::{Client, ClientOperation};
+use super::client::{Client, ClientOperation, KEY_ONE_IN};
 use super::events::Event;
 use super::node::Running;
 use super::world::World;
@@ -16,6 +16,40 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(400);
 const FINAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 impl World<'_> {
+    pub(super) fn start_operation(&mut self, id: usize) -> Result<(), String> {
+        if self.quiet_hours.pauses(id) {
+            return Ok(());
+        }
+        self.trace(NodeId(0), || format!("client {id} starts an operation"));
+        self.use_lock(id)?;
+        if self.plan.idempotency_keys && self.random.below(KEY_ONE_IN) == 0 {
+            self.clients[id].wants_key = true;
+        }
+        let finishing = self.healed.is_some();
+        if self.clients[id].start_operation(self.now, &mut self.random, finishing) {
+            self.send_request(id);
+        }
+        self.report_held_locks(id)
+    }
+
+    /// A request has left the queue of a proposer.
+    pub(super) fn on_dequeued(&mut self, node: NodeId, ticket: u64) {
+        if let Some(running) = self.running.get_mut(&node) {
+            running.unproposed_keys.remove(&ticket);
+        }
+    }
+
+    pub(super) fn on_refusal(&mut self, node: NodeId, ticket: u64) {
+        if ticket == 0 {
+            return self.on_refused_announcement(node);
+        }
+        self.on_dequeued(node, ticket);
+        let (id, attempt) = Client::parse_ticket(ticket);
+        if self.clients.get(id).is_some_and(|it| it.attempts == attempt && it.node == node) {
+            self.schedule(Duration::from_millis(20), Event::AttemptTimeout(id, attempt));
+        }
+    }
+
     /// A leader has confirmed a read: a node may answer it once it has applied every slot below
     /// `next`.
     pub(super) fn read_ready(
@@ -95,16 +129,19 @@ impl World<'_> {
     pub(super) fn send_request(&mut self, id: usize) {
         self.clients[id].attempts += 1;
         let (node, attempt) = (self.clients[id].node, self.clients[id].attempts);
-        let Some(running) = self.running.get(&node) else {
+        let Some(running) = self.running.get_mut(&node) else {
             // The node is down, and the client notices this quickly.
             return self.schedule(Duration::from_millis(50), Event::AttemptTimeout(id, attempt));
         };
         let incarnation = running.incarnation();
+        let ticket = self.clients[id].ticket();
+        if self.clients[id].has_key && running.hosted.leads {
+            running.unproposed_keys.insert(ticket);
+        }
         // The timeout doubles with each attempt, up to 16 times, so that a slow cluster can answer.
         let timeout = ATTEMPT_TIMEOUT * (1 << self.clients[id].attempts_of_operation.min(4));
         self.clients[id].attempts_of_operation += 1;
         self.schedule(timeout, Event::AttemptTimeout(id, attempt));
-        let ticket = self.clients[id].ticket();
         let message = match self.clients[id].batch(node, incarnation) {
             Some(bytes) => {
                 let proposal = Proposal::Commands(bytes);

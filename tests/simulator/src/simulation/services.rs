@@ -1,6 +1,8 @@
 //! The state machine of a simulated cluster: a counter, a chat and a lock service in one. The
 //! clients of a run use one of them, so all three share the same plans, faults and planted bugs.
 
+use std::cell::Cell;
+
 use chat::machine::{Answer, MessageIds, Query, topic};
 use chat::{Chat, ChatEvent, ChatMessage, Line, RoomPage, Span};
 use lock::machine::LockView;
@@ -44,6 +46,17 @@ pub struct Services {
     sum: Sum,
     chat: Chat,
     locks: LockService,
+    #[serde(skip)]
+    deviation: Cell<Option<Deviation>>,
+}
+
+/// What a planted bug changes in the counter of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deviation {
+    /// The replies, but not the state.
+    Replies,
+    /// A part of the state that no reply shows.
+    State,
 }
 
 /// A command of [`Services`] that sends chat messages. No two commands have the same text.
@@ -99,7 +112,12 @@ impl StateMachine for Services {
 
     fn apply(&mut self, context: &mut Context<'_>, command: u64) -> u64 {
         if command < LOCK_REQUESTS {
-            return self.sum.apply(context, command);
+            let deviation = self.deviation.get();
+            if deviation == Some(Deviation::State) && self.last(0) == 0 {
+                self.apply(context, ChatCommand::new(0, 0, 0).encode());
+            }
+            let error = u64::from(deviation == Some(Deviation::Replies));
+            return self.sum.apply(context, command) + error;
         }
         if command < CHAT_COMMANDS {
             let request = LockRequest::decode(command).map(LockRequest::to_command);
@@ -143,7 +161,7 @@ impl StateMachine for Services {
     }
 
     fn snapshot(&self, version: u32) -> Vec<u8> {
-        let Services { sum, chat, locks } = self;
+        let Services { sum, chat, locks, .. } = self;
         let has_chat = *chat != Chat::default();
         let encoded = match *locks != LockService::default() {
             true => postcard::to_stdvec(&(WITH_LOCKS, self)),
@@ -168,6 +186,11 @@ impl StateMachine for Services {
 }
 
 impl Services {
+    /// Makes this instance differ from those of other replicas.
+    pub(crate) fn deviate(&self, deviation: Deviation) {
+        self.deviation.set(Some(deviation));
+    }
+
     /// Messages of a room.
     pub fn page(&self, room: u64, (span, limit): (Span, u64)) -> RoomPage {
         match self.chat.query(Query::History { room: room_name(room), span, limit }) {

@@ -25,8 +25,10 @@ pub enum Situation {
     HigherBallotGetsNoLease,
     /// While a lease is valid, a phase 2 quorum grants another one to a leader that lacks promises.
     SecondLeaseLacksPromises,
-    /// A batch of an older leader follows one of its successor, and moves time beyond a deadline.
+    /// A batch of an older leader follows one of its successor, with a stamp beyond a deadline.
     LateBatchPassesDeadline,
+    /// A leader is elected with a lower ballot than that of the last batch, and stamps the log.
+    LowerBallotTakesOver,
     /// A node without an acceptor learns that it needs one, but not for the newest membership.
     FormerVoterNeedsAcceptor,
     /// The clients have finished and all nodes agree, but none knows the last chosen slot.
@@ -41,6 +43,8 @@ pub(super) struct Situations {
     lease_holders: BTreeMap<NodeId, Ballot>,
     /// The highest applied slot with a batch, and the ballot that stamped the batch.
     last_batch: (Slot, Ballot),
+    /// The last ballot that was elected after a batch of a higher one was applied.
+    lower_leader: Option<Ballot>,
 }
 
 impl Situations {
@@ -61,6 +65,9 @@ impl Situations {
             }) if leaders.contains(&ballot) => {
                 self.record(Situation::LeaderLacksTrimmedSlots);
             }
+            Message::Local(LocalMessage::Elected { ballot }) if ballot < self.last_batch.1 => {
+                self.lower_leader = Some(ballot);
+            }
             Message::Proposer(ProposerMessage::Confirmed { ballot, granted, .. }) => {
                 if granted {
                     self.lease_holders.insert(envelope.from, ballot);
@@ -80,6 +87,9 @@ impl Situations {
             return;
         }
         self.last_batch = (slot, batch.by);
+        if self.lower_leader == Some(batch.by) {
+            self.record(Situation::LowerBallotTakesOver);
+        }
         if batch.by < last_leader
             && replica.next() == slot
             && replica.next_deadline().is_some_and(|due| replica.time() < due && due < batch.stamp)

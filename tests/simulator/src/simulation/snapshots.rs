@@ -5,19 +5,77 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_actors::log::ChunkResult;
 use paxos_core::{
-    Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot, SnapshotMessage,
+    Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot, SnapshotMessage, StateDigest,
+    Value,
 };
 
 use super::events::Event;
-use super::node::Running;
+use super::planted_bug::Comparison;
+use super::services::Services;
 use super::world::World;
 
+/// A snapshot that is not stored yet.
+#[derive(Debug)]
+pub(super) struct DueSnapshot {
+    /// The values since the previous snapshot.
+    pub(super) values: Vec<(Slot, Value)>,
+    /// The state after them, if it was encoded directly.
+    pub(super) state: Option<EncodedState>,
+}
+
+/// The state after every slot below `end`.
+#[derive(Debug)]
+pub(super) struct EncodedState {
+    pub(super) end: Slot,
+    pub(super) bytes: Bytes,
+    pub(super) digest: StateDigest,
+}
+
+impl EncodedState {
+    pub(super) fn of(replica: &Replica<Services>) -> Self {
+        EncodedState {
+            end: replica.next(),
+            bytes: replica.snapshot(),
+            digest: replica.state_digest(),
+        }
+    }
+}
+
 impl World<'_> {
-    /// Schedules a snapshot of a node. It takes up to four times as long as a sync.
-    pub(super) fn schedule_snapshot(&mut self, node: NodeId) {
+    /// Schedules a snapshot if one is due. It takes up to four times as long as a sync.
+    pub(super) fn snapshot_if_due(&mut self, node: NodeId) -> Result<(), String> {
+        let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
+        let Some(values) = running.snapshot_schedule.due() else { return Ok(()) };
+        let mut is_current = true;
+        if let Some(((first, _), (last, _))) = values.first().zip(values.last()) {
+            if self.bug.comparison() != Comparison::ByNodes {
+                let interval = self.plan.settings.snapshots.every_bytes;
+                self.timeline.check_snapshot(*first, *last, interval)?;
+            }
+            is_current = last.next() == running.replica.next();
+        }
+        let is_direct = is_current && self.plan.direct_snapshots;
+        self.counts.direct_snapshots += u64::from(is_direct);
+        let state = is_direct.then(|| EncodedState::of(&running.replica));
+        running.due_snapshot = Some(DueSnapshot { values, state });
+        let incarnation = running.incarnation();
         let delay = self.random_duration(self.plan.sync * 4);
-        let incarnation = self.running.get(&node).map_or(0, Running::incarnation);
         self.schedule(delay, Event::Snapshot(node, incarnation));
+        // A rebuilt snapshot must equal the live state.
+        if is_current && !is_direct { self.compare_live_state(node) } else { Ok(()) }
+    }
+
+    /// Requests a snapshot from one replica. Returns false if none runs.
+    pub(super) fn back_up(&mut self) -> Result<bool, String> {
+        let mut replicas: Vec<_> =
+            self.running.iter_mut().filter(|(_, it)| it.hosted.learns).collect();
+        if replicas.is_empty() {
+            return Ok(false);
+        }
+        let index = self.random.below(replicas.len() as u64) as usize;
+        let (&node, running) = replicas.swap_remove(index);
+        running.snapshot_schedule.request();
+        self.snapshot_if_due(node).map(|()| true)
     }
 
     /// Takes the scheduled snapshot.
@@ -28,24 +86,17 @@ impl World<'_> {
             return Ok(());
         }
         match running.take_snapshot(genesis, self.bug) {
-            Ok(Some((end, state))) => {
+            Ok(Some(EncodedState { end, bytes, .. })) => {
                 self.snapshots_taken += 1;
                 self.trace(node, || format!("saves a snapshot of every slot below {end}"));
-                self.replication.state(node, Slot(end.0 - 1), &state)?;
+                self.compare_state(node, end, &bytes)?;
                 self.report_snapshots(node, end);
-                if self.running.get_mut(&node).is_some_and(Running::is_snapshot_due) {
-                    self.schedule_snapshot(node);
-                }
             }
-            Ok(None) => {
-                if self.running.get(&node).is_some_and(|running| running.snapshot_values.is_some())
-                {
-                    self.retry_snapshot(node);
-                }
-            }
+            Ok(None) if running.due_snapshot.is_some() => self.retry_snapshot(node),
+            Ok(None) => {}
             Err(error) => self.stop_on_error(node, &error)?,
         }
-        Ok(())
+        self.snapshot_if_due(node)
     }
 
     /// Reports the stored snapshots to the snapshot sync role.
@@ -54,16 +105,6 @@ impl World<'_> {
         let Some(running) = self.running.get(&node) else { return };
         let snapshots = running.snapshots.stored().to_vec();
         self.send_local(node, LocalMessage::SnapshotsStored { snapshots });
-    }
-
-    /// Reports the next deadline of the replica to the proposer, if it changed.
-    pub(super) fn report_deadline(&mut self, node: NodeId) {
-        let Some(running) = self.running.get_mut(&node).filter(|_| self.plan.service_timers) else {
-            return;
-        };
-        if let Some(due) = running.replica.report_deadline() {
-            self.send_local(node, due);
-        }
     }
 
     pub(super) fn send_local(&mut self, node: NodeId, message: LocalMessage) {
@@ -141,11 +182,12 @@ impl World<'_> {
             return Err(format!("snapshots: {node} has no snapshot of every slot below {next}"));
         };
         running.restored = running.restored.split_off(&next);
-        self.replication.state(node, Slot(next.0 - 1), &replica.snapshot())?;
+        running.divergence.on_restored(replica.log_digest());
         running.recent_events.restored(next);
         running.replica = replica;
         self.restored += 1;
         running.snapshot_schedule.restored();
+        self.compare_live_state(node)?;
         self.report_deadline(node);
         self.answer_reads(node)?;
         Ok(())

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use paxos_core::{Applied, NodeId, Outcome, Slot, Value};
+use paxos_core::{Applied, NodeId, Outcome, Slot, Time, Value};
 
 use super::client::Client;
 use super::events::Event;
+use super::planted_bug::Comparison;
 use super::world::World;
 
 /// The states of the replicas are compared once per this number of slots.
@@ -19,6 +20,17 @@ pub(super) enum StateMachineTask {
     Apply(Slot, Value),
     /// Continue from the snapshot that covers every slot below this one.
     Restore(Slot),
+}
+
+/// The result of a slot on one replica.
+#[derive(Debug)]
+pub(super) struct AppliedSlot {
+    pub(super) slot: Slot,
+    pub(super) result: Applied,
+    pub(super) time: Time,
+    pub(super) date: Option<Duration>,
+    /// The indexes of the outcomes that are stored replies to an idempotency key.
+    pub(super) replayed: Vec<usize>,
 }
 
 impl World<'_> {
@@ -67,6 +79,65 @@ impl World<'_> {
         }
     }
 
+    /// Passes a slot that a node has applied to the checkers.
+    pub(super) fn check_applied(
+        &mut self,
+        node: NodeId,
+        value: &Value,
+        applied: &AppliedSlot,
+    ) -> Result<(), String> {
+        let AppliedSlot { slot, result: Applied { outcomes, events, .. }, replayed, .. } = applied;
+        if *slot == self.timeline.next() {
+            self.timeline.extend(value, self.agreement.memberships());
+            if self.clocks_are_accurate() {
+                self.timeline.check_pace(self.real_time())?;
+            }
+            if let Value::Commands(batch) = value
+                && self.plan.idempotency_keys
+            {
+                self.keys.applied(self.timeline.last().time, &batch.bytes, outcomes, replayed)?;
+            }
+        }
+        if self.bug.comparison() != Comparison::ByNodes {
+            self.watches.applied(*slot, events)?;
+            self.compare_time(node, applied)?;
+        }
+        self.check_lock_events(node, *slot, value, (outcomes, events))
+    }
+
+    pub(super) fn compare_live_state(&mut self, node: NodeId) -> Result<(), String> {
+        let Some(running) = self.running.get(&node) else { return Ok(()) };
+        let state = running.replica.snapshot();
+        self.compare_state(node, running.replica.next(), &state)
+    }
+
+    /// Compares the state after every slot below `end` with those of other nodes.
+    pub(super) fn compare_state(
+        &mut self,
+        node: NodeId,
+        end: Slot,
+        state: &[u8],
+    ) -> Result<(), String> {
+        match self.bug.comparison() {
+            Comparison::ByNodes => Ok(()),
+            _ => self.replication.state(node, Slot(end.0 - 1), state),
+        }
+    }
+
+    fn compare_time(&self, node: NodeId, applied: &AppliedSlot) -> Result<(), String> {
+        let AppliedSlot { slot, time, date, .. } = *applied;
+        let Some(expected) = self.timeline.after(slot) else {
+            return Err(format!("replication: {node} applies {slot} after a gap"));
+        };
+        if time != expected.time {
+            return Err(format!("time: {node} has {time} after {slot}, not {}", expected.time));
+        }
+        if date != expected.date {
+            return Err(format!("date: {node} has {date:?} after {slot}, not {:?}", expected.date));
+        }
+        Ok(())
+    }
+
     fn run_task(&mut self, node: NodeId, task: StateMachineTask) -> Result<(), String> {
         match task {
             StateMachineTask::Apply(slot, value) => self.apply(node, slot, &value),
@@ -76,27 +147,19 @@ impl World<'_> {
 
     fn apply(&mut self, node: NodeId, slot: Slot, value: &Value) -> Result<(), String> {
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
-        let Applied { origin, outcomes, events } = self
-            .bug
-            .apply(node, &mut running.replica, slot, value)
-            .map_err(|error| error.to_string())?;
-        running.snapshot_schedule.add(slot, value, running.replica.configurations());
-        self.watches.applied(slot, &events)?;
-        running.recent_events.add(slot, &events);
+        let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
         let framework = running.replica.framework_version();
-        let is_due = running.is_snapshot_due();
-        if is_due || slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
-            self.replication.state(node, slot, &running.replica.snapshot())?;
+        self.check_applied(node, value, &applied)?;
+        if slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
+            self.compare_live_state(node)?;
         }
         self.check_framework(slot, framework)?;
-        if is_due {
-            self.schedule_snapshot(node);
-        }
+        self.snapshot_if_due(node)?;
         let delay = self.bug.blocks_roles_for(slot);
         self.block_roles(node, delay);
         self.report_deadline(node);
         self.answer_reads(node)?;
-        self.check_lock_events(node, slot, value, (&outcomes, &events))?;
+        let Applied { origin, outcomes, .. } = applied.result;
         let (Some(origin), [outcome]) = (origin, outcomes.as_slice()) else { return Ok(()) };
         let (id, _) = Client::parse_ticket(origin.number);
         let client = self.clients.get(id);

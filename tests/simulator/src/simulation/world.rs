@@ -24,18 +24,21 @@ use super::network::CutLinks;
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};
-use super::report::Report;
+use super::quiet_hours::QuietHours;
+use super::report::{Counts, Report};
 use super::situations::{Situation, Situations};
 use super::state_machine::StateMachineTask;
 use crate::checkers::agreement::Agreement;
 use crate::checkers::followers::Followers;
 use crate::checkers::holders::Holders;
+use crate::checkers::keys::Keys;
 use crate::checkers::leadership::Leadership;
 use crate::checkers::leases::Leases;
 use crate::checkers::locks::Locks;
 use crate::checkers::memory;
 use crate::checkers::replication::Replication;
 use crate::checkers::snapshots::Snapshots;
+use crate::checkers::time::Timeline;
 use crate::checkers::watches::Watches;
 use crate::checkers::{durability, window};
 
@@ -136,6 +139,10 @@ pub(super) struct World<'a> {
     /// Checks the locks, and what their holders claim.
     pub(super) locks: Locks,
     pub(super) holders: Holders,
+    pub(super) timeline: Timeline,
+    pub(super) keys: Keys,
+    pub(super) quiet_hours: QuietHours,
+    pub(super) counts: Counts,
     pub(super) faults: FaultCounts,
     pub(super) leaders: BTreeSet<paxos_core::Ballot>,
     pub(super) situations: Situations,
@@ -201,6 +208,10 @@ impl<'a> World<'a> {
             lagged: 0,
             locks: Locks::default(),
             holders: Holders::new(plan.clocks_are_accurate()),
+            timeline: Timeline::default(),
+            keys: Keys::default(),
+            quiet_hours: QuietHours::default(),
+            counts: Counts::default(),
             faults: FaultCounts::default(),
             leaders: BTreeSet::new(),
             situations: Situations::default(),
@@ -274,6 +285,11 @@ impl<'a> World<'a> {
         self.random.duration_below(bound)
     }
 
+    /// Whether all clocks have run at the rate of real time.
+    pub(super) fn clocks_are_accurate(&self) -> bool {
+        self.plan.clocks_are_accurate() && !self.conditions.changed_clocks
+    }
+
     /// Draws whether a fault with this rate affects a message. If none has occurred by the end of
     /// the planned fault period, the next message is affected.
     fn chance(&mut self, per_mille: u64, occurred: u64) -> bool {
@@ -295,6 +311,8 @@ impl<'a> World<'a> {
         let node = match &event {
             Event::Deliver(envelope, _) => envelope.to,
             Event::DeliverExtended(envelope) => envelope.to,
+            Event::DeliverReport(report) => report.to,
+            Event::Oversee(node, _) | Event::Announce(node) => *node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
             _ => return Some(event),
         };
@@ -312,6 +330,13 @@ impl<'a> World<'a> {
             Event::Deliver(envelope, incarnation) => self.deliver(*envelope, incarnation),
             Event::DeliverExtended(envelope) => {
                 self.deliver_extended(*envelope);
+                Ok(())
+            }
+            Event::DeliverReport(report) => self.deliver_report(*report),
+            Event::Oversee(node, incarnation) => self.oversee(node, incarnation),
+            Event::Announce(node) => self.announce(node),
+            Event::CheckQuiet => {
+                self.check_quiet();
                 Ok(())
             }
             Event::UpgraderTick => self.tick_upgraders(),
@@ -335,15 +360,7 @@ impl<'a> World<'a> {
                 self.partitions.remove(&partition);
                 Ok(())
             }
-            Event::StartOperation(id) => {
-                self.trace(NodeId(0), || format!("client {id} starts an operation"));
-                self.use_lock(id)?;
-                let finishing = self.healed.is_some();
-                if self.clients[id].start_operation(self.now, &mut self.random, finishing) {
-                    self.send_request(id);
-                }
-                self.report_held_locks(id)
-            }
+            Event::StartOperation(id) => self.start_operation(id),
             Event::AttemptTimeout(id, attempt) => {
                 self.trace(NodeId(0), || format!("client {id}: attempt {attempt} timed out"));
                 if self.clients[id].attempts == attempt && self.clients[id].pending.is_some() {
@@ -357,10 +374,14 @@ impl<'a> World<'a> {
     }
 
     fn deliver(&mut self, envelope: Envelope, incarnation: u64) -> Result<(), String> {
-        let Some(running) = self.running.get(&envelope.to) else { return Ok(()) };
+        let Some(running) = self.running.get_mut(&envelope.to) else {
+            self.report_closed_port(&envelope);
+            return Ok(());
+        };
         if envelope.from == envelope.to && running.incarnation() != incarnation {
             return Ok(());
         }
+        running.service_timers.on_delivery(&envelope.message);
         envelope.hash(&mut self.hash);
         self.trace(envelope.to, || envelope.to_string());
         self.leadership.delivered(&envelope);
@@ -403,7 +424,8 @@ impl<'a> World<'a> {
                 timer.deadline = None;
                 self.trace(node, || format!("{kind:?} timer"));
                 self.block_roles(node, self.plan.handling);
-                self.input(node, kind, Input::Timeout)
+                self.input(node, kind, Input::Timeout)?;
+                if kind == RoleKind::Proposer { self.check_idle_leader(node) } else { Ok(()) }
             }
             _ => {
                 self.schedule_timer(node, kind);
@@ -471,13 +493,12 @@ impl<'a> World<'a> {
             Effect::WriteChunk { snapshot, offset, bytes } => {
                 self.write_chunk(node, &snapshot, offset, &bytes)
             }
-            Effect::Proposed { .. } => Ok(()),
+            Effect::Proposed { ticket, .. } => {
+                self.on_dequeued(node, ticket);
+                Ok(())
+            }
             Effect::Refuse { ticket, .. } => {
-                let (id, attempt) = Client::parse_ticket(ticket);
-                let client = self.clients.get(id);
-                if client.is_some_and(|it| it.attempts == attempt && it.node == node) {
-                    self.schedule(Duration::from_millis(20), Event::AttemptTimeout(id, attempt));
-                }
+                self.on_refusal(node, ticket);
                 Ok(())
             }
             Effect::ReadReady { ticket, next, level } => self.read_ready(node, ticket, next, level),
@@ -488,7 +509,7 @@ impl<'a> World<'a> {
                 });
                 self.leaders.extend(change.leader);
                 self.report_leader_to_upgrader(node, &change);
-                Ok(())
+                self.report_leader_to_announcer(node, change.leader)
             }
             Effect::MembershipChanged(membership_status) => {
                 self.on_membership_status(node, membership_status)
@@ -505,12 +526,14 @@ impl<'a> World<'a> {
         window::check(&envelope, next, self.plan.membership.alpha)?;
         self.leadership.sent(self.now, &envelope)?;
         self.record_lease_request(&envelope);
+        self.timeline.sent(self.real_time(), &envelope);
         self.situations.on_send(&envelope, &self.leaders);
         if let Message::Local(LocalMessage::Propose { proposal, .. }) = &envelope.message {
-            // The leader proposes a higher version of the service or the framework.
+            // The leader proposes an announcement, or a higher version of service or framework.
             self.replication.submitted(proposal);
         }
         if envelope.from == envelope.to {
+            self.check_stamp(&envelope)?;
             let delay = self.random_duration(Duration::from_micros(50));
             self.post(delay, envelope);
             return Ok(());
@@ -518,6 +541,7 @@ impl<'a> World<'a> {
         let link = (envelope.from, envelope.to);
         if self.partitions.values().any(|links| links.contains(&link)) {
             self.faults.cut += 1;
+            self.report_closed_port(&envelope);
             return Ok(());
         }
         let loss = self.plan.loss_to.get(&envelope.to).copied().unwrap_or(self.plan.loss);
@@ -546,7 +570,11 @@ impl<'a> World<'a> {
 
     /// Schedules a message. A local message is dropped if its node restarts before it arrives.
     pub(super) fn post(&mut self, delay: Duration, envelope: Envelope) {
-        let incarnation = self.running.get(&envelope.from).map_or(0, Running::incarnation);
+        let mut incarnation = 0;
+        if let Some(running) = self.running.get_mut(&envelope.from) {
+            running.service_timers.on_post(&envelope.message);
+            incarnation = running.incarnation();
+        }
         self.schedule(delay, Event::Deliver(Box::new(envelope), incarnation));
     }
 

@@ -1,0 +1,115 @@
+//! Replicas that differ. The checkers do not compare them here, so the nodes must raise the alarm.
+
+use paxos_core::{
+    Applied, Batch, NodeId, Replica, Slot, SnapshotSchedule, Time, Undecodable, Value,
+};
+
+use super::Detection::Seeds;
+use super::plans::{latest_framework, with_frequent};
+use super::{Canary, Property};
+use crate::simulation::services::Deviation;
+use crate::simulation::{Comparison, FaultKind, Plan, PlantedBug, Services};
+
+pub(super) const CANARIES: &[Canary] = &[
+    Canary {
+        id: "chosen-values-differ",
+        property: Property::Safety,
+        rule: "all replicas apply the same values, or a node raises an alarm",
+        source: "PROC9",
+        detected_by: Seeds(frequent_backups),
+        bug: || Box::new(AppliesOtherValues),
+    },
+    Canary {
+        id: "replies-differ",
+        property: Property::Safety,
+        rule: "all replicas compute the same replies, or a node raises an alarm",
+        source: "D17",
+        detected_by: Seeds(frequent_backups),
+        bug: || Box::new(Deviates(Deviation::Replies)),
+    },
+    Canary {
+        id: "states-differ-after-backups",
+        property: Property::Safety,
+        rule: "all replicas reach the same states, or a node raises an alarm",
+        source: "D17",
+        detected_by: Seeds(frequent_backups),
+        bug: || Box::new(Deviates(Deviation::State)),
+    },
+    Canary {
+        id: "backups-shift-regular-snapshots",
+        property: Property::Safety,
+        rule: "the log determines the slots at which replicas compare their states",
+        source: "the rule of `SnapshotSchedule::align`",
+        detected_by: Seeds(frequent_backups),
+        bug: || Box::new(Unaligned),
+    },
+];
+
+/// Three voters whose backups have shifted their snapshots before they begin to differ.
+fn frequent_backups(plan: Plan) -> Plan {
+    let mut plan = with_frequent(latest_framework(plan), FaultKind::Backup).of_voters(3);
+    plan.faults.retain(|kind, _| *kind == FaultKind::Backup);
+    plan.settings.snapshots.every_bytes = 2048;
+    // A node that fetches a snapshot takes over the state of its peer.
+    plan.settings.snapshots.keep = 3;
+    let think_time = plan.fault_period / 40;
+    Plan { clients: 6, operations: 100, think_time, idempotency_keys: false, ..plan }
+}
+
+fn differs(node: NodeId, slot: Slot) -> bool {
+    node == NodeId(2) && slot >= Slot(300)
+}
+
+/// One node has batches with other stamps, which change no reply.
+struct AppliesOtherValues;
+
+impl PlantedBug for AppliesOtherValues {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByNodes
+    }
+
+    fn apply(
+        &mut self,
+        node: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        match value {
+            Value::Commands(batch) if differs(node, slot) => {
+                let stamp = Time(batch.stamp.0 + 1);
+                replica.apply(slot, &Value::Commands(Batch { stamp, ..batch.clone() }))
+            }
+            _ => replica.apply(slot, value),
+        }
+    }
+}
+
+/// The service on one node reads something that is not replicated.
+struct Deviates(Deviation);
+
+impl PlantedBug for Deviates {
+    fn comparison(&self) -> Comparison {
+        Comparison::ByNodes
+    }
+
+    fn apply(
+        &mut self,
+        node: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        if differs(node, slot) {
+            replica.machine().deviate(self.0);
+        }
+        replica.apply(slot, value)
+    }
+}
+
+/// Each node counts the bytes since its own last snapshot.
+struct Unaligned;
+
+impl PlantedBug for Unaligned {
+    fn align(&mut self, _: &mut SnapshotSchedule, _: Option<u64>) {}
+}

@@ -1,0 +1,160 @@
+//! Bugs in replicated time and in the date.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxos_core::{
+    AcceptorMessage, Applied, Ballot, Batch, Effect, LocalMessage, Message, NodeId, Replica, Slot,
+    Time, Undecodable, Value,
+};
+
+use super::Detection::Seeds;
+use super::plans::{frequent_faults, latest_framework};
+use super::role_bugs::effects;
+use super::{Canary, Property};
+use crate::simulation::{Comparison, FaultKind, FaultRate, Plan, PlantedBug, Services, Settings};
+
+pub(super) const CANARIES: &[Canary] = &[
+    Canary {
+        id: "no-ticks",
+        property: Property::Progress,
+        rule: "while the service has a timer, the leader stamps the log every second",
+        source: "the rule of `Replica::report_deadline_or_tick`",
+        detected_by: Seeds(timers_and_wrong_dates),
+        bug: || Box::new(NoTicks),
+    },
+    Canary {
+        id: "leaders-stamp-behind",
+        property: Property::Progress,
+        rule: "replicated time runs as fast as the clock of an idle leader",
+        source: "the rule of `LeaderState::stamp`",
+        detected_by: Seeds(timers_and_wrong_dates),
+        bug: leaders_stamp_behind,
+    },
+    Canary {
+        id: "late-batch-advances-time",
+        property: Property::Safety,
+        rule: "a batch that follows one of a higher ballot does not advance replicated time",
+        source: "the invariant of `StampOffsets`",
+        detected_by: Seeds(frequent_quiet_hours),
+        bug: || FollowsLateBatches::boxed(Comparison::ByBoth),
+    },
+    Canary {
+        id: "late-batch-expires-a-young-key",
+        property: Property::Safety,
+        rule: "a command with an idempotency key runs once within an hour",
+        source: "the invariant of `StampOffsets`",
+        detected_by: Seeds(frequent_quiet_hours),
+        bug: || FollowsLateBatches::boxed(Comparison::ByNodes),
+    },
+    Canary {
+        id: "leader-announces-its-own-date",
+        property: Property::Safety,
+        rule: "a minority of wrong clocks has no effect on the date",
+        source: "the rule of `Announcer`",
+        detected_by: Seeds(timers_and_wrong_dates),
+        bug: || Box::new(OwnDate),
+    },
+];
+
+/// Three voters with few commands. All clocks run at the right rate, and one shows a wrong date.
+fn timers_and_wrong_dates(plan: Plan) -> Plan {
+    let mut plan = frequent_faults(latest_framework(plan)).of_voters(3);
+    plan.faults.retain(|kind, _| !matches!(kind, FaultKind::ClockJump | FaultKind::Freeze));
+    Plan {
+        clients: 2,
+        operations: 10,
+        think_time: Duration::from_secs(5),
+        service_timers: true,
+        drift: false,
+        wrong_dates: [NodeId(1)].into(),
+        ..plan
+    }
+}
+
+/// Many clients with keys. After quiet hours, an isolated leader lasts long enough to propose their
+/// repeats too, in more slots than its successor fills.
+fn frequent_quiet_hours(plan: Plan) -> Plan {
+    let plan = latest_framework(plan).only_reordering().of_voters(3).with_window(64);
+    let mut settings = Settings::default();
+    settings.proposer.quorum_timeout = Duration::from_secs(3);
+    settings.election.heartbeat_interval = Duration::from_millis(150);
+    settings.election.suspect_after = Duration::from_millis(750);
+    let rate = FaultRate { interval: Duration::from_secs(1), duration: Duration::ZERO };
+    Plan {
+        clients: 16,
+        operations: 30,
+        think_time: Duration::from_secs(2),
+        reordering: 0,
+        faults: [(FaultKind::QuietHours, rate)].into(),
+        fault_period: Duration::from_secs(30),
+        idempotency_keys: true,
+        service_timers: false,
+        settings,
+        ..plan.with_lease(Duration::ZERO, 0)
+    }
+}
+
+struct NoTicks;
+
+impl PlantedBug for NoTicks {
+    fn report_deadline_or_tick(&mut self, replica: &mut Replica<Services>) -> Option<LocalMessage> {
+        replica.report_deadline()
+    }
+}
+
+fn leaders_stamp_behind() -> Box<dyn PlantedBug> {
+    effects(|_, mut effect| {
+        if let Effect::Send(envelope) = &mut effect
+            && let Message::Acceptor(AcceptorMessage::Accept { ballot, value, .. }) =
+                &mut envelope.message
+            && let Value::Commands(batch) = value
+            && batch.by == *ballot
+        {
+            batch.stamp = Time(batch.stamp.0 / 2);
+        }
+        vec![effect]
+    })
+}
+
+/// All replicas treat a late batch as one of the newest leader.
+struct FollowsLateBatches {
+    /// The highest ballot that has stamped a batch up to each slot.
+    newest: BTreeMap<Slot, Ballot>,
+    /// Without the checkers that compare replicas, only the consequences are visible.
+    comparison: Comparison,
+}
+
+impl FollowsLateBatches {
+    fn boxed(comparison: Comparison) -> Box<dyn PlantedBug> {
+        Box::new(FollowsLateBatches { newest: BTreeMap::new(), comparison })
+    }
+}
+
+impl PlantedBug for FollowsLateBatches {
+    fn comparison(&self) -> Comparison {
+        self.comparison
+    }
+
+    fn apply(
+        &mut self,
+        _: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        let Value::Commands(batch) = value else { return replica.apply(slot, value) };
+        let before = self.newest.range(..slot).next_back();
+        let by = before.map_or(batch.by, |(_, newest)| batch.by.max(*newest));
+        self.newest.insert(slot, by);
+        replica.apply(slot, &Value::Commands(Batch { by, ..batch.clone() }))
+    }
+}
+
+struct OwnDate;
+
+impl PlantedBug for OwnDate {
+    fn uses_dates_of_peers(&self) -> bool {
+        false
+    }
+}

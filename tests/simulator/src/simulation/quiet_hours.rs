@@ -1,0 +1,127 @@
+//! Hours without a command. The clients pause until the cluster is idle, and all clocks then jump
+//! together. Only the clock of the leader carries these hours into the log.
+
+use std::time::Duration;
+
+use paxos_core::{NodeId, StateMachine, Time};
+
+use super::client::Client;
+use super::events::Event;
+use super::network::{Shape, cut_links};
+use super::node::Running;
+use super::plan::FaultKind;
+use super::services::Service;
+use super::world::World;
+
+/// A jump lasts between one and two of these, so it outlasts every idempotency key.
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// No jump begins beyond this sum, because the sessions of the clients end after 24 hours.
+const SKIPPED_MAX: Duration = Duration::from_secs(20 * 3600);
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After the jump, all clients continue within this time.
+const WAKE_WITHIN: Duration = Duration::from_millis(100);
+
+/// The quiet hours of a run.
+#[derive(Debug, Default)]
+pub(super) struct QuietHours {
+    /// The sum of all jumps.
+    pub(super) skipped: Duration,
+    /// While the clients pause: when they continue even if the cluster has not become idle.
+    until: Option<Time>,
+    paused_clients: Vec<usize>,
+}
+
+impl QuietHours {
+    /// Whether a client must pause before its next operation. If so, it is woken later.
+    pub(super) fn pauses(&mut self, client: usize) -> bool {
+        self.paused_clients.extend(self.until.map(|_| client));
+        self.until.is_some()
+    }
+}
+
+impl World<'_> {
+    /// Simulated time plus the quiet hours.
+    pub(super) fn real_time(&self) -> Time {
+        self.now.after(self.quiet_hours.skipped)
+    }
+
+    /// Lets the clients pause. Returns false if that is not possible now.
+    pub(super) fn begin_quiet_hours(&mut self) -> bool {
+        // Under framework version 1, a late batch does expire young keys.
+        let has_switched = self.timeline.last().date.is_some();
+        let QuietHours { skipped, until, .. } = self.quiet_hours;
+        if !has_switched || until.is_some() || skipped > SKIPPED_MAX {
+            return false;
+        }
+        // Long enough for the timers of the service.
+        let seconds = if self.plan.service == Service::Lock { 12 } else { 4 };
+        self.quiet_hours.until = Some(self.now.after(Duration::from_secs(seconds)));
+        self.schedule(CHECK_INTERVAL, Event::CheckQuiet);
+        true
+    }
+
+    pub(super) fn check_quiet(&mut self) {
+        let waits = self.healed.is_none() && self.quiet_hours.until > Some(self.now);
+        if waits {
+            match self.only_leader().filter(|_| self.is_quiet()) {
+                Some(leader) => self.skip_hours(leader),
+                None => return self.schedule(CHECK_INTERVAL, Event::CheckQuiet),
+            }
+        }
+        self.quiet_hours.until = None;
+        for client in std::mem::take(&mut self.quiet_hours.paused_clients) {
+            let delay = self.random_duration(WAKE_WITHIN);
+            self.schedule(delay, Event::StartOperation(client));
+        }
+    }
+
+    /// No deposed leader and no campaign would last for hours.
+    fn only_leader(&self) -> Option<NodeId> {
+        let mut active = self.running.values().filter(|running| running.ballot().is_some());
+        let ballot = active.next()?.leads_under()?;
+        active.next().is_none().then_some(ballot.node)
+    }
+
+    /// Whether no timer is set and no lock is claimed, and no copy of a command is on its way into
+    /// the log. After the hour of its key, such a copy would rightly run again.
+    fn is_quiet(&self) -> bool {
+        let is_done = |client: &Client| {
+            client.pending.is_none()
+                && client.lock_client.claims.iter().all(|claim| claim.until <= self.now)
+        };
+        let is_idle = |running: &Running| {
+            let has_timer = self.plan.service_timers
+                && running.ballot().is_some()
+                && running.replica.machine().next_deadline().is_some();
+            !has_timer && running.unproposed_keys.is_empty()
+        };
+        self.clients.iter().all(is_done)
+            && self.running.values().all(is_idle)
+            && !self.timeline.has_open_batches()
+    }
+
+    fn skip_hours(&mut self, leader: NodeId) {
+        let hours = HOUR + self.random_duration(HOUR);
+        self.trace(leader, || format!("-- all clocks advance by {hours:?}"));
+        self.quiet_hours.skipped += hours;
+        *self.faults.counts.entry(FaultKind::QuietHours).or_default() += 1;
+        let mut nodes: Vec<_> = self.hosts.keys().copied().collect();
+        for node in &nodes {
+            self.advance_clock(*node, hours);
+        }
+        for client in &mut self.clients {
+            client.wants_key = self.plan.idempotency_keys;
+        }
+        // The successor of an isolated leader knows nothing of these hours.
+        if self.random.below(2) == 0 {
+            nodes.sort_by_key(|node| *node != leader);
+            let key = self.random.draw();
+            self.partitions.insert(key, cut_links(Shape::Isolated, &nodes));
+            let delay = self.random_duration(self.plan.settings.election.suspect_after * 3);
+            self.schedule(delay, Event::EndPartition(key));
+        }
+    }
+}
