@@ -95,7 +95,7 @@ fn first_segment(
         if let Some(first) = first {
             return Ok(first);
         }
-        if !is_zero(&bytes) {
+        if !is_zero(bytes) {
             written = *number;
         }
     }
