@@ -91,12 +91,12 @@ fn a_snapshot_that_decodes_only_in_part_fails_verify_and_restore() {
     let folder = cluster.path("node-1/data/snapshots");
     let mut snapshots = Snapshots::open(Box::new(Directory::new(&folder)), id, 1).unwrap();
     snapshots.save(Slot(1), &state).unwrap();
-    cluster.run("snapshot verify --node 1").assert_error(74, &["decodes as"]);
+    cluster.run("snapshot verify --node 1").assert_error(74, &["9 bytes are left over"]);
 
     let snapshot = folder.join("snapshot-00000000000000000001.snap");
     let bytes = fs::copy(snapshot, cluster.path("state.snap")).unwrap();
     let manifest = format!(r#"{{"version":1,"cluster":"{id}","slot":0,"bytes":{bytes}}}"#);
     fs::write(cluster.path("backup.json"), manifest).unwrap();
-    cluster.run("restore . --nodes ADDRESS --dir new").assert_error(74, &["decodes as"]);
+    cluster.run("restore . --nodes ADDRESS --dir new").assert_error(74, &["9 bytes are left over"]);
     assert!(!cluster.path("new").exists());
 }
