@@ -260,7 +260,7 @@ impl InitError {
 /// # Errors
 /// See [`InitError`].
 pub fn init<S: StateMachine>(options: &InitOptions) -> Result<ClusterFile, InitError> {
-    begin(options, (S::NAME, S::VERSION), |_, _| Ok(()))
+    create(options, plan(options, S::NAME, S::VERSION)?, |_, _| Ok(()))
 }
 
 /// Creates a cluster that starts with the state of another cluster's snapshot. `state` is the
@@ -287,13 +287,14 @@ pub fn init_from<S: StateMachine>(
     if let Some(conflict) = replica.type_conflict() {
         return Err(RestoreError(conflict).into());
     }
-    let genesis = Configurations::genesis(options.membership()?.with_service(S::NAME, version));
+    let plan = plan(options, S::NAME, version)?;
+    let genesis = Configurations::genesis(plan.genesis.clone());
     replica.begin_cluster(genesis, first_number(Clock::Machine.date(), replica.next())?);
     replica.verify_encoding()?;
     let next = replica.next();
     let state = replica.into_snapshot();
     Replica::<S>::restore_verified(&state)?;
-    begin(options, (S::NAME, version), |identity, data| {
+    create(options, plan, |identity, data| {
         let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
         Snapshots::open(disk, identity.cluster, 1)?.save(next, &state)?;
         // A node that loses the snapshot must not consider the first slots of the cluster empty.
@@ -314,12 +315,14 @@ fn first_number(date: Duration, next: Slot) -> Result<u64, InitError> {
     is_plausible.then_some(micros).ok_or(InitError::Clock)
 }
 
-fn begin(
-    options: &InitOptions,
-    (service, version): (&str, u32),
-    fill: impl Fn(&DataIdentity, &Path) -> Result<(), InitError>,
-) -> Result<ClusterFile, InitError> {
-    let folder = &options.folder;
+/// A cluster with valid options, of which no file exists yet.
+struct Plan {
+    file: ClusterFile,
+    text: String,
+    genesis: Membership,
+}
+
+fn plan(options: &InitOptions, service: &str, version: u32) -> Result<Plan, InitError> {
     let cluster = ClusterId(u128::from_le_bytes(random()?));
     let members = options.members();
     let nodes = members.iter().map(|(node, member)| (*node, member.address.clone())).collect();
@@ -329,6 +332,16 @@ fn begin(
         .to_toml();
     let file = ClusterFile::parse(&text, CLUSTER_FILE)?;
     let genesis = options.membership()?.with_service(service, version);
+    Ok(Plan { file, text, genesis })
+}
+
+fn create(
+    options: &InitOptions,
+    Plan { file, text, genesis }: Plan,
+    fill: impl Fn(&DataIdentity, &Path) -> Result<(), InitError>,
+) -> Result<ClusterFile, InitError> {
+    let folder = &options.folder;
+    let cluster = file.cluster;
     let path = folder.join(CLUSTER_FILE);
     if path.exists() {
         return Err(InitError::Exists { path });
@@ -341,7 +354,7 @@ fn begin(
     };
     issue(IdentityRole::Client("client".to_owned()), &folder.join("client"))?;
     issue(IdentityRole::Admin("admin".to_owned()), &folder.join("admin"))?;
-    for (node, member) in members {
+    for (node, member) in options.members() {
         let home = node_folder(folder, node);
         let genesis = genesis.clone();
         let identity = DataIdentity { cluster, node, genesis, role: member.role };
