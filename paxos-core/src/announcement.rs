@@ -38,8 +38,8 @@ impl ServiceTypes {
     }
 
     /// The same for commands alone.
-    pub(crate) fn conflict_of_commands(&self, new: &Self) -> Option<String> {
-        self.conflict_in_first(1, new, FieldCounts::MayChange)
+    pub(crate) fn conflict_of_commands(&self, new: &Self, counts: FieldCounts) -> Option<String> {
+        self.conflict_in_first(1, new, counts)
     }
 
     /// Whether a compact client with these types can use a program with the types `new`.

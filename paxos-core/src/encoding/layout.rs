@@ -75,10 +75,14 @@ impl Shape {
     }
 
     fn change(&self, new: &Shape, counts: FieldCounts) -> Option<String> {
-        use ShapeKind::{Enum, Fields, Signed, Unsigned};
+        use ShapeKind::{Enum, F32, F64, Fields, I8, Signed, U8, Unsigned};
+        let is_number = |kind| matches!(kind, Unsigned | Signed | U8 | I8 | F32 | F64);
         match (self.kind, new.kind) {
             (Unsigned, Signed) => Some("an unsigned number has become signed".to_owned()),
             (Signed, Unsigned) => Some("a signed number has become unsigned".to_owned()),
+            (old, new) if old != new && is_number(old) && is_number(new) => {
+                Some("a number has changed to or from a byte or a float".to_owned())
+            }
             (Enum, Enum) => self.moved(new, "variant"),
             (Fields, Fields) => self
                 .moved(new, "field")

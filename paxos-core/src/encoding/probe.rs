@@ -35,6 +35,10 @@ pub(super) enum ShapeKind {
     /// A struct or a tuple.
     Fields,
     Enum,
+    U8,
+    I8,
+    F32,
+    F64,
 }
 
 /// The type at the end of a path.
@@ -171,7 +175,10 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     leaves! {
         Unsigned, visit_u8(1): deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128;
         Signed, visit_u8(1): deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128;
-        Other, visit_u8(1): deserialize_u8 deserialize_i8 deserialize_f32 deserialize_f64;
+        U8, visit_u8(1): deserialize_u8;
+        I8, visit_u8(1): deserialize_i8;
+        F32, visit_u8(1): deserialize_f32;
+        F64, visit_u8(1): deserialize_f64;
         Other, visit_bool(false): deserialize_bool;
         Other, visit_str("1"): deserialize_char deserialize_str deserialize_string;
         Other, visit_bytes(&[1; 16]): deserialize_bytes deserialize_byte_buf;

@@ -160,6 +160,7 @@ fn layouts_conflict_only_if_old_bytes_would_be_misread() {
         enum Swapped { Withdraw { from: u8, to: u8 }, Deposit(u64) }
         enum Inner { Deposit(u64), Withdraw { to: u8, from: u8 } }
         enum Signed { Deposit(i64) }
+        enum Wider { Deposit(u64), Withdraw { from: u32, to: u8 } }
         enum Longer { Deposit(u64), Withdraw { from: u8, to: u8, fee: u8 } }
         struct Around<T> { tree: Tree, all: HashMap<IpAddr, (NonZeroU64, Tree, Id, Vec<T>)> }
     }
@@ -171,6 +172,7 @@ fn layouts_conflict_only_if_old_bytes_would_be_misread() {
     assert!(conflict::<Swapped>().contains("variant `Deposit` has moved from position 1 to 2"));
     assert!(conflict::<Inner>().starts_with("in `Inner::Withdraw`, the field `from` has moved"));
     assert_eq!(conflict::<Signed>(), "in `Signed::Deposit`, an unsigned number has become signed");
+    assert!(conflict::<Wider>().starts_with("in `Wider::Withdraw::from`, a number has changed"));
     assert_eq!(conflict::<Longer>(), "in `Longer::Withdraw`, the field `fee` is new");
 }
 

@@ -136,6 +136,28 @@ fn a_higher_version_alone_does_not_hide_swapped_fields() {
     );
 }
 
+#[actix_rt::test]
+async fn a_logged_command_that_has_gained_a_field_is_named() {
+    #[derive(Serialize, Deserialize)]
+    enum WithFee {
+        Deposit(i64),
+        Withdraw(i64),
+        Transfer { amount: i64, fee: i64 },
+    }
+    #[derive(Serialize, Deserialize)]
+    enum WithoutFee {
+        Deposit(i64),
+        Withdraw(i64),
+        Transfer { amount: i64 },
+    }
+    account!(Before, Compact, WithoutFee, { credit, debit });
+    account!(After, Compact, WithFee, { credit, debit });
+    let mut cluster = Cluster::started::<Before>(1).await;
+    cluster.run::<Before>(1, WithoutFee::Transfer { amount: 1 }).await;
+    cluster.stop(1).await;
+    assert_says(cluster.start::<After>(1).await.unwrap_err(), &["Transfer", "`fee` is new"]);
+}
+
 #[test]
 fn renames_and_a_variant_at_the_end_keep_working() {
     let mut account = Driver::<Original>::new();

@@ -82,7 +82,12 @@ impl<S: StateMachine> Replica<S> {
     /// not known.
     pub fn explain(&self, command: &[u8]) -> Option<String> {
         match Encoding::of(command) {
-            Encoding::Compact => self.compact.misreads.clone(),
+            _ if self.decode_command(command).is_some() => None,
+            Encoding::Compact => self
+                .extension
+                .types
+                .as_ref()?
+                .conflict_of_commands(&Self::types(), FieldCounts::Fixed),
             _ if S::ENCODING.is_compact() => Some(LACKS_ENCODING.to_owned()),
             _ => match decode_request::<S, S::Command>(command) {
                 Err(Rejection::Unreadable(why)) => Some(why),
@@ -135,7 +140,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn compare_types(&mut self) {
         if let Some(announced) = &self.extension.types {
             let own = Self::types();
-            self.compact.misreads = announced.conflict_of_commands(&own);
+            self.compact.misreads = announced.conflict_of_commands(&own, FieldCounts::MayChange);
             self.compact.refuses_clients =
                 self.compact.misreads.is_some() || !announced.can_call(&own);
         }
