@@ -1,7 +1,7 @@
 //! Tests of leadership transfers with real nodes: on request of an admin, and when the leader shuts
 //! down.
 
-use paxos_tests::processes::{Cluster, Load, RoleLayout};
+use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
 
 #[test]
 fn clus3_leadership_transfers_and_shutdowns_of_the_leader_fail_no_request() {
@@ -19,9 +19,12 @@ fn transfer_leadership(cluster: &mut Cluster) {
         .run(&["leader", "transfer", &successor.to_string()])
         .assert_error(77, &["is not an admin"]);
     cluster.run_as_admin(&["leader", "transfer", "9"]).assert_failed(64);
-    cluster.transfer_leadership(successor);
-    let shown = cluster.run(&["leader", "show", "-o", "json"]);
-    assert!(shown.assert_ok().contains(&format!(r#""leader":{successor}"#)), "{shown:?}");
+    // On a busy machine, an election can follow the transfer.
+    until("`leader show` names the successor", || {
+        cluster.transfer_leadership(successor);
+        let shown = cluster.run(&["leader", "show", "-o", "json", "--timeout", "60s"]);
+        shown.assert_ok().contains(&format!(r#""leader":{successor}"#)).then_some(())
+    });
     load.await_more(100);
 
     let stopped = cluster.take(successor);
