@@ -198,7 +198,7 @@ macro_rules! leaves {
     )*};
 }
 
-/// Methods for values whose parts are one level deeper.
+/// Methods for values that add a level of nesting.
 macro_rules! levels {
     ($($method:ident($access:ident))*) => {$(
         fn $method<A: $access<'de>>(self, parts: A) -> Result<V::Value, A::Error> {

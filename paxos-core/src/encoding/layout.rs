@@ -44,7 +44,7 @@ impl TypeLayout {
     }
 
     /// The first change by which `new` would misread bytes of this layout. Renames and further
-    /// variants at the end are none. `place` names the type if it has no name.
+    /// variants at the end are safe. `place` names the type if it has no name.
     pub(crate) fn conflict(&self, new: &Self, place: &str, counts: FieldCounts) -> Option<String> {
         let mut compared = BTreeSet::new();
         let mut pending = vec![(0, 0, place.to_owned())];

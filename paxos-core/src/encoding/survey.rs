@@ -70,7 +70,7 @@ impl ContentHash {
         }
     }
 
-    /// Adds a part whose position does not matter.
+    /// Adds a part, regardless of its position.
     #[inline]
     pub(crate) fn plus(self, other: Self) -> Self {
         ContentHash {
@@ -409,7 +409,7 @@ impl<const HASHES: bool> Fields<'_, HASHES> {
     }
 }
 
-/// A trait whose methods receive the fields of a value.
+/// Implements a trait that receives the fields of a value.
 macro_rules! fields {
     ($fields:ident, $method:ident $(, $name:ty)?) => {
         impl<const HASHES: bool> ser::$fields for Fields<'_, HASHES> {

@@ -14,7 +14,7 @@ impl Scenario {
         self.replica.machine().query_at(now, query)
     }
 
-    /// Whether a periodic command starts on a host whose clock shows `at`.
+    /// Whether a periodic command starts if the clock of its host shows `at`.
     fn starts_at(&mut self, at: Duration) -> bool {
         let session = self.open();
         let period = Period { length: PERIOD, repeats_killed: false };
@@ -29,7 +29,7 @@ impl Scenario {
         matches!(reply, Ok(Done::State(LockState::Held(_))))
     }
 
-    /// Applies a batch of the previous leader, whose stamps are a period ahead.
+    /// Applies a batch of the previous leader. Its stamps are a period ahead.
     fn apply_late_batch(&mut self) {
         self.change_leader();
         self.advance(1);

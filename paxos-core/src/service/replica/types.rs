@@ -18,7 +18,7 @@ pub struct AcceptedEncodings {
     self_describing_from: u32,
 }
 
-/// How this program stands to the compact data of its cluster. It is no replicated state.
+/// Whether this program can read the compact data of its cluster. This is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct CompactData {
     /// This replica has read a compact command or snapshot.

@@ -215,7 +215,7 @@ fn answer_other_call(
     true
 }
 
-/// The id of a request that is well formed, but whose call cannot be decoded.
+/// The id of a well-formed request with a call that cannot be decoded.
 fn id_of_unknown_call(codec: Codec, frame: &[u8]) -> Option<u64> {
     #[derive(Deserialize)]
     struct Head {

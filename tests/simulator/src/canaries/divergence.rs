@@ -45,7 +45,7 @@ pub(super) const CANARIES: &[Canary] = &[
     },
 ];
 
-/// Three voters whose backups have shifted their snapshots before they begin to differ.
+/// Three voters that begin to differ after backups have shifted their snapshots.
 fn frequent_backups(plan: Plan) -> Plan {
     let mut plan = with_frequent(latest_framework(plan), FaultKind::Backup).of_voters(3);
     plan.faults.retain(|kind, _| *kind == FaultKind::Backup);

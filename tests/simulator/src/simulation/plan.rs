@@ -57,7 +57,7 @@ pub struct Plan {
     pub direct_snapshots: bool,
     /// Whether hosts report the closed port of a stopped node, and firewalls that of a cut link.
     pub closed_ports: bool,
-    /// The nodes whose clocks show a wrong date.
+    /// The nodes with a wrong date.
     pub wrong_dates: BTreeSet<NodeId>,
     /// Whether any replica that can reach the leader may answer a read that the leader has
     /// confirmed.
