@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::ids::Manifest;
 use crate::ids::{Ballot, NodeId, Slot, Time};
 use crate::local::{LocalMessage, ReadLevel};
+use crate::measurements::Measurements;
 use crate::membership::Configurations;
 use crate::record::Record;
 use crate::routing::{Envelope, Message};
@@ -39,6 +40,50 @@ pub trait Role {
 
     /// Adds the state of this role to a status.
     fn describe(&self, status: &mut Status);
+
+    /// Like [`Role::handle`], for an input that every role of the node receives. Without these
+    /// inputs, a role keeps the timers of its options and the initial lease. A role that wraps
+    /// another one should pass them on. Default: ignores the input.
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
+        let _ = (now, input, out);
+    }
+
+    /// Takes the next extended effect. The driver calls this after each input until it returns
+    /// `None`. Default: there are none.
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        None
+    }
+}
+
+/// The inputs that were added after [`Input`] was frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ExtendedInput {
+    /// The newest measurements of the links.
+    Measured(Measurements),
+    /// The length of leases according to the replica: [`crate::Replica::lease`].
+    Lease(Duration),
+    /// The last [`ExtendedEffect::StoreLease`] is durable.
+    LeaseStored,
+    /// The priority of this node, or [`crate::ExtendedMessage::Priority`] of a peer.
+    Priority {
+        /// The node.
+        node: NodeId,
+        /// Nodes with a higher number are preferred as leaders.
+        priority: u8,
+        /// Whether the node has working links to a quorum.
+        reaches_quorum: bool,
+    },
+}
+
+/// The effects that were added after [`Effect`] was frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ExtendedEffect {
+    /// Replace the stored length of leases in one step, sync it, and answer with
+    /// [`ExtendedInput::LeaseStored`]. At each start, pass the stored length to
+    /// [`Acceptor::with_stored_lease`](crate::Acceptor::with_stored_lease).
+    StoreLease(Duration),
 }
 
 /// An input of a role.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::announcement::Announcement;
 use crate::divergence::Digests;
+use crate::lease_setting::LeaseChange;
 use crate::migrated::MigratedBatch;
 use crate::version::{FrameworkVersion, VersionEnvelope};
 
@@ -35,15 +36,24 @@ pub enum ExtendedMessage {
     Date(Duration),
     /// What the replica of the sender has computed. It is sent every second.
     Digests(Digests),
+    /// How much the sender is preferred as leader. It is sent every second.
+    Priority {
+        /// Nodes with a higher number are preferred.
+        priority: u8,
+        /// Whether the sender has working links to a quorum.
+        reaches_quorum: bool,
+    },
 }
 
 impl ExtendedMessage {
     /// The first version that has this message.
     pub fn since(&self) -> FrameworkVersion {
         match self {
-            Self::AskVersions { .. } | Self::Versions { .. } | Self::Date(_) | Self::Digests(_) => {
-                FrameworkVersion::V2
-            }
+            Self::AskVersions { .. }
+            | Self::Versions { .. }
+            | Self::Date(_)
+            | Self::Digests(_)
+            | Self::Priority { .. } => FrameworkVersion::V2,
         }
     }
 }
@@ -61,6 +71,8 @@ pub enum ExtendedEntry {
     /// The date and the types for the next commands. A leader proposes it only if the cluster
     /// requires [`FrameworkVersion::V2`], so it also switches the log to that version.
     Announce(Announcement),
+    /// A change of the length of leases. It switches the log like `Announce`.
+    Lease(LeaseChange),
 }
 
 impl ExtendedEntry {
@@ -68,7 +80,7 @@ impl ExtendedEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
-            Self::Migrated(_) | Self::Announce(_) => FrameworkVersion::V2,
+            Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) => FrameworkVersion::V2,
         }
     }
 

@@ -102,7 +102,10 @@ pub mod effect;
 pub mod encoding;
 mod extension;
 pub mod ids;
+mod lease_setting;
+mod lease_tuner;
 pub mod local;
+mod measurements;
 pub mod membership;
 pub mod message;
 pub mod migrated;
@@ -112,6 +115,7 @@ pub mod random;
 pub mod record;
 mod role_kind;
 pub mod roles;
+mod round_id;
 pub mod routing;
 pub mod service;
 pub mod status;
@@ -125,12 +129,16 @@ pub use announcer::Announcer;
 pub use divergence::{Digests, DivergedPart, Divergence, DivergenceCheck, LogDigest, StateDigest};
 pub use duration::{format_duration, parse_duration};
 pub use effect::{
-    Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist, Refusal, Role,
+    Effect, ElectionPhase, ExtendedEffect, ExtendedInput, Input, LeaderChange, MembershipStatus,
+    Persist, Refusal, Role,
 };
 pub use encoding::{Encoding, EncodingError};
 pub use extension::{ExtendedEntry, ExtendedMessage};
 pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
+pub use lease_setting::{LeaseChange, LeaseSetting};
+pub use lease_tuner::LeaseTuner;
 pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
+pub use measurements::{LinkMeasurement, Measurements};
 pub use membership::hosted_roles::HostedRoles;
 pub use membership::{Configurations, Member, MemberRole, Membership, Reconfigure, SessionLimits};
 pub use message::{
@@ -147,6 +155,7 @@ pub use roles::election::{Election, ElectionOptions, ElectionPolicy};
 pub use roles::learner::{Learner, LearnerOptions};
 pub use roles::proposer::{Proposer, ProposerOptions};
 pub use roles::snapshot_sync::{SnapshotSync, SnapshotSyncOptions};
+pub use round_id::RoundId;
 pub use routing::{Envelope, Lane, Message, RoleKind, receivers};
 pub use service::batch::Operation;
 pub use service::batch::Undecodable;

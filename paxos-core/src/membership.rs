@@ -37,7 +37,8 @@ pub struct Membership {
     /// leader proposes only for the `alpha` slots from the first one not known to be chosen. Never
     /// changes (Lamport, *Reconfiguring a State Machine*, 2010).
     pub alpha: u64,
-    /// The length of a leader lease; zero disables leases. Never changes.
+    /// The initial length of a leader lease; zero disables leases. Never changes: a
+    /// [`LeaseSetting`](crate::LeaseSetting) overrides it.
     pub lease: Duration,
     /// How much faster one clock may run than another, in parts per million. Never changes.
     pub drift_ppm: u64,

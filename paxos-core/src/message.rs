@@ -40,7 +40,7 @@ pub enum AcceptorMessage {
     Confirm {
         /// The ballot of the leader.
         ballot: Ballot,
-        /// The number of the round.
+        /// The number of the round, as a [`RoundId`](crate::RoundId).
         round: u64,
     },
     /// Enough replicas

@@ -14,6 +14,7 @@ use crate::message::{
     ProposerMessage, SnapshotMessage,
 };
 use crate::record::{PeerRun, Record, Synced};
+use crate::round_id::RoundId;
 use crate::routing::{Envelope, Message};
 
 /// Formats items as `[a, b, c]`.
@@ -69,7 +70,7 @@ impl Display for AcceptorMessage {
                 write!(f, "accept {ballot} {slot} {value}")
             }
             AcceptorMessage::Confirm { ballot, round } => {
-                write!(f, "confirm {ballot} round {round}")
+                write!(f, "confirm {ballot} round {}", RoundId(*round))
             }
             AcceptorMessage::Trim { below } => write!(f, "trim below {below}"),
         }
@@ -85,7 +86,7 @@ impl Display for ProposerMessage {
             }
             ProposerMessage::Confirmed { ballot, round, granted } => {
                 let granted = if *granted { " granted" } else { "" };
-                write!(f, "confirmed {ballot} round {round}{granted}")
+                write!(f, "confirmed {ballot} round {}{granted}", RoundId(*round))
             }
         }
     }

@@ -104,7 +104,7 @@ impl Upgrader {
                 }
                 None
             }
-            ExtendedMessage::Date(_) | ExtendedMessage::Digests(_) => None,
+            _ => None,
         }
     }
 

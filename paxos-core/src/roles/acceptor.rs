@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, Input, Persist, Role};
+use crate::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Persist, Role};
 use crate::ids::{Ballot, NodeId, Slot, Time};
 use crate::local::LocalMessage;
 use crate::message::{AcceptedValue, AcceptorMessage, LearnerMessage, Promise, ProposerMessage};
 use crate::record::{Record, Recovered, Synced};
 use crate::roles::lease::GrantedLease;
+use crate::round_id::RoundId;
 use crate::routing::{Envelope, Message};
 use crate::status::Status;
 use crate::value::Value;
@@ -31,7 +32,7 @@ pub struct AcceptorOptions {
     /// How long a granted lease is valid. It must not be shorter than [`crate::Membership::lease`],
     /// since leaders rely on that length. For this long after a grant, the acceptor sends no
     /// `Promise` to other nodes. For this long after a start, it sends no `Promise` at all. Zero:
-    /// it grants no leases. Default: zero.
+    /// it grants no leases. A `Confirm` can name another length ([`RoundId`]). Default: zero.
     pub lease: Duration,
 }
 
@@ -136,6 +137,14 @@ impl Acceptor {
         }
     }
 
+    /// The same acceptor, just recovered at `now`, on a node that has performed an
+    /// [`ExtendedEffect::StoreLease`] in an earlier run.
+    #[must_use]
+    pub fn with_stored_lease(mut self, length: Duration, now: Time) -> Self {
+        self.lease = GrantedLease::at_start(length, now);
+        self
+    }
+
     /// An acceptor with an empty log.
     pub fn new(me: NodeId) -> Self {
         Self::recover(me, AcceptorOptions::default(), &Recovered::default(), Time(0))
@@ -200,7 +209,10 @@ impl Acceptor {
                 self.answer(from, record, vote)
             }
             AcceptorMessage::Confirm { ballot, round } => {
-                let granted = self.lease.grant(now, ballot);
+                let length = RoundId(round).lease().unwrap_or(self.options.lease);
+                self.lease.adapt_to(now, length);
+                let granted = self.lease.grant(now, ballot, length);
+                let RoundId(round) = RoundId(round).answer();
                 self.blocked = self.blocked.filter(|_| !granted);
                 AcceptorReply::Now(Unsynced::Confirmed { to: from, ballot, round, granted })
             }
@@ -286,6 +298,16 @@ impl Role for Acceptor {
             let ballot = self.promised;
             out.push(Effect::local(self.me, LocalMessage::BallotPromised { ballot }));
         }
+    }
+
+    fn handle_extended(&mut self, _: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+        if *input == ExtendedInput::LeaseStored {
+            self.lease.on_stored();
+        }
+    }
+
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        self.lease.take_request().map(ExtendedEffect::StoreLease)
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -40,6 +40,15 @@
 //! has learned it, it needs promises and a lease from the acceptors of the new membership.
 //! Acceptors that granted a lease to the current leader refuse both until that lease expires.
 //!
+//! # Changes of the length
+//!
+//! Nodes learn a new length at different times, and witnesses not at all. So each `Confirm` names
+//! the length that it asks for ([`RoundId`](crate::RoundId)), and an acceptor grants all of it or
+//! nothing. A shorter grant never ends an earlier, longer one.
+//!
+//! An acceptor that restarts must outwait its grants. It therefore stores a longer length before it
+//! grants it, and a shorter one only when no grant lasts longer than that any more.
+//!
 //! # The moment of a read
 //!
 //! The lease is checked after the learner has stamped the read with the first slot not known to be
@@ -56,26 +65,52 @@ use crate::membership::Membership;
 use crate::quorums::Quorums;
 
 /// The lease that an acceptor has granted. It is not stored on disk. Instead, an acceptor that
-/// restarts sends no `Promise` for the length of one lease.
+/// restarts sends no `Promise` for the stored length of a lease.
+///
+/// Invariant: at every moment, the rest of each grant is at most the length on the disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct GrantedLease {
-    /// Zero: the acceptor grants no leases.
+    /// The stored length.
     length: Duration,
+    /// The length that is being stored. Meanwhile, a restart can find either one.
+    storing: Option<Duration>,
+    /// `storing`, until the driver has taken the request.
+    request: Option<Duration>,
     /// The acceptor sends no `Promise` up to this time, since a lease from before the restart may
-    /// still be valid.
+    /// still be valid. 0: it was never silent.
     silent_until: Time,
     granted: Option<(Ballot, Time)>,
 }
 
 impl GrantedLease {
-    /// The state of an acceptor that starts at `now`.
+    /// The state of an acceptor that starts at `now`, with this stored length.
     pub(crate) fn at_start(length: Duration, now: Time) -> Self {
         let silent_until = if length.is_zero() { Time(0) } else { now.after(length) };
-        GrantedLease { length, silent_until, granted: None }
+        GrantedLease { length, storing: None, request: None, silent_until, granted: None }
+    }
+
+    /// Requests that the stored length becomes `length`, if that is safe now.
+    pub(crate) fn adapt_to(&mut self, now: Time, length: Duration) {
+        let covers_grants = self.last_moment() <= now.after(length);
+        if length != self.length && self.storing.is_none() && covers_grants {
+            self.storing = Some(length);
+            self.request = Some(length);
+        }
+    }
+
+    /// Takes the length that the driver has to store.
+    pub(crate) fn take_request(&mut self) -> Option<Duration> {
+        self.request.take()
+    }
+
+    /// The driver has stored the requested length.
+    pub(crate) fn on_stored(&mut self) {
+        self.length = self.storing.take().unwrap_or(self.length);
     }
 
     /// Grants a lease to the leader of `ballot` and returns `true`, unless another lease is still
-    /// valid. The caller has checked that no higher ballot is promised.
+    /// valid or `length` exceeds the stored one. The caller has checked that no higher ballot is
+    /// promised.
     ///
     /// A valid lease of another node is never replaced:
     ///
@@ -83,14 +118,16 @@ impl GrantedLease {
     /// - by a higher ballot, because a quorum of an old membership may have elected that leader
     ///   without a promise of this acceptor. If the acceptor granted it a lease, [`Self::blocks`]
     ///   would allow its next campaign, although the lease of the first leader is still valid.
-    pub(crate) fn grant(&mut self, now: Time, ballot: Ballot) -> bool {
+    pub(crate) fn grant(&mut self, now: Time, ballot: Ballot, length: Duration) -> bool {
         let is_kept = |(holder, until): (Ballot, Time)| {
             now <= until && (holder > ballot || holder.node != ballot.node)
         };
-        if self.length.is_zero() || self.granted.is_some_and(is_kept) {
+        let stored = self.length.min(self.storing.unwrap_or(Duration::MAX));
+        if length.is_zero() || length > stored || self.granted.is_some_and(is_kept) {
             return false;
         }
-        self.granted = Some((ballot, now.after(self.length)));
+        let earlier = self.granted.map_or(now, |(_, until)| until);
+        self.granted = Some((ballot, now.after(length).max(earlier)));
         true
     }
 
@@ -107,7 +144,7 @@ impl GrantedLease {
     /// ballot). A lease is still valid at the moment `until`, because clocks are rounded down to
     /// whole microseconds.
     pub(crate) fn blocks(&self, now: Time, campaign: Ballot, after: Option<Ballot>) -> bool {
-        let silent = !self.length.is_zero() && now <= self.silent_until;
+        let silent = self.silent_until > Time(0) && now <= self.silent_until;
         let blocks = |(holder, until): (Ballot, Time)| {
             now <= until && holder.node != campaign.node && after != Some(holder)
         };
@@ -116,8 +153,12 @@ impl GrantedLease {
 
     /// The first moment at which the acceptor blocks no campaign, unless it grants another lease.
     pub(crate) fn expires(&self) -> Time {
-        let until = self.granted.map_or(Time(0), |(_, until)| until);
-        Time(until.max(self.silent_until).0.saturating_add(1))
+        Time(self.last_moment().0.saturating_add(1))
+    }
+
+    /// The end of the last lease that this acceptor may have granted.
+    fn last_moment(&self) -> Time {
+        self.granted.map_or(Time(0), |(_, until)| until).max(self.silent_until)
     }
 }
 
@@ -129,6 +170,8 @@ pub(crate) struct HeldLease {
     pub(crate) asked: Time,
     /// The acceptors that granted the lease.
     pub(crate) by: BTreeSet<NodeId>,
+    /// The length that the round named; `None`: that of the membership.
+    pub(crate) length: Option<Duration>,
 }
 
 impl HeldLease {
@@ -139,15 +182,16 @@ impl HeldLease {
 
     /// Whether the leader holds a valid lease under this membership at `now`.
     pub(crate) fn is_valid(&self, now: Time, membership: &Membership) -> bool {
-        self.has_quorum(&membership.quorums) && now < self.asked.after(held_duration(membership))
+        let held = held_duration(self.length, membership);
+        self.has_quorum(&membership.quorums) && now < self.asked.after(held)
     }
 }
 
 /// How long a leader may use a lease, by its own clock: the length of the lease, reduced by the
 /// clock drift that the membership allows.
-pub(crate) fn held_duration(membership: &Membership) -> Duration {
+pub(crate) fn held_duration(length: Option<Duration>, membership: &Membership) -> Duration {
     let divisor = 1_000_000 + u128::from(membership.drift_ppm);
-    let micros = membership.lease.as_micros() * 1_000_000 / divisor;
+    let micros = length.unwrap_or(membership.lease).as_micros() * 1_000_000 / divisor;
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
@@ -164,7 +208,7 @@ mod tests {
     #[test]
     fn a_lease_blocks_every_node_except_the_holder_and_its_successor() {
         let mut lease = GrantedLease::at_start(LENGTH, Time(0));
-        assert!(lease.grant(Time(1000), ballot(5, 1)));
+        assert!(lease.grant(Time(1000), ballot(5, 1), LENGTH));
         let blocks = |campaign, after| lease.blocks(Time(1100), campaign, after);
         assert!(blocks(ballot(6, 2), None) && blocks(ballot(6, 2), Some(ballot(4, 1))));
         assert!(!blocks(ballot(6, 1), None) && !blocks(ballot(6, 2), Some(ballot(5, 1))));
@@ -175,30 +219,30 @@ mod tests {
     #[test]
     fn a_late_request_of_an_older_leader_does_not_replace_a_lease() {
         let mut lease = GrantedLease::at_start(LENGTH, Time(0));
-        assert!(lease.grant(Time(1000), ballot(5, 2)));
-        assert!(!lease.grant(Time(1100), ballot(4, 1)));
+        assert!(lease.grant(Time(1000), ballot(5, 2), LENGTH));
+        assert!(!lease.grant(Time(1100), ballot(4, 1), LENGTH));
         assert!(lease.blocks(Time(1150), ballot(6, 1), None));
-        assert!(lease.grant(Time(1211), ballot(4, 1)), "after it expired");
+        assert!(lease.grant(Time(1211), ballot(4, 1), LENGTH), "after it expired");
     }
 
     /// Seed 1306577757 of the simulator: a quorum of an old membership had elected ballot 6.n3.
     #[test]
     fn a_newer_leader_without_a_promise_does_not_replace_a_lease() {
         let mut lease = GrantedLease::at_start(LENGTH, Time(0));
-        assert!(lease.grant(Time(1000), ballot(5, 2)));
-        assert!(!lease.grant(Time(1100), ballot(6, 3)));
+        assert!(lease.grant(Time(1000), ballot(5, 2), LENGTH));
+        assert!(!lease.grant(Time(1100), ballot(6, 3), LENGTH));
         assert!(lease.blocks(Time(1210), ballot(6, 3), None));
-        assert!(lease.grant(Time(1100), ballot(6, 2)), "the same node with a newer ballot");
-        assert!(lease.grant(Time(1311), ballot(7, 3)), "after it expired");
+        assert!(lease.grant(Time(1100), ballot(6, 2), LENGTH), "the same node with a newer ballot");
+        assert!(lease.grant(Time(1311), ballot(7, 3), LENGTH), "after it expired");
     }
 
     #[test]
     fn a_successor_gets_a_lease_right_after_its_promise() {
         let mut lease = GrantedLease::at_start(LENGTH, Time(0));
-        assert!(lease.grant(Time(1000), ballot(5, 2)));
+        assert!(lease.grant(Time(1000), ballot(5, 2), LENGTH));
         assert!(!lease.blocks(Time(1100), ballot(6, 3), Some(ballot(5, 2))));
         lease.on_promise(ballot(6, 3));
-        assert!(lease.grant(Time(1100), ballot(6, 3)));
+        assert!(lease.grant(Time(1100), ballot(6, 3), LENGTH));
         lease.on_promise(ballot(7, 3));
         assert!(lease.blocks(Time(1150), ballot(8, 2), None), "the holder keeps its lease");
     }
@@ -206,7 +250,7 @@ mod tests {
     #[test]
     fn after_a_restart_every_campaign_is_blocked_for_one_lease_length() {
         let mut lease = GrantedLease::at_start(LENGTH, Time(1000));
-        assert!(lease.grant(Time(1001), ballot(5, 1)));
+        assert!(lease.grant(Time(1001), ballot(5, 1), LENGTH));
         assert!(lease.blocks(Time(1210), ballot(6, 1), None), "not even the holder may campaign");
         assert!(lease.blocks(Time(1210), ballot(6, 2), Some(ballot(5, 1))));
         assert!(!lease.blocks(Time(1211), ballot(6, 1), None));
@@ -215,7 +259,7 @@ mod tests {
     #[test]
     fn with_length_zero_no_lease_is_granted_and_no_campaign_blocked() {
         let mut lease = GrantedLease::at_start(Duration::ZERO, Time(1000));
-        assert!(!lease.grant(Time(1000), ballot(5, 1)));
+        assert!(!lease.grant(Time(1000), ballot(5, 1), LENGTH));
         assert!(!lease.blocks(Time(1000), ballot(6, 2), None));
     }
 
@@ -224,7 +268,7 @@ mod tests {
         let voters = (1..=3).map(|id| (NodeId(id), String::new()));
         let mut membership = Membership::of_voters(voters).unwrap();
         (membership.lease, membership.drift_ppm) = (LENGTH, 50_000);
-        let mut held = HeldLease { asked: Time(1000), by: [NodeId(1)].into() };
+        let mut held = HeldLease { asked: Time(1000), by: [NodeId(1)].into(), length: None };
         assert!(!held.is_valid(Time(1000), &membership), "one of three acceptors is no quorum");
         held.by.insert(NodeId(3));
         assert!(held.is_valid(Time(1199), &membership));

@@ -12,15 +12,24 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, Input, Role};
+use crate::effect::{Effect, ExtendedInput, Input, Role};
 use crate::ids::Manifest;
 use crate::ids::{NodeId, Slot, Time};
 use crate::local::LocalMessage;
+use crate::measurements::{LinkMeasurement, Measurements};
 use crate::message::SnapshotMessage;
 use crate::routing::{Envelope, Message};
 use crate::status::Status;
 
-/// Limits and timeouts of snapshot transfers.
+/// A chunk for a far peer keeps the link busy for this many round trips, since the link is idle for
+/// one after each chunk.
+const ROUND_TRIPS_PER_CHUNK: u64 = 8;
+
+/// A chunk for a far peer has at most this many times the usual size.
+const FAR_CHUNK_FACTOR: u64 = 8;
+
+/// Limits and timeouts of snapshot transfers. On slow links, [`Measurements`] raise `retry` and
+/// `chunk_bytes`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotSyncOptions {
     /// The size of a chunk, in bytes. Default: 512 KiB.
@@ -55,6 +64,10 @@ impl SnapshotSyncOptions {
         let chunk_bytes = (bytes_per_second / 8).clamp(1, default.chunk_bytes);
         SnapshotSyncOptions { chunk_bytes, bytes_per_second, ..default }
     }
+
+    fn retry_on(&self, link: LinkMeasurement) -> Duration {
+        self.retry.max(3 * link.timeout())
+    }
 }
 
 /// The snapshot transfers of one node.
@@ -71,6 +84,8 @@ pub struct SnapshotSync {
     /// The received part of a snapshot and its length in bytes, while no peer is asked for the
     /// rest.
     partial: Option<(Manifest, u64)>,
+    #[serde(default)]
+    measured: Measurements,
     dropped: u64,
 }
 
@@ -89,6 +104,9 @@ struct Fetching {
     requested_at: Time,
     /// When the fetch last made progress.
     progressed_at: Time,
+    /// Whether the next chunk is requested.
+    #[serde(default)]
+    is_requested: bool,
 }
 
 impl Fetching {
@@ -102,7 +120,15 @@ impl SnapshotSync {
     /// The role of node `me`. It knows no snapshots until the driver reports them.
     pub fn new(me: NodeId, options: SnapshotSyncOptions) -> Self {
         let (stored, fetching, partial, dropped) = (Vec::new(), None, None, 0);
-        SnapshotSync { me, options, stored, fetching, partial, dropped }
+        SnapshotSync {
+            me,
+            options,
+            stored,
+            fetching,
+            partial,
+            measured: Measurements::default(),
+            dropped,
+        }
     }
 
     /// The newest snapshot stored on this node.
@@ -136,6 +162,7 @@ impl SnapshotSync {
             request_at,
             requested_at: now,
             progressed_at: now,
+            is_requested: false,
         };
         self.fetching = Some(fetching);
     }
@@ -148,6 +175,27 @@ impl SnapshotSync {
         }
     }
 
+    fn chunk_bytes(&self, to: NodeId) -> u64 {
+        let SnapshotSyncOptions { chunk_bytes, bytes_per_second, .. } = self.options;
+        let link = self.measured.link(to);
+        if !link.is_far() {
+            return chunk_bytes;
+        }
+        let limit = chunk_bytes.saturating_mul(FAR_CHUNK_FACTOR).min(bytes_per_second / 8);
+        link.window_bytes.saturating_mul(ROUND_TRIPS_PER_CHUNK).min(limit).max(chunk_bytes)
+    }
+
+    /// A chunk is neither requested again nor given up while its bytes arrive.
+    fn on_measured(&mut self, now: Time, measured: &Measurements) {
+        self.measured.clone_from(measured);
+        let Some(fetching) = &mut self.fetching else { return };
+        let link = measured.link(fetching.peer);
+        if fetching.is_requested && link.receives_snapshot {
+            fetching.progressed_at = now;
+            fetching.request_at = Some(now.after(self.options.retry_on(link)));
+        }
+    }
+
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
         let asked = self.stored.iter().find(|stored| stored.end == end);
@@ -155,7 +203,7 @@ impl SnapshotSync {
         let Some((snapshot, offset)) = found.or(self.newest().map(|newest| (newest, 0))) else {
             return;
         };
-        let bytes = snapshot.bytes.saturating_sub(offset).min(self.options.chunk_bytes);
+        let bytes = snapshot.bytes.saturating_sub(offset).min(self.chunk_bytes(to));
         if bytes > 0 {
             let snapshot = snapshot.clone();
             out.push(Effect::ReadChunk { to, snapshot, offset, bytes });
@@ -187,6 +235,7 @@ impl SnapshotSync {
             fetching.snapshot = Some(snapshot.clone());
             fetching.offset = offset;
             fetching.request_at = None;
+            fetching.is_requested = false;
             fetching.progressed_at = now;
             self.partial = None;
             out.push(Effect::WriteChunk { snapshot, offset, bytes });
@@ -201,15 +250,15 @@ impl SnapshotSync {
 
     /// The driver has written the snapshot up to `offset`; 0 if the snapshot was corrupt.
     fn on_chunk_written(&mut self, now: Time, end: Slot, offset: u64) {
-        let SnapshotSyncOptions { chunk_bytes, bytes_per_second, .. } = &self.options;
-        let micros = chunk_bytes.saturating_mul(1_000_000) / (*bytes_per_second).max(1);
-        let chunk = Duration::from_micros(micros);
         let is_current = |fetching: &&mut Fetching| fetching.end == end && fetching.is_writing();
         let Some(fetching) = self.fetching.as_mut().filter(is_current) else { return };
         if offset == 0 {
             self.fetching = None;
             return;
         }
+        let bytes = offset.saturating_sub(fetching.offset).max(self.options.chunk_bytes);
+        let micros = bytes.saturating_mul(1_000_000) / self.options.bytes_per_second.max(1);
+        let chunk = Duration::from_micros(micros);
         fetching.offset = offset;
         fetching.progressed_at = now;
         let whole = fetching.snapshot.as_ref().is_some_and(|snapshot| offset >= snapshot.bytes);
@@ -248,7 +297,9 @@ impl SnapshotSync {
         }
         if fetching.request_at.is_some_and(|due| due <= now) {
             fetching.requested_at = now;
-            fetching.request_at = Some(now.after(self.options.retry));
+            fetching.is_requested = true;
+            let retry = self.options.retry_on(self.measured.link(fetching.peer));
+            fetching.request_at = Some(now.after(retry));
             let (peer, end, offset) = (fetching.peer, fetching.end, fetching.offset);
             let request = Message::Snapshot(SnapshotMessage::FetchChunk { end, offset });
             out.push(self.send(peer, request));
@@ -285,6 +336,12 @@ impl Role for SnapshotSync {
             Input::Message(..) | Input::Timeout => {}
         }
         self.on_time(now, out);
+    }
+
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+        if let ExtendedInput::Measured(measured) = input {
+            self.on_measured(now, measured);
+        }
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -24,6 +24,7 @@ use crate::encoding::Encoding;
 use crate::encoding::survey::ContentHash;
 use crate::extension::ExtendedEntry;
 use crate::ids::{Ballot, IdempotencyKey, Origin, SessionId, Slot, Time};
+use crate::lease_setting::LeaseSetting;
 use crate::local::{LocalMessage, Restored};
 use crate::membership::{Configurations, Reconfigure};
 use crate::payload;
@@ -140,6 +141,11 @@ impl<S: StateMachine> Replica<S> {
     /// The running hashes of the values and the replies.
     pub fn log_digest(&self) -> LogDigest {
         LogDigest { next: self.next, values: self.extension.values, replies: self.replies }
+    }
+
+    /// The length of leases that the applied slots have set.
+    pub fn lease(&self) -> LeaseSetting {
+        self.extension.lease
     }
 
     /// The size of all values since the cluster has switched to [`FrameworkVersion::V2`]; `None`
@@ -290,6 +296,10 @@ impl<S: StateMachine> Replica<S> {
                 self.advance_clock(batch, Some(date));
                 self.run_timers(self.context(slot, "", &mut events), batch);
                 Ok(Applied { events, ..Applied::default() })
+            }
+            ExtendedEntry::Lease(change) => {
+                self.extension.lease = self.extension.lease.changed(change);
+                self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
             }
             ExtendedEntry::Upgrade(version) => {
                 let mut events = Vec::new();

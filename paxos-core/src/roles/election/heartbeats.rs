@@ -82,6 +82,7 @@ impl Election {
         if claim.is_some() || heartbeat.leading.is_none() {
             self.detector.heartbeat(from, heartbeat.sequence, heartbeat.sent, now);
         }
+        self.observe_follower(now, from, heartbeat);
         self.transfer_if_caught_up(from, heartbeat, out);
         if heartbeat.transferring && self.stage == Stage::Following {
             self.send_heartbeats_to(vec![from], now, out);
@@ -113,7 +114,7 @@ impl Election {
         if was_leader && heartbeat.leading.is_none() {
             out.push(LeaderChange::effect(None, format!("{from} says that it no longer leads")));
             self.lose_leader(now, out);
-            self.schedule_campaign(now.after(self.lease));
+            self.schedule_campaign(now.after(self.lease.max(self.notice_time())));
         }
     }
 }

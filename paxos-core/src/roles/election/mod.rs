@@ -9,7 +9,9 @@ pub mod detector;
 mod heartbeats;
 mod options;
 pub mod peers;
+mod placement;
 pub mod successor;
+mod timers;
 mod transfer;
 
 pub use options::{ElectionOptions, ElectionPolicy};
@@ -18,9 +20,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ElectionPhase, Input, LeaderChange, Role};
+use crate::effect::{Effect, ElectionPhase, ExtendedInput, Input, LeaderChange, Role};
 use crate::ids::{Ballot, NodeId, Origin, Slot, Time};
 use crate::local::{DiskCondition, LocalMessage, Resignation};
+use crate::measurements::Measurements;
 use crate::membership::{Configurations, Membership, Reconfigure};
 use crate::message::ElectionMessage;
 use crate::random::Random;
@@ -28,6 +31,7 @@ use crate::record::Synced;
 use crate::roles::election::detector::Detector;
 use crate::roles::election::options::ConfiguredDetector;
 use crate::roles::election::peers::PeerTable;
+use crate::roles::election::placement::Placement;
 use crate::roles::election::successor::{Transfer, successors};
 use crate::routing::Message;
 use crate::status::Status;
@@ -69,6 +73,10 @@ pub struct Election {
     /// and its own leadership if it resigned.
     failures: u32,
     transfer: Option<Transfer>,
+    #[serde(default)]
+    placement: Placement,
+    #[serde(default)]
+    measured: Measurements,
     disk: DiskCondition,
     /// The highest version of the service that this program supports.
     service_version: u32,
@@ -126,6 +134,8 @@ impl Election {
             false_suspicions: 0,
             failures: 0,
             transfer: None,
+            placement: Placement::default(),
+            measured: Measurements::default(),
             disk: DiskCondition::Healthy,
             service_version: 1,
             upgrade_at: now,
@@ -171,7 +181,8 @@ impl Election {
 
     /// Whether a peer has probably failed.
     fn suspects(&self, peer: NodeId, now: Time) -> bool {
-        self.closed_port == Some(peer) || self.detector.suspects(peer, now)
+        self.closed_port == Some(peer)
+            || (self.detector.suspects(peer, now) && self.excused_until(peer) <= now)
     }
 
     /// Whether a heartbeat of a peer is overdue. If not, its port only seems to be closed: a
@@ -183,12 +194,12 @@ impl Election {
 
     /// Chooses when to campaign: at `earliest`, plus the delay of the policy.
     fn schedule_campaign(&mut self, earliest: Time) {
-        let spread = self.options.spread * self.backoff();
+        let spread = self.spread() * self.backoff();
         let delay = match self.options.policy {
             // All nodes learn of a closed port at almost the same moment. In the order of their
             // ranks they do not compete, and the first one need not wait.
             ElectionPolicy::Heartbeat if self.closed_port.is_none() => {
-                self.random.duration_below(spread)
+                spread * self.preferred_candidates() + self.random.duration_below(spread)
             }
             // Two nodes that have collided must not collide again and again.
             _ if self.failures > 0 => spread * self.rank() + self.random.duration_below(spread),
@@ -201,7 +212,18 @@ impl Election {
     /// of them, since it has not received their heartbeats yet.
     fn rank(&self) -> u32 {
         let starting = self.now.since(self.started) < self.options.suspect_after;
-        self.peers.rank(|peer| starting || !self.suspects(peer, self.now))
+        let counts = |peer| starting || !self.suspects(peer, self.now);
+        self.peers.rank_with(counts, |node| self.placement.priority(node))
+    }
+
+    /// The number of working candidates with a higher priority than this node.
+    fn preferred_candidates(&self) -> u32 {
+        let is_preferred = |node: &NodeId| {
+            self.placement.priority(*node) > self.placement.priority(self.me)
+                && self.peers.can_node_lead(*node)
+                && !self.suspects(*node, self.now)
+        };
+        self.peers.membership().candidates().filter(is_preferred).count() as u32
     }
 
     /// There is no leader any more. Peers learn it immediately, from an extra heartbeat.
@@ -210,6 +232,17 @@ impl Election {
         self.leaderless_since = now;
         self.schedule_campaign(now);
         self.send_heartbeats(now, out);
+    }
+
+    fn advance_clock(&mut self, now: Time) {
+        // If this call comes long after the deadline, this node was stopped in between and could
+        // not receive heartbeats. That time does not count against its peers. The check comes first
+        // for every input, because a message can be handled before the overdue timeout.
+        let late = self.next_deadline().map_or(Duration::ZERO, |due| now.since(due));
+        if late > self.options.heartbeat_interval {
+            self.detector.discount_pause(late, now);
+        }
+        self.now = now;
     }
 
     /// Performs everything that is due.
@@ -239,6 +272,7 @@ impl Election {
             // Otherwise, the next heartbeat triggers another try.
         }
         self.end_transfer(now, out);
+        self.hand_back(now, out);
         if self.heartbeat_at <= now {
             self.send_heartbeats(now, out);
             self.upgrade_service(now, out);
@@ -254,7 +288,7 @@ impl Election {
         let Some(version) = self.peers.common_service_version(now, self.service_version) else {
             return;
         };
-        self.upgrade_at = now.after(UPGRADE_RETRY);
+        self.upgrade_at = now.after(UPGRADE_RETRY.max(self.notice_time()));
         let (base, newest) = self.peers.newest_membership();
         let membership = Membership { service_version: version, ..newest.clone() };
         let origin = Origin { node: self.me, incarnation: self.incarnation, number: 0 };
@@ -292,9 +326,8 @@ impl Election {
     /// Whether the disk of this node cannot write and a reachable node could lead instead. Without
     /// one, this node still leads, since it can answer reads.
     fn defers_to_working_disk(&self) -> bool {
-        let recent = |at: Time| self.now.since(at) < self.options.suspect_after;
         let could_lead = |node: &NodeId| {
-            self.peers.last_heartbeat(*node).is_some_and(recent) && self.peers.can_node_lead(*node)
+            self.peers.is_recent(self.now, *node) && self.peers.can_node_lead(*node)
         };
         self.disk != DiskCondition::Healthy
             && successors(self.peers.membership(), self.me).iter().any(could_lead)
@@ -315,6 +348,7 @@ impl Election {
         self.highest_ballot = self.highest_ballot.max(ballot);
         self.failures = 0;
         self.transfer = None;
+        self.placement.interrupt(|_| true);
         let phase = ElectionPhase::Elect(now.since(self.leaderless_since));
         let why = "a phase 1 quorum has promised".to_owned();
         out.push(LeaderChange::effect_after(phase, Some(ballot), why));
@@ -332,7 +366,7 @@ impl Election {
         self.failures += 1;
         if self.leader == Some(ballot) {
             let pause = match why {
-                Resignation::Transferred(_) => self.lease + self.options.suspect_after,
+                Resignation::Transferred(_) => self.lease + self.campaign_time(),
                 _ => self.lease,
             };
             out.push(LeaderChange::effect(None, format!("{} resigned: {why}", self.me)));
@@ -378,7 +412,7 @@ impl Election {
             LocalMessage::BallotPromised { ballot } => {
                 self.highest_ballot = self.highest_ballot.max(ballot);
                 if ballot.node != self.me {
-                    let pause = self.options.suspect_after * self.backoff();
+                    let pause = self.campaign_time() * self.backoff();
                     self.schedule_campaign(now.after(pause));
                 }
             }
@@ -415,14 +449,7 @@ impl Election {
 
 impl Role for Election {
     fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
-        // If this call comes long after the deadline, this node was stopped in between and could
-        // not receive heartbeats. That time does not count against its peers. The check comes first
-        // for every input, because a message can be handled before the overdue timeout.
-        let late = self.next_deadline().map_or(Duration::ZERO, |due| now.since(due));
-        if late > self.options.heartbeat_interval {
-            self.detector.discount_pause(late, now);
-        }
-        self.now = now;
+        self.advance_clock(now);
         match input {
             Input::Message(from, Message::Election(ElectionMessage::Heartbeat(heartbeat))) => {
                 self.on_heartbeat(now, from, &heartbeat, out);
@@ -439,6 +466,22 @@ impl Role for Election {
         self.on_time(now, out);
     }
 
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
+        self.advance_clock(now);
+        match *input {
+            ExtendedInput::Measured(ref measured) => self.on_measured(measured),
+            ExtendedInput::Lease(length) => {
+                self.lease = length;
+                self.peers.lease = Some(length);
+            }
+            ExtendedInput::Priority { node, priority, reaches_quorum } => {
+                self.placement.set_priority(node, priority, reaches_quorum);
+            }
+            ExtendedInput::LeaseStored => {}
+        }
+        self.on_time(now, out);
+    }
+
     fn next_deadline(&self) -> Option<Time> {
         let mut deadline = self.heartbeat_at;
         if let Some(transfer) = &self.transfer {
@@ -448,7 +491,7 @@ impl Role for Election {
             (Stage::Leading(_), _) => {}
             (_, Some(leader)) => {
                 if let Some(suspicion) = self.detector.deadline(leader.node) {
-                    deadline = deadline.min(suspicion);
+                    deadline = deadline.min(suspicion.max(self.excused_until(leader.node)));
                 }
             }
             // After `campaign_at`, the campaign waits until a phase 1 quorum has no leader. Each

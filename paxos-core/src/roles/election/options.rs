@@ -72,7 +72,8 @@ impl fmt::Display for ElectionPolicy {
     }
 }
 
-/// The policy of elections and its timeouts: the section `[election]` of a cluster file.
+/// The policy of elections and its timeouts: the section `[election]` of a cluster file. On slow
+/// links, [`Measurements`](crate::Measurements) raise the timeouts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ElectionOptions {

@@ -1,6 +1,7 @@
 //! The heartbeats that this node has received from its peers. The election role decides with them
 //! when this node may campaign.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,6 +41,11 @@ pub struct PeerTable {
     trimmed: Slot,
     /// Whether the process of this node hosts a proposer.
     pub(super) has_proposer: bool,
+    /// The longest time between two heartbeats that the link to each peer explains.
+    #[serde(default)]
+    pub(super) gaps: BTreeMap<NodeId, Duration>,
+    /// The length of leases; `None`: that of the membership.
+    pub(super) lease: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -68,6 +74,8 @@ impl PeerTable {
             peers,
             trimmed: Slot(0),
             has_proposer: true,
+            gaps: BTreeMap::new(),
+            lease: None,
         }
     }
 
@@ -104,7 +112,8 @@ impl PeerTable {
         let membership = self.membership();
         let here = now.since(last.at);
         let drift = here.as_micros() * u128::from(membership.drift_ppm) / 1_000_000;
-        let margin = membership.lease.saturating_sub(lease::held_duration(membership));
+        let length = self.lease.unwrap_or(membership.lease);
+        let margin = length.saturating_sub(lease::held_duration(self.lease, membership));
         let there = heartbeat.sent.since(last.sent).saturating_sub(here + margin);
         same_run && there.as_micros() > drift
     }
@@ -208,6 +217,15 @@ impl PeerTable {
     /// Candidates with an up-to-date log rank first, then acceptors before pure learners, then
     /// lower ids before higher ones. Thus most nodes compute the same order.
     pub fn rank(&self, counts: impl Fn(NodeId) -> bool) -> u32 {
+        self.rank_with(counts, |_| 0)
+    }
+
+    /// Like [`Self::rank`]. Among the candidates with an up-to-date log, the priority counts first.
+    pub(super) fn rank_with(
+        &self,
+        counts: impl Fn(NodeId) -> bool,
+        priority: impl Fn(NodeId) -> u8,
+    ) -> u32 {
         let members = &self.membership().members;
         let known = |node| match self.peers.get(&node) {
             Some(last_heartbeat) if node != self.me => last_heartbeat.next,
@@ -218,7 +236,7 @@ impl PeerTable {
         let candidates: Vec<_> = candidates.map(|(node, it)| (*node, it.role.accepts())).collect();
         let newest = candidates.iter().map(|(node, _)| known(*node)).max().unwrap_or(self.next);
         let key = |(node, is_acceptor): (NodeId, bool)| {
-            (known(node).plus(MAX_LAG) < newest, !is_acceptor, node)
+            (known(node).plus(MAX_LAG) < newest, Reverse(priority(node)), !is_acceptor, node)
         };
         let is_acceptor = members.get(&self.me).is_some_and(|it| it.role.accepts());
         let mine = key((self.me, is_acceptor));
@@ -247,9 +265,15 @@ impl PeerTable {
         self.configurations.at(self.next)
     }
 
+    /// Whether the last heartbeat of a peer still counts.
+    pub(super) fn is_recent(&self, now: Time, node: NodeId) -> bool {
+        let fresh_for = self.fresh_for.max(self.gaps.get(&node).copied().unwrap_or_default());
+        self.last_heartbeat(node).is_some_and(|last| now.since(last) < fresh_for)
+    }
+
     fn recent(&self, now: Time, counts: impl Fn(&LastHeartbeat) -> bool) -> Vec<NodeId> {
-        let is_recent = |last: &LastHeartbeat| now.since(last.at) < self.fresh_for;
-        let recent = self.peers.iter().filter(|(_, last)| is_recent(last) && counts(last));
+        let recent =
+            self.peers.iter().filter(|(node, last)| self.is_recent(now, **node) && counts(last));
         recent.map(|(node, _)| *node).chain([self.me]).collect()
     }
 }

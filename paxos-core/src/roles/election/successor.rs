@@ -32,6 +32,11 @@ impl Transfer {
         self.end = Some(next);
     }
 
+    /// Whether the transfer names its successor.
+    pub(super) fn is_named(&self) -> bool {
+        self.to.is_some()
+    }
+
     /// Whether only the successor has to catch up.
     pub(super) fn waits_for_successor(&self) -> bool {
         self.end.is_some()

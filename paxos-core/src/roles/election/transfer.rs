@@ -1,6 +1,8 @@
 //! Leadership transfer: the leader waits until its successor has the whole log, then gives up its
 //! ballot and asks the successor to campaign immediately.
 
+use super::options::ElectionPolicy;
+use super::placement::CatchUpGoal;
 use super::successor::{Transfer, may_succeed};
 use super::{Election, Stage};
 use crate::effect::{Effect, LeaderChange};
@@ -23,13 +25,36 @@ impl Election {
                 && may_succeed(*node, self.me, to, self.peers.membership())
         };
         if self.peers.others(now).iter().any(suits) {
-            let transfer = Transfer::new(ballot, to, now, self.options.transfer_timeout);
+            let transfer = Transfer::new(ballot, to, now, self.transfer_timeout());
             let until = transfer.until;
             self.transfer = Some(transfer);
             out.push(self.local(LocalMessage::PauseProposals { ballot, until }));
         } else if let Some(to) = to.filter(|to| *to != self.me) {
             let why = format!("{} continues to lead: {to} cannot lead", self.me);
             out.push(LeaderChange::effect(Some(ballot), why));
+        }
+    }
+
+    /// Records whether a follower with a priority could take over within a transfer.
+    pub(super) fn observe_follower(&mut self, now: Time, from: NodeId, heartbeat: &Heartbeat) {
+        if matches!(self.stage, Stage::Leading(_)) {
+            let due = now.after((self.transfer_timeout() / 2).max(self.options.suspect_after));
+            let goal = CatchUpGoal { next: self.peers.next(), due };
+            self.placement.on_heartbeat(now, from, heartbeat, goal);
+        }
+    }
+
+    /// Starts a transfer to a steady node with a higher priority.
+    pub(super) fn hand_back(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if !matches!(self.stage, Stage::Leading(_)) || self.transfer.is_some() {
+            return;
+        }
+        let is_external = self.options.policy == ElectionPolicy::External;
+        self.placement.interrupt(|node| {
+            !self.peers.is_recent(now, node) || (is_external && self.detector.suspects(node, now))
+        });
+        if let Some(to) = self.placement.take_hand_back(now, self.me) {
+            self.begin_transfer(now, Some(to), out);
         }
     }
 
@@ -56,7 +81,11 @@ impl Election {
     ) {
         let Some(transfer) = &self.transfer else { return };
         let suits = transfer.suits(from, heartbeat, self.peers.membership());
-        if suits && !self.detector.suspects(from, self.now) {
+        // A node with a higher priority has half of the time to catch up.
+        let awaits_better = !transfer.is_named()
+            && self.placement.priority(from) < self.placement.best_priority()
+            && self.now.after(self.transfer_timeout() / 2) < transfer.until;
+        if suits && !awaits_better && !self.detector.suspects(from, self.now) {
             let ballot = transfer.ballot;
             out.push(self.local(LocalMessage::TransferTo { ballot, to: from }));
         }

@@ -1,6 +1,8 @@
 //! Catching up: a learner that misses chosen slots fetches them from its peers, one peer after the
 //! other.
 
+use std::time::Duration;
+
 use crate::effect::{Effect, Role};
 use crate::ids::{Ballot, NodeId, Slot, Time};
 use crate::local::LocalMessage;
@@ -8,7 +10,31 @@ use crate::message::LearnerMessage;
 use crate::roles::learner::{Fetching, Learner, PendingSlot};
 use crate::value::Value;
 
+/// How long a learner keeps asking a peer that sends values, but no answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// An answer to a far peer has this many times the values, since each answer costs a round trip.
+const FAR_FILL_FACTOR: usize = 8;
+
 impl Learner {
+    pub(super) fn fetch_timeout(&self, peer: NodeId) -> Duration {
+        self.options.fetch_timeout.max(3 * self.arrivals.link(peer).timeout())
+    }
+
+    /// Asks the same peer again if its answer may be under way, and otherwise the next one. The
+    /// link of that peer drops a second copy, but another peer would send one.
+    fn on_fetch_due(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let Some(Fetching { peer, sent, patient_until }) = self.fetching else {
+            return self.fetch(now, out);
+        };
+        let is_reached = self.arrivals.link(peer).silence < self.fetch_timeout(peer);
+        if now >= patient_until || !is_reached || !self.arrivals.has_received(peer, sent) {
+            return self.fetch(now, out);
+        }
+        self.fetching = Some(Fetching { peer, sent: now, patient_until });
+        out.push(self.send(peer, LearnerMessage::Fetch { first: self.next }));
+    }
+
     /// Whether chosen slots are missing here.
     fn is_lagging(&self) -> bool {
         let known = self.peers.values().max().copied().unwrap_or_default();
@@ -24,7 +50,7 @@ impl Learner {
         self.fetching = None;
         let Some(peer) = peer else { return };
         self.last_asked = peer;
-        self.fetching = Some(Fetching { peer, sent: now });
+        self.fetching = Some(Fetching { peer, sent: now, patient_until: now.after(PATIENCE) });
         out.push(self.send(peer, LearnerMessage::Fetch { first: self.next }));
     }
 
@@ -35,14 +61,17 @@ impl Learner {
         } else if self.gap_since.is_none() {
             self.gap_since = Some(now);
         } else if self.next_deadline().is_some_and(|deadline| deadline <= now) {
-            self.fetch(now, out);
+            self.on_fetch_due(now, out);
         }
     }
 
     pub(super) fn answer_fetch(&self, to: NodeId, first: Slot, out: &mut Vec<Effect>) {
-        // The requesting learner stores only the slots of its window.
+        // A learner of framework version 1 stores only the slots of its window.
         let window = 2 * self.configurations.alpha();
         let mut values_max = self.options.fill_values.min(window as usize);
+        if self.arrivals.link(to).is_far() {
+            values_max *= FAR_FILL_FACTOR;
+        }
         let (mut bytes, mut chosen) = (0, Vec::new());
         let snapshot =
             self.snapshot_ends.get(&self.me).copied().filter(|_| first < self.chosen_from);
@@ -66,7 +95,10 @@ impl Learner {
     /// A peer has trimmed the requested values and offers a snapshot of every slot below `saved`.
     /// While snapshot sync fetches it, the learner asks the next peer after `fetch_timeout`: that
     /// one may still have the values.
-    pub(super) fn on_missing_slots(&self, from: NodeId, saved: Slot, out: &mut Vec<Effect>) {
+    pub(super) fn on_missing_slots(&mut self, from: NodeId, saved: Slot, out: &mut Vec<Effect>) {
+        if let Some(fetching) = self.fetching.as_mut().filter(|fetching| fetching.peer == from) {
+            fetching.patient_until = Time(0);
+        }
         if saved > self.next {
             out.push(self.local(LocalMessage::MissingSlots { peer: from, end: saved }));
         }
@@ -81,8 +113,14 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         let before = self.next;
-        self.store_chosen(first, chosen);
-        self.advance(now, out);
+        let window = 2 * self.configurations.alpha();
+        for (index, values) in (0..).zip(chosen.chunks(window.max(1) as usize)) {
+            let is_consistent = self.store_chosen(first.plus(index * window), values);
+            self.advance(now, out);
+            if !is_consistent {
+                break;
+            }
+        }
         if self.fetching.as_ref().is_some_and(|fetching| fetching.peer == from) {
             self.fetching = None;
             if self.next > before && end > self.next {
@@ -94,9 +132,11 @@ impl Learner {
     }
 
     /// Stores chosen values from a peer. If one contradicts a known value, the rest is ignored:
-    /// either the peer or this node is wrong.
-    fn store_chosen(&mut self, first: Slot, chosen: Vec<(Ballot, Value)>) {
-        for (slot, (ballot, value)) in (0..).map(|distance| first.plus(distance)).zip(chosen) {
+    /// either the peer or this node is wrong. Returns false in that case.
+    fn store_chosen(&mut self, first: Slot, chosen: &[(Ballot, Value)]) -> bool {
+        for (slot, (ballot, value)) in
+            (0..).map(|distance| first.plus(distance)).zip(chosen.iter().cloned())
+        {
             let known = match self.ahead.get(&slot) {
                 Some(pending) => pending.chosen_value(),
                 None => self.chosen.get(&slot),
@@ -104,7 +144,7 @@ impl Learner {
             match known {
                 Some((_, known)) if *known != value => {
                     self.alarms += 1;
-                    return;
+                    return false;
                 }
                 Some(_) => {}
                 None if self.storage_range().contains(&slot) && ballot.is_sound() => {
@@ -115,5 +155,6 @@ impl Learner {
                 None => {}
             }
         }
+        true
     }
 }

@@ -1,6 +1,7 @@
 //! The learner: counts the votes for the ballots of its own node, reports which values are chosen,
 //! and fetches missing values from other learners.
 
+mod arrivals;
 mod catch_up;
 mod retention;
 
@@ -9,17 +10,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, Input, MembershipStatus, Persist, Role};
+use crate::effect::{Effect, ExtendedInput, Input, MembershipStatus, Persist, Role};
 use crate::ids::{Ballot, NodeId, Slot, Time};
 use crate::local::{LocalMessage, Restored};
 use crate::membership::Configurations;
 use crate::message::{AcceptorMessage, ElectionMessage, LearnerMessage};
 use crate::record::{Record, Recovered};
+use crate::roles::learner::arrivals::ValueArrivals;
 use crate::routing::{Envelope, Message};
 use crate::status::Status;
 use crate::value::Value;
 
-/// Limits and timeouts of a learner.
+/// Limits and timeouts of a learner. On slow links, [`Measurements`](crate::Measurements) raise the
+/// timeouts and `fill_values`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnerOptions {
     /// Whether an acceptor on the same node stores the values too. If so, the record of a chosen
@@ -82,6 +85,8 @@ pub struct Learner {
     fetching: Option<Fetching>,
     /// The next fetch asks the first peer after this id that has more slots.
     last_asked: NodeId,
+    #[serde(default)]
+    arrivals: ValueArrivals,
     dropped: u64,
     alarms: u64,
 }
@@ -91,6 +96,9 @@ pub struct Learner {
 struct Fetching {
     peer: NodeId,
     sent: Time,
+    /// Up to this time, the peer is asked again while values arrive from it.
+    #[serde(default)]
+    patient_until: Time,
 }
 
 /// What is known about a slot that has not been applied yet.
@@ -155,6 +163,7 @@ impl Learner {
             gap_since: None,
             fetching: None,
             last_asked: NodeId(0),
+            arrivals: ValueArrivals::default(),
             dropped: 0,
             alarms: 0,
         }
@@ -330,6 +339,9 @@ impl Learner {
                 self.mark_if_chosen(slot, out);
             }
             LearnerMessage::Chosen { ballot, slot, value } if ballot.node == from => {
+                if value.is_some() {
+                    self.arrivals.on_value(from, slot);
+                }
                 self.on_chosen(ballot, slot, value);
             }
             LearnerMessage::Chosen { .. } => self.dropped += 1,
@@ -384,6 +396,7 @@ impl Role for Learner {
                 if let AcceptorMessage::Accept { ballot, slot, value } = message
                     && ballot.node == from
                 {
+                    self.arrivals.on_value(from, slot);
                     self.store_value(slot, ballot, value, false);
                     self.mark_if_chosen(slot, out);
                 }
@@ -418,11 +431,18 @@ impl Role for Learner {
         self.check_gap(now, out);
     }
 
-    fn next_deadline(&self) -> Option<Time> {
-        match &self.fetching {
-            Some(fetching) => Some(fetching.sent.after(self.options.fetch_timeout)),
-            None => self.gap_since.map(|since| since.after(self.options.fetch_after)),
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+        if let ExtendedInput::Measured(measured) = input {
+            self.arrivals.on_measured(now, measured);
         }
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        if let Some(fetching) = &self.fetching {
+            return Some(fetching.sent.after(self.fetch_timeout(fetching.peer)));
+        }
+        let since = self.gap_since?;
+        Some(since.after(self.options.fetch_after).max(self.arrivals.overdue(self.next, since)))
     }
 
     fn describe(&self, status: &mut Status) {

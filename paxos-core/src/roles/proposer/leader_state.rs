@@ -9,6 +9,7 @@ use crate::membership::Configurations;
 use crate::message::Promise;
 use crate::quorums::Quorums;
 use crate::roles::lease::HeldLease;
+use crate::round_id::RoundId;
 use crate::value::Value;
 
 /// The state of a proposer under one ballot, from the start of its campaign until it gives the
@@ -187,7 +188,7 @@ impl LeaderState {
 pub(crate) struct Rounds {
     open: BTreeMap<u64, Round>,
     last: u64,
-    /// When the newest round that a quorum has answered was sent.
+    /// When a quorum last completed a round.
     pub(crate) confirmed: Time,
     /// When the next round is due.
     pub(crate) due: Time,
@@ -211,7 +212,8 @@ struct Round {
 }
 
 /// The maximum number of open rounds. The reads of an older round move to the next one.
-const OPEN_ROUNDS_MAX: usize = 16;
+/// It must exceed the number of rounds in one round trip.
+const OPEN_ROUNDS_MAX: usize = 256;
 
 impl Rounds {
     fn new(now: Time) -> Self {
@@ -259,12 +261,20 @@ impl Rounds {
     /// ballot had a value chosen in this slot or a later one when the round was sent. They prove
     /// nothing about the slots below: another membership may govern those, and a higher ballot may
     /// have had values chosen there.
-    pub(crate) fn answer(&mut self, from: NodeId, number: u64, granted: bool) -> Vec<(u64, Slot)> {
+    pub(crate) fn answer(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        id: RoundId,
+        granted: bool,
+    ) -> Vec<(u64, Slot)> {
+        let number = id.number();
         let Some(round) = self.open.get_mut(&number) else { return Vec::new() };
         round.answered.insert(from);
-        round.granted_by.extend(granted.then_some(from));
+        round.granted_by.extend((granted && id.is_understood()).then_some(from));
         let quorums = &round.configurations.at(round.next).quorums;
-        let lease = HeldLease { asked: round.sent, by: round.granted_by.clone() };
+        let lease =
+            HeldLease { asked: round.sent, by: round.granted_by.clone(), length: id.lease() };
         let trusted = self.distrusted.is_none_or(|until| lease.asked > until);
         if trusted && lease.has_quorum(quorums) && lease.asked >= self.lease.asked {
             self.lease = lease;
@@ -272,7 +282,7 @@ impl Rounds {
         if !quorums.is_phase2(&round.answered) {
             return Vec::new();
         }
-        self.confirmed = self.confirmed.max(round.sent);
+        self.confirmed = now;
         let (next, may_read) = (round.next, round.may_read);
         let mut newer = self.open.split_off(&(number + 1));
         if !may_read {
@@ -287,9 +297,9 @@ impl Rounds {
         reads.map(|read| (read, next)).collect()
     }
 
-    /// Whether an open round has reads to confirm.
-    pub(crate) fn has_reads(&self) -> bool {
-        self.open.values().any(|round| !round.reads.is_empty())
+    /// When the newest open round with reads was sent.
+    pub(crate) fn reads_sent(&self) -> Option<Time> {
+        self.open.values().rev().find(|round| !round.reads.is_empty()).map(|round| round.sent)
     }
 
     /// The number of open rounds. A round is open until a quorum has answered it or a later round.
@@ -322,8 +332,8 @@ mod tests {
     }
 
     fn confirms(rounds: &mut Rounds, number: u64) -> Vec<(u64, Slot)> {
-        assert_eq!(rounds.answer(NodeId(1), number, false), []);
-        rounds.answer(NodeId(2), number, false)
+        assert_eq!(rounds.answer(Time(0), NodeId(1), RoundId(number), false), []);
+        rounds.answer(Time(0), NodeId(2), RoundId(number), false)
     }
 
     #[test]

@@ -9,6 +9,7 @@
 pub(crate) mod leader_state;
 mod reads;
 mod timed_batches;
+mod timers;
 mod transfer;
 
 use std::collections::VecDeque;
@@ -16,17 +17,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, Input, Refusal, Role};
+use crate::effect::{Effect, ExtendedInput, Input, Refusal, Role};
 use crate::ids::{Ballot, NodeId, Slot, Time};
 use crate::local::{LocalMessage, ReadLevel, Resignation};
 use crate::membership::Configurations;
 use crate::message::{AcceptorMessage, Promise, ProposerMessage};
 use crate::roles::proposer::leader_state::{InFlight, LeaderState};
+use crate::roles::proposer::timers::ProposerTimers;
+use crate::round_id::RoundId;
 use crate::routing::{Envelope, Message};
 use crate::status::Status;
 use crate::value::{Proposal, Value};
 
-/// Limits and timeouts of a proposer.
+/// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::Measurements) raise
+/// `retransmit` and `quorum_timeout`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProposerOptions {
     /// How long the proposer waits for answers before it sends `Prepare` or `Accept` again. For an
@@ -95,6 +99,10 @@ pub struct Proposer {
     /// Enough replicas have a synced snapshot of every slot below this one.
     safe: Slot,
     due: NextTimer,
+    #[serde(default)]
+    timers: ProposerTimers,
+    /// The length of the leases to ask for; `None`: that of the membership.
+    lease: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -146,6 +154,8 @@ impl Proposer {
             reads: VecDeque::new(),
             safe: Slot(0),
             due: NextTimer::default(),
+            timers: ProposerTimers::default(),
+            lease: None,
         }
     }
 
@@ -186,8 +196,9 @@ impl Proposer {
     /// Sends `Prepare` to the acceptors of every membership that governs `next` or a later slot.
     /// Each acceptor is asked for its next page, unless it has already reported its whole log.
     fn prepare(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let retransmit = self.retransmit();
         let Some(leadership) = &mut self.leadership else { return };
-        leadership.prepare_at = now.after(self.options.retransmit);
+        leadership.prepare_at = now.after(retransmit);
         let governing = self.configurations.from(self.next);
         let acceptors: std::collections::BTreeSet<_> =
             governing.flat_map(|membership| membership.quorums.acceptors()).collect();
@@ -244,6 +255,7 @@ impl Proposer {
 
     /// Proposes values for as many slots as possible, in order.
     fn propose_ready(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let retransmit = self.retransmit();
         let Some(leadership) = &mut self.leadership else { return };
         let window = self.next..self.next.plus(self.configurations.alpha());
         let mut slot = leadership.next_to_propose.max(self.next).max(leadership.trimmed);
@@ -278,7 +290,7 @@ impl Proposer {
             }
             leadership.first_proposed.get_or_insert(slot);
             if leadership.in_flight.is_empty() {
-                leadership.accept_at = now.after(self.options.retransmit);
+                leadership.accept_at = now.after(retransmit);
             }
             let flight = InFlight { value: value.clone(), sent: now, attempts: 0 };
             leadership.in_flight.insert(slot, flight);
@@ -304,7 +316,7 @@ impl Proposer {
 
     /// Sends every `Accept` again that has waited too long.
     fn repeat_accepts(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let retransmit = self.options.retransmit;
+        let retransmit = self.retransmit();
         let Some(leadership) = &mut self.leadership else { return };
         leadership.accept_at = now.after(retransmit);
         let mut late = Vec::new();
@@ -350,10 +362,7 @@ impl Proposer {
     fn campaign_again(&mut self, now: Time, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
         let Some(promised) = leadership.refused_by.values().max() else { return };
-        if leadership
-            .refused_since
-            .is_some_and(|since| now >= since.after(self.options.quorum_timeout))
-        {
+        if leadership.refused_since.is_some_and(|since| now >= since.after(self.quorum_timeout())) {
             let reason = Resignation::Outvoted(*promised);
             let reads: Vec<_> = leadership.rounds.reads().collect();
             let (ballot, next) = (leadership.ballot, self.next);
@@ -397,7 +406,8 @@ impl Proposer {
         let interval = self.confirm_interval();
         let Some(leadership) = self.leadership.as_mut() else { return };
         leadership.rounds.due = now.after(interval);
-        let round = leadership.rounds.start(now, self.next, &self.configurations, reads);
+        let number = leadership.rounds.start(now, self.next, &self.configurations, reads);
+        let RoundId(round) = RoundId::new(number, self.lease);
         let ballot = leadership.ballot;
         let membership = self.configurations.at(self.next);
         for acceptor in membership.quorums.acceptors() {
@@ -449,12 +459,12 @@ impl Proposer {
 
     /// When the current campaign is given up.
     fn campaign_deadline(&self, leadership: &LeaderState) -> Time {
-        leadership.started.after(self.options.quorum_timeout * (1 << self.failures.min(6)))
+        leadership.started.after(self.quorum_timeout() * (1 << self.failures.min(6)))
     }
 
     /// Performs everything that is due.
     fn on_time(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let quorum_timeout = self.options.quorum_timeout;
+        let quorum_timeout = self.quorum_timeout();
         let Some(leadership) = &self.leadership else { return };
         // A process that did not run for a while has sent no `Confirm`. It asks again before it
         // resigns.
@@ -500,7 +510,7 @@ impl Proposer {
     fn missing_slots_deadline(&self, leadership: &LeaderState) -> Option<Time> {
         leadership
             .behind_since
-            .map(|since| since.after(self.options.quorum_timeout * MISSING_SLOTS_TIMEOUTS))
+            .map(|since| since.after(self.quorum_timeout() * MISSING_SLOTS_TIMEOUTS))
     }
 }
 
@@ -560,9 +570,20 @@ impl Role for Proposer {
         }
     }
 
+    fn handle_extended(&mut self, _: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+        match input {
+            ExtendedInput::Measured(measured) => self.on_measured(measured),
+            ExtendedInput::Lease(length) => {
+                let initial = self.configurations.at(self.next).lease;
+                self.lease = (*length != initial).then_some(*length);
+            }
+            _ => {}
+        }
+    }
+
     fn next_deadline(&self) -> Option<Time> {
         let leadership = self.leadership.as_ref()?;
-        let quorum_timeout = self.options.quorum_timeout;
+        let quorum_timeout = self.quorum_timeout();
         let mut deadline = leadership.prepare_at;
         if !leadership.in_flight.is_empty() {
             deadline = deadline.min(leadership.accept_at);

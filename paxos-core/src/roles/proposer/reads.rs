@@ -6,6 +6,7 @@ use crate::effect::{Effect, Refusal};
 use crate::ids::{Ballot, NodeId, Time};
 use crate::local::ReadLevel;
 use crate::roles::lease;
+use crate::round_id::RoundId;
 
 use super::{Proposer, WaitingRead};
 
@@ -64,12 +65,19 @@ impl Proposer {
         });
     }
 
-    /// Starts a `Confirm` round for the waiting reads, unless a round with reads is already open.
-    /// Reads that arrive in the meantime share the next round.
+    /// Starts a `Confirm` round for the waiting reads. While a round with reads is open, further
+    /// reads share the next one. If the quorum is far away, that one starts before the answer.
     fn confirm_reads(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let Some(leadership) = &self.leadership else { return };
-        let ready = self.reads.front().is_some_and(|read| read.next <= self.next);
-        if ready && self.may_read() && !leadership.rounds.has_reads() {
+        let ready =
+            self.reads.front().is_some_and(|read| read.next <= self.next) && self.may_read();
+        let Some(leadership) = self.leadership.as_mut().filter(|_| ready) else { return };
+        let due = match (leadership.rounds.reads_sent(), self.timers.read_spacing) {
+            (None, _) => now,
+            (Some(sent), Some(spacing)) => sent.after(spacing),
+            (Some(_), None) => return,
+        };
+        leadership.rounds.due = leadership.rounds.due.min(due);
+        if due <= now {
             self.confirm(now, out);
         }
     }
@@ -101,7 +109,7 @@ impl Proposer {
     /// The maximum interval between two `Confirm` rounds. It is at most a third of a lease, so that
     /// a lease is renewed in time even if one round is lost.
     pub(super) fn confirm_interval(&self) -> Duration {
-        let lease = lease::held_duration(self.configurations.at(self.next));
+        let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
         let interval = self.options.confirm_every;
         if lease.is_zero() { interval } else { interval.min(lease / 3) }
     }
@@ -119,7 +127,7 @@ impl Proposer {
             return;
         };
         let level = ReadLevel::Linearizable;
-        for (ticket, next) in leadership.rounds.answer(from, round, granted) {
+        for (ticket, next) in leadership.rounds.answer(now, from, RoundId(round), granted) {
             out.push(Effect::ReadReady { ticket, next, level });
         }
         self.serve_reads(now, out);

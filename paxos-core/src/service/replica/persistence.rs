@@ -10,6 +10,7 @@ use super::{Applied, Replica};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
 use crate::ids::{Ballot, Slot};
+use crate::lease_setting::LeaseSetting;
 use crate::membership::Configurations;
 use crate::service::batch::Undecodable;
 use crate::service::default_restore;
@@ -178,6 +179,7 @@ impl<S: StateMachine> Replica<S> {
         self.leader = Ballot::ZERO;
         self.extension.offsets.forget_leaders();
         self.extension.first_number = first_number;
+        self.extension.lease = LeaseSetting::default();
         self.next = self.next.max(Slot(first_number));
         self.sessions.skip_to(first_number);
         self.machine.on_restore(first_number);

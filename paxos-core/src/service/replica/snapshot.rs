@@ -9,6 +9,7 @@ use super::clock::StampOffsets;
 use crate::announcement::ServiceTypes;
 use crate::encoding::layout::TypeLayout;
 use crate::ids::{Ballot, Slot, Time};
+use crate::lease_setting::LeaseSetting;
 use crate::membership::Configurations;
 use crate::service::batch::encode;
 use crate::service::keyed_replies::KeyedReplies;
@@ -40,6 +41,7 @@ pub fn snapshot_for_new_cluster(
     let mut snapshot = Snapshot::decode(bytes)?;
     snapshot.configurations = genesis;
     snapshot.extension.offsets.forget_leaders();
+    snapshot.extension.lease = LeaseSetting::default();
     Ok((snapshot.next, snapshot.encode()))
 }
 
@@ -75,6 +77,7 @@ pub(super) struct ReplicaExtension {
     pub(super) first_number: u64,
     /// The version and encoding that a leader has announced last, with the last compact layouts.
     pub(super) types: Option<ServiceTypes>,
+    pub(super) lease: LeaseSetting,
 }
 
 impl<'a> Snapshot<'a> {
