@@ -75,15 +75,16 @@ pub use client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, W
 pub use endpoint::dial::link::{AddressSource, Link, Links};
 pub use endpoint::state::counts::EndpointReport;
 pub use endpoint::state::service::{Caller, Replies, Service};
-pub use endpoint::{BindError, Endpoint, EndpointConfig};
+pub use endpoint::{BindError, Endpoint, EndpointConfig, TransportOptions};
 pub use pki::authority::Authority;
 pub use pki::certs::{CertsError, Leaf};
 pub use pki::credentials::{CertificateReport, Credentials, CredentialsError, Serial};
 pub use pki::identity::{Identity, IdentityError, IdentityRole, is_admin};
+pub use transport::congestion::CongestionControl;
 pub use transport::limits::Limits;
 pub use transport::network::{Entropy, Network, Sockets};
 pub use wire::codec::{Codec, Protocol};
-pub use wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
+pub use wire::extension::{ExtendedCall, ExtendedResponse, NetworkDetails, NodeDetails, Versions};
 
 #[doc(hidden)]
 pub use compat::*;

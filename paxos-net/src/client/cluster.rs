@@ -199,6 +199,7 @@ impl Client {
                     Ok(NodeDetails::new(Versions::of_v1(report.service_version)))
                 }
                 ExtendedResponse::Refused(refused) => Err(refused.into()),
+                _ => Err(unexpected()),
             }
         })
     }

@@ -23,8 +23,9 @@ use crate::endpoint::state::peer_registry::PeerRegistry;
 use crate::endpoint::state::service::Service;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
+use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
-use crate::transport::network::Network;
+use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
 use crate::transport::tls::TlsError;
 use crate::wire::codec::Codec;
 use crate::wire::protocol::{Hello, VERSION};
@@ -63,6 +64,25 @@ pub struct EndpointConfig {
     pub addresses: BTreeMap<NodeId, String>,
     /// Receives everything that arrives.
     pub service: Arc<dyn Service>,
+}
+
+/// How an endpoint uses its network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransportOptions {
+    /// The congestion control of all its connections.
+    pub congestion_control: CongestionControl,
+    /// The size of each of the two buffers of its socket. Default: 2 MiB.
+    pub socket_buffer_bytes: usize,
+}
+
+impl Default for TransportOptions {
+    fn default() -> Self {
+        TransportOptions {
+            congestion_control: CongestionControl::default(),
+            socket_buffer_bytes: SOCKET_BUFFER_BYTES,
+        }
+    }
 }
 
 /// Why an endpoint could not be created.
@@ -122,8 +142,22 @@ impl Endpoint {
     /// # Errors
     /// See [`BindError`].
     pub fn bind_on(config: EndpointConfig, network: &Network) -> Result<Self, BindError> {
+        Self::bind_with(config, network, TransportOptions::default())
+    }
+
+    /// Like [`Endpoint::bind_on`], with other options.
+    ///
+    /// # Errors
+    /// See [`BindError`].
+    pub fn bind_with(
+        config: EndpointConfig,
+        network: &Network,
+        options: TransportOptions,
+    ) -> Result<Self, BindError> {
         let address = config.bind;
-        let socket = network.sockets.open(address).map_err(|error| match error.kind() {
+        let congestion = options.congestion_control;
+        let socket = network.sockets.open_with_buffers(address, options.socket_buffer_bytes);
+        let socket = socket.map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => BindError::InUse { address },
             io::ErrorKind::AddrNotAvailable => BindError::OtherHost { address },
             _ => BindError::Io { address, error },
@@ -136,7 +170,8 @@ impl Endpoint {
                 wanted: wanted.to_string(),
             });
         }
-        let (server, dialing) = tls_configs(&config.credentials, &config.limits, config.codec)?;
+        let (server, dialing) =
+            tls_configs(&config.credentials, &config.limits, config.codec, congestion)?;
         let weak_socket = Arc::downgrade(&socket);
         let mut endpoint_config = endpoint_config(config.credentials.key().secret_der());
         endpoint_config.rng_seed(network.entropy.quic_seed());
@@ -162,6 +197,7 @@ impl Endpoint {
             hello,
             service_name: config.service_name,
             codec: config.codec,
+            congestion,
             clients: ClientRegistry::new(addresses, &config.limits),
             limits: config.limits,
             service: config.service,

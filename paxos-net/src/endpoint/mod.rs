@@ -21,7 +21,7 @@ use self::dial::link::{AddressSource, Link, Links};
 use self::state::Shared;
 use self::state::counts::EndpointReport;
 
-pub use self::bind::{BindError, EndpointConfig};
+pub use self::bind::{BindError, EndpointConfig, TransportOptions};
 pub use self::state::certificate::EndpointCertificate;
 
 /// Time limit for each of the two steps of [`Endpoint::close`].

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::{ClusterId, NodeId};
+use paxos_core::{ClusterId, LinkMeasurement, NodeId};
 use quinn::{ClientConfig, ConnectError, Connection, ConnectionError, Endpoint};
 use thiserror::Error;
 use tokio::task::JoinSet;
@@ -133,6 +133,11 @@ pub(crate) async fn connect(
         Ok(Some(connection)) => Ok(connection),
         Ok(None) | Err(_) => Err(error),
     }
+}
+
+/// The deadline for the hello on a new connection: that of the dial, or later on a slow link.
+pub(crate) fn hello_deadline(connection: &Connection, deadline: Instant) -> Instant {
+    deadline.max(Instant::now() + 6 * connection.rtt().min(LinkMeasurement::TIMEOUT_MAX))
 }
 
 async fn connect_to_host(

@@ -6,6 +6,8 @@ use std::time::Duration;
 use quinn::{AckFrequencyConfig, Connection, IdleTimeout, ServerConfig, TransportConfig, VarInt};
 use serde::Deserialize;
 
+use crate::transport::congestion::CongestionControl;
+
 /// The limits of an endpoint. The fields that a cluster file can set form its section `[limits]`.
 ///
 /// Peers and clients connect to the same port, and the endpoint can distinguish them only after the
@@ -28,7 +30,8 @@ pub struct Limits {
     /// Interval of a client's keep-alive packets on an idle connection. Default: 10 s.
     #[serde(skip)]
     pub client_keep_alive: Duration,
-    /// Time limit for the TLS handshake and the hello together. Default: 3 s.
+    /// Time limit for the TLS handshake and the hello together. The hello gets at least six round
+    /// trips. Default: 3 s.
     #[serde(skip)]
     pub hello_deadline: Duration,
     /// Time limit for the rest of a request after its first byte. Default: 10 s, enough for the
@@ -114,8 +117,9 @@ const CLIENT_RECEIVE_WINDOW: u32 = 1 << 20;
 const CLIENT_SEND_WINDOW: u64 = 4 << 20;
 /// Responses that a client has not acknowledged. Thousands of clients can be connected.
 const RESPONSE_SEND_WINDOW: u64 = 512 << 10;
-const PEER_RECEIVE_WINDOW: u32 = 16 << 20;
-const PEER_SEND_WINDOW: u64 = 2 << 20;
+/// Invariant: the other lanes cannot fill the windows of a connection, so control messages never
+/// wait for them.
+const PEER_WINDOW: u32 = PEER_STREAMS * STREAM_RECEIVE_WINDOW;
 const STREAM_RECEIVE_WINDOW: u32 = 4 << 20;
 const DATAGRAM_BYTES: usize = 64 << 10;
 
@@ -124,9 +128,10 @@ pub(crate) const PEER_STREAMS: u32 = 4;
 
 impl Limits {
     /// The transport settings of incoming connections.
-    pub(crate) fn incoming(&self) -> TransportConfig {
+    pub(crate) fn incoming(&self, congestion: CongestionControl) -> TransportConfig {
         let mut transport = TransportConfig::default();
         transport
+            .congestion_controller_factory(Arc::new(congestion))
             .max_idle_timeout(idle(self.client_idle.max(self.peer_idle)))
             .max_concurrent_bidi_streams(VarInt::from_u32(1))
             .max_concurrent_uni_streams(VarInt::from_u32(0))
@@ -142,25 +147,24 @@ impl Limits {
     /// Raises the limits of an incoming connection that belongs to a peer.
     pub(crate) fn raise_for_peer(connection: &Connection) {
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(PEER_STREAMS));
-        connection.set_receive_window(VarInt::from_u32(PEER_RECEIVE_WINDOW));
-        connection.set_send_window(PEER_SEND_WINDOW);
+        connection.set_receive_window(VarInt::from_u32(PEER_WINDOW));
     }
 
-    /// The transport settings of links to peers. The other side opens no streams, because links
-    /// have one direction.
-    pub(crate) fn link(&self) -> TransportConfig {
+    /// The transport settings of links to peers. The other side opens one stream, for receipts.
+    pub(crate) fn link(&self, congestion: CongestionControl) -> TransportConfig {
         let mut transport = TransportConfig::default();
         transport
+            .congestion_controller_factory(Arc::new(congestion))
             .max_idle_timeout(idle(self.peer_idle))
             .keep_alive_interval(Some(self.peer_keep_alive))
             // Nodes are usually close to each other. If the first packet is lost because the peer
             // is still starting, this value repeats it three times as fast as the default.
             .initial_rtt(Duration::from_millis(100))
             .max_concurrent_bidi_streams(VarInt::from_u32(0))
-            .max_concurrent_uni_streams(VarInt::from_u32(0))
+            .max_concurrent_uni_streams(VarInt::from_u32(1))
             .stream_receive_window(VarInt::from_u32(CLIENT_RECEIVE_WINDOW))
             .receive_window(VarInt::from_u32(CLIENT_RECEIVE_WINDOW))
-            .send_window(PEER_SEND_WINDOW)
+            .send_window(PEER_WINDOW.into())
             // Nothing is received, but quinn disables sending datagrams too if the receive buffer
             // is `None`.
             .datagram_receive_buffer_size(Some(DATAGRAM_BYTES))
@@ -173,6 +177,7 @@ impl Limits {
     pub(crate) fn client(&self) -> TransportConfig {
         let mut transport = TransportConfig::default();
         transport
+            .congestion_controller_factory(Arc::new(CongestionControl::default()))
             .max_idle_timeout(idle(self.client_idle))
             .keep_alive_interval(Some(self.client_keep_alive))
             .initial_rtt(Duration::from_millis(100))
@@ -188,9 +193,9 @@ impl Limits {
 
     /// Applies the settings of the whole server. Connections may migrate to another address:
     /// clients are identified by their sessions, and peers by their certificates.
-    pub(crate) fn apply(&self, server: &mut ServerConfig) {
+    pub(crate) fn apply(&self, server: &mut ServerConfig, congestion: CongestionControl) {
         server
-            .transport_config(Arc::new(self.incoming()))
+            .transport_config(Arc::new(self.incoming(congestion)))
             .migration(true)
             .retry_token_lifetime(Duration::from_secs(15))
             // QUIC does not report the connections that it refuses itself, so at least one always
@@ -225,7 +230,8 @@ mod tests {
         let limits = Limits::default();
         let fresh = format!("{:?}", TransportConfig::default());
         assert!(fresh.contains(&format!("receive_window: {}", VarInt::MAX)), "{fresh}");
-        for transport in [limits.incoming(), limits.link(), limits.client()] {
+        let congestion = CongestionControl::default();
+        for transport in [limits.incoming(congestion), limits.link(congestion), limits.client()] {
             let text = format!("{transport:?}");
             assert!(!text.contains(&format!("receive_window: {}", VarInt::MAX)), "{text}");
             assert!(!text.contains("max_concurrent_bidi_streams: 100"), "{text}");

@@ -1,8 +1,10 @@
 //! What nodes and clients both need for a connection: sockets, the TLS configurations, limits, and
 //! the QUIC handshake with a `host:port`.
 
+pub(crate) mod congestion;
 pub mod dial;
 pub mod https;
 pub mod limits;
 pub mod network;
+pub(crate) mod round_trips;
 pub mod tls;

@@ -12,12 +12,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_core::Random;
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
+use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Interval at which [`Udp`] checks whether a port is closed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The default size of the buffers of a socket. They hold the packets that arrive while the thread
+/// of a node is busy.
+pub(crate) const SOCKET_BUFFER_BYTES: usize = 2 << 20;
 
 /// The sockets and the randomness of an endpoint or a client. Clones share them.
 #[derive(Clone, Debug)]
@@ -42,6 +47,20 @@ pub trait Sockets: fmt::Debug + Send + Sync {
     /// The errors of the source.
     fn open(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>>;
 
+    /// Like [`Sockets::open`], with buffers of this size if the system allows it. The default
+    /// implementation ignores the size.
+    ///
+    /// # Errors
+    /// The errors of the source.
+    fn open_with_buffers(
+        &self,
+        address: SocketAddr,
+        bytes: usize,
+    ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        let _ = bytes;
+        self.open(address)
+    }
+
     /// Returns when the host of this address reports that the port is closed: the process there has
     /// probably ended. Without such a report it never returns, for example if the host itself has
     /// failed. The default implementation receives no reports.
@@ -56,7 +75,19 @@ pub struct Udp;
 
 impl Sockets for Udp {
     fn open(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        TokioRuntime.wrap_udp_socket(std::net::UdpSocket::bind(address)?)
+        self.open_with_buffers(address, SOCKET_BUFFER_BYTES)
+    }
+
+    fn open_with_buffers(
+        &self,
+        address: SocketAddr,
+        bytes: usize,
+    ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        let socket = std::net::UdpSocket::bind(address)?;
+        // Linux reduces a size above its limit. Other systems refuse it, and keep their default.
+        SockRef::from(&socket).set_recv_buffer_size(bytes).ok();
+        SockRef::from(&socket).set_send_buffer_size(bytes).ok();
+        TokioRuntime.wrap_udp_socket(socket)
     }
 
     fn closed_port(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> {

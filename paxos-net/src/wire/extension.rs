@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
-use paxos_core::{FrameworkVersion, NodeId, VersionEnvelope};
+use paxos_core::{
+    ElectionOptions, FrameworkVersion, LeaseChange, Measurements, NodeId, VersionEnvelope,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,13 +21,16 @@ use crate::wire::protocol::Refused;
 pub enum ExtendedCall {
     /// Return the [`NodeDetails`].
     Details,
+    /// Propose a change of the lease. Only an admin may ask, and only the leader. The details show
+    /// when the change is applied.
+    ChangeLease(LeaseChange),
 }
 
 impl ExtendedCall {
     /// The first version that has this call.
     pub fn since(&self) -> FrameworkVersion {
         match self {
-            ExtendedCall::Details => FrameworkVersion::V2,
+            ExtendedCall::Details | ExtendedCall::ChangeLease(_) => FrameworkVersion::V2,
         }
     }
 }
@@ -37,6 +43,8 @@ pub enum ExtendedResponse {
     Refused(Refused),
     /// The answer to [`ExtendedCall::Details`].
     Details(NodeDetails),
+    /// The change is passed to the proposer. It is lost if the leader fails.
+    Proposed,
 }
 
 /// What a node reports in addition to its [`NodeReport`](crate::protocol::NodeReport).
@@ -52,6 +60,30 @@ pub struct NodeDetails {
     /// The alarms about its replica, as text.
     #[serde(default)]
     pub alarms: Vec<String>,
+    /// Its view of the network; `None` if its program does not measure it.
+    #[serde(default)]
+    pub network: Option<Box<NetworkDetails>>,
+}
+
+/// The links of a node, and the settings that decide how it uses them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NetworkDetails {
+    /// The newest measurements.
+    pub links: Measurements,
+    /// The section `[election]` of its cluster file.
+    pub election: ElectionOptions,
+    /// Whether its timers ignore the measurements.
+    pub has_fixed_timers: bool,
+    /// Nodes with a higher number are preferred as leaders.
+    pub priority: u8,
+    /// The length of leases; `None` on a witness.
+    pub lease: Option<Duration>,
+    /// Whether an operator has chosen that length.
+    pub has_fixed_lease: bool,
+    /// Further settings that should be equal on all nodes: each key with its value as in TOML.
+    pub settings: BTreeMap<String, String>,
 }
 
 impl NodeDetails {
@@ -62,6 +94,7 @@ impl NodeDetails {
             holds_upgrade: false,
             refused_by: BTreeMap::new(),
             alarms: Vec::new(),
+            network: None,
         }
     }
 }

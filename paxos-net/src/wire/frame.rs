@@ -15,12 +15,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::wire::codec::Codec;
+use crate::wire::receipts::ReadBytes;
 
 /// The first byte of a stream between nodes names its lane.
 pub(crate) const CONTROL: u8 = 0;
 pub(crate) const VALUES: u8 = 1;
 pub(crate) const RELAY: u8 = 2;
 pub(crate) const SNAPSHOTS: u8 = 3;
+pub(crate) const LANES: [u8; 4] = [CONTROL, VALUES, RELAY, SNAPSHOTS];
 
 /// The size of the length before each frame, in bytes.
 pub const HEADER: usize = 4;
@@ -125,6 +127,8 @@ pub(crate) struct FrameReader {
     decoder: FrameDecoder,
     chunks: Vec<Bytes>,
     incomplete: Option<IncompleteFrame>,
+    /// Where the bytes are counted, and as which lane.
+    counted: Option<(Arc<ReadBytes>, u8)>,
 }
 
 /// Why there are no further frames.
@@ -146,7 +150,12 @@ impl FrameReader {
     pub(crate) fn new(stream: RecvStream, limit: usize) -> Self {
         let decoder = FrameDecoder::new(limit);
         let chunks = vec![Bytes::new(); CHUNKS_MAX];
-        FrameReader { stream, decoder, chunks, incomplete: None }
+        FrameReader { stream, decoder, chunks, incomplete: None, counted: None }
+    }
+
+    /// Counts all following bytes for the receipts of this lane.
+    pub(crate) fn count_into(&mut self, read: Arc<ReadBytes>, lane: u8) {
+        self.counted = Some((read, lane));
     }
 
     /// Limits the time from the first to the last byte of each following frame, and the size of all
@@ -190,6 +199,9 @@ impl FrameReader {
     async fn read_more(&mut self) -> Result<(), Ended> {
         let read = self.stream.read_chunks(&mut self.chunks).await.map_err(|_| Ended::Lost)?;
         let count = read.ok_or(Ended::Finished)?;
+        if let Some((read, lane)) = &self.counted {
+            read.add(*lane, self.chunks[..count].iter().map(Bytes::len).sum());
+        }
         for chunk in &mut self.chunks[..count] {
             self.decoder.push(&std::mem::take(chunk));
         }
@@ -313,6 +325,16 @@ impl Outbox {
         values: &[T],
         frame_max: usize,
     ) -> Result<(), NotQueued> {
+        self.push_counted(codec, values, frame_max).map(drop)
+    }
+
+    /// Like [`Outbox::push`], and returns the size of the frames.
+    pub(crate) fn push_counted<T: Serialize>(
+        &self,
+        codec: Codec,
+        values: &[T],
+        frame_max: usize,
+    ) -> Result<usize, NotQueued> {
         let mut waiting = self.waiting.lock();
         let bytes = self.size();
         let before = waiting.len();
@@ -334,7 +356,7 @@ impl Outbox {
         }
         drop(waiting);
         self.wake.notify_one();
-        Ok(())
+        Ok(added)
     }
 
     /// The size of the frames that are not written yet, in bytes.

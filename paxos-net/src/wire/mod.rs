@@ -6,3 +6,4 @@ pub mod codec;
 pub(crate) mod extension;
 pub mod frame;
 pub mod protocol;
+pub(crate) mod receipts;

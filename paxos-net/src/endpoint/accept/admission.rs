@@ -12,7 +12,7 @@ use crate::endpoint::accept::half_open::{HalfOpen, HalfOpenCounts};
 use crate::endpoint::accept::{client, peer};
 use crate::endpoint::state::Shared;
 use crate::pki::identity::IdentityRole;
-use crate::transport::tls;
+use crate::transport::{dial, tls};
 use crate::wire::close::{self, Close};
 use crate::wire::codec::{Codec, Protocol};
 
@@ -88,6 +88,7 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, guard: HalfOpen) {
         // The other future ends because the connection is closed.
         pending().await
     };
+    let deadline = dial::hello_deadline(&connection, deadline);
     let own = shared.clone();
     let connection = connection.clone();
     let serving = async {

@@ -18,6 +18,7 @@ use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX, RELAY};
 use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
+use crate::wire::receipts::{self, ReadBytes};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::inbound";
@@ -35,6 +36,7 @@ struct Inbound {
     codec: Codec,
     from: NodeId,
     undecodable: AtomicU32,
+    read: Arc<ReadBytes>,
 }
 
 /// Serves a connection of the peer `from`, which TLS has authenticated.
@@ -48,8 +50,9 @@ pub(crate) async fn serve(
 ) {
     let result = timeout_at(deadline, exchange_hello(&shared, &connection, codec, from)).await;
     drop(half_open);
+    let read = Arc::<ReadBytes>::default();
     match result {
-        Ok(Ok(incarnation)) => shared.peers.register(from, incarnation, &connection),
+        Ok(Ok(incarnation)) => shared.peers.register(from, incarnation, &connection, read.clone()),
         Ok(Err(None)) | Err(_) => return Close::NO_HELLO.apply(&connection),
         Ok(Err(Some(refusal))) => {
             warn!(target: LOG_TARGET, %from, "refused: {refusal}");
@@ -61,7 +64,7 @@ pub(crate) async fn serve(
     }
     Limits::raise_for_peer(&connection);
     info!(target: LOG_TARGET, %from, address = %connection.remote_address(), "peer connected");
-    let inbound = Inbound { shared, connection, codec, from, undecodable: AtomicU32::new(0) };
+    let inbound = Inbound { shared, connection, codec, from, undecodable: AtomicU32::new(0), read };
     Arc::new(inbound).run().await;
 }
 
@@ -123,6 +126,8 @@ async fn write_frame(send: &mut SendStream, codec: Codec, answer: &HelloAnswer) 
 impl Inbound {
     async fn run(self: Arc<Self>) {
         let mut lanes = JoinSet::new();
+        let own = self.clone();
+        lanes.spawn(async move { receipts::send(&own.connection, &own.read).await });
         let ended = loop {
             tokio::select! {
                 biased;
@@ -149,6 +154,7 @@ impl Inbound {
             return;
         }
         let mut reader = FrameReader::new(stream, PEER_FRAME_MAX);
+        reader.count_into(self.read.clone(), lane[0]);
         loop {
             match reader.batch().await {
                 Ok(frames) if lane == [RELAY] => {

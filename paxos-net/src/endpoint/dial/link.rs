@@ -1,23 +1,24 @@
-//! Links to peers. A link carries everything that this node sends to a peer, and receives nothing.
+//! Links to peers. A link carries everything that this node sends to a peer. Only receipts return.
 //!
 //! Each node dials every other node, so two nodes have two connections, one for each direction.
 //! That avoids choosing between duplicate connections, and each end decides alone when to dial.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use paxos_core::{ExtendedMessage, Message, NodeId, Slot, VersionEnvelope};
+use paxos_core::{ExtendedMessage, Measurements, Message, NodeId, Slot, VersionEnvelope};
 use tokio::sync::{Notify, watch};
 
+use crate::endpoint::dial::ledger::CopyKey;
 use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::dial::task::keep_dialing;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::CertificateReport;
 use crate::wire::close::Close;
-use crate::wire::frame::{Outbox, PEER_FRAME_MAX};
+use crate::wire::frame::{CONTROL, PEER_FRAME_MAX, RELAY};
 use crate::wire::protocol::{LinkReport, Relay};
 
 pub use crate::endpoint::dial::link_state::AddressSource;
@@ -39,26 +40,15 @@ impl Link {
     ) -> Link {
         let peer_seen = Arc::new(Notify::new());
         shared.peers.notify_when_seen(peer, peer_seen.clone());
-        let state = Arc::new(LinkState {
-            peer,
-            addresses: Mutex::new([(source, address)].into()),
-            codec: shared.codec,
-            up: Mutex::new(None),
-            refusal: Mutex::new(None),
-            control: Outbox::new(shared.limits.lane_bytes),
-            values: Outbox::new(shared.limits.values_lane_bytes),
-            relay: Outbox::new(shared.limits.lane_bytes),
-            snapshots: Outbox::new(shared.limits.lane_bytes),
-            sent: AtomicU64::new(0),
-            dropped: AtomicU64::new(0),
-            last_error: Mutex::new(None),
-        });
+        let state = Arc::new(LinkState::new(peer, shared.codec, &shared.limits));
+        state.addresses.lock().insert(source, address);
         let (alive, watching) = watch::channel(());
         tokio::spawn(keep_dialing(shared.clone(), state.clone(), peer_seen, watching));
         Link { state, _alive: Arc::new(alive) }
     }
 
     /// Sends a message, or drops it if the link is down or the message's lane is full. Never waits.
+    /// A message with values is also dropped while a copy is under way, and for 1 s after that.
     ///
     /// # Panics
     /// If the message is local to one node: such messages have no encoding.
@@ -73,7 +63,8 @@ impl Link {
         let up = state.up.lock();
         if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {
             let envelope = VersionEnvelope::new(message.since(), message);
-            state.count(state.control.push(state.codec, &[envelope], PEER_FRAME_MAX).is_ok());
+            let queued = state.outbox(CONTROL).push(state.codec, &[envelope], PEER_FRAME_MAX);
+            state.count(queued.is_ok());
         }
     }
 
@@ -81,11 +72,7 @@ impl Link {
     /// clients can be notified.
     #[must_use = "the requests in a relay that was dropped are never answered"]
     pub fn relay(&self, relay: &Relay) -> bool {
-        let state = &self.state;
-        let was_queued = state.connection().is_some()
-            && state.relay.push(state.codec, std::slice::from_ref(relay), PEER_FRAME_MAX).is_ok();
-        state.count(was_queued);
-        was_queued
+        self.state.queue(RELAY, relay, CopyKey::of_relay(relay))
     }
 
     /// The status of the link.
@@ -191,6 +178,14 @@ impl Links {
     /// The certificate of this node, unless its endpoint is closed.
     pub fn certificate(&self) -> Option<CertificateReport> {
         self.shared.upgrade().map(|shared| shared.certificate.report())
+    }
+
+    /// Measures each link. Some values refer to the previous call, which should be
+    /// [`Measurements::INTERVAL`] ago.
+    pub fn measure(&self) -> Measurements {
+        let Some(shared) = self.shared.upgrade() else { return Measurements::default() };
+        let measure = |link: &Link| link.state.measure(shared.peers.read_from(link.state.peer));
+        self.open.lock().iter().map(|(peer, link)| (*peer, measure(link))).collect()
     }
 
     /// The status of each link.

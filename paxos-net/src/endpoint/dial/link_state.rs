@@ -6,12 +6,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::routing::Lane;
-use paxos_core::{FrameworkVersion, Message, NodeId};
+use paxos_core::{FrameworkVersion, LinkMeasurement, Message, NodeId};
 use quinn::Connection;
+use serde::Serialize;
+use tokio::time::Instant;
 
+use crate::endpoint::dial::gauge::Gauge;
+use crate::endpoint::dial::ledger::{CopyKey, Ledger};
+use crate::transport::limits::Limits;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
-use crate::wire::frame::{NotQueued, Outbox, PEER_FRAME_MAX};
+use crate::wire::frame::{
+    CONTROL, LANES, NotQueued, Outbox, PEER_FRAME_MAX, RELAY, SNAPSHOTS, VALUES,
+};
+use crate::wire::receipts::LaneBytes;
 
 /// Where an address of a peer comes from. Links try the addresses in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,16 +42,38 @@ pub(super) struct LinkState {
     pub(super) up: Mutex<Option<(Connection, FrameworkVersion)>>,
     /// Why the peer refused the last dial, if it did.
     pub(super) refusal: Mutex<Option<String>>,
-    pub(super) control: Outbox,
-    pub(super) values: Outbox,
-    pub(super) relay: Outbox,
-    pub(super) snapshots: Outbox,
+    /// The queue and the ledger of each lane, by its number.
+    outboxes: [Outbox; 4],
+    ledgers: Mutex<[Ledger; 4]>,
+    gauge: Mutex<Gauge>,
     pub(super) sent: AtomicU64,
     pub(super) dropped: AtomicU64,
     pub(super) last_error: Mutex<Option<String>>,
 }
 
 impl LinkState {
+    pub(super) fn new(peer: NodeId, codec: Codec, limits: &Limits) -> Self {
+        let limit =
+            |lane| if lane == VALUES { limits.values_lane_bytes } else { limits.lane_bytes };
+        LinkState {
+            peer,
+            addresses: Mutex::default(),
+            codec,
+            up: Mutex::new(None),
+            refusal: Mutex::new(None),
+            outboxes: LANES.map(|lane| Outbox::new(limit(lane))),
+            ledgers: Mutex::default(),
+            gauge: Mutex::default(),
+            sent: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+            last_error: Mutex::new(None),
+        }
+    }
+
+    pub(super) fn outbox(&self, lane: u8) -> &Outbox {
+        &self.outboxes[usize::from(lane)]
+    }
+
     /// The addresses to try, without repetitions.
     pub(super) fn addresses(&self) -> Vec<String> {
         let mut distinct = Vec::new();
@@ -65,39 +95,82 @@ impl LinkState {
     }
 
     pub(super) fn send(&self, message: &Message) {
-        let one = std::slice::from_ref(message);
-        let sent = self.connection().is_some_and(|connection| match message.lane() {
+        let lane = match message.lane() {
             Lane::Datagram => {
                 let bytes = Bytes::from(self.codec.encode(message));
-                connection.send_datagram(bytes).is_ok()
+                return self
+                    .count(self.connection().is_some_and(|it| it.send_datagram(bytes).is_ok()));
             }
-            Lane::Control => self.is_queued(self.control.push(self.codec, one, PEER_FRAME_MAX)),
-            Lane::Values => self.is_queued(self.values.push(self.codec, one, PEER_FRAME_MAX)),
-            Lane::Snapshots => self.is_queued(self.snapshots.push(self.codec, one, PEER_FRAME_MAX)),
-        });
-        self.count(sent);
+            Lane::Control => CONTROL,
+            Lane::Values => VALUES,
+            Lane::Snapshots => SNAPSHOTS,
+        };
+        self.queue(lane, message, CopyKey::of_message(message));
     }
 
-    /// Records an error if no frame can carry the message. A full queue is normal and is only
-    /// counted.
-    fn is_queued(&self, queued: Result<(), NotQueued>) -> bool {
-        if queued == Err(NotQueued::TooLarge) {
-            let reason = format!("a message of more than {PEER_FRAME_MAX} bytes was dropped");
-            *self.last_error.lock() = Some(reason);
+    /// Queues a frame, unless a copy is under way. Returns false if the frame is lost.
+    pub(super) fn queue(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
+        // The lock keeps the frame and its entry on the same connection.
+        let up = self.up.lock();
+        if up.is_none() {
+            self.count(false);
+            return false;
         }
+        let ledger = &mut self.ledgers.lock()[usize::from(lane)];
+        if key.is_some_and(|key| ledger.has_copy(Instant::now(), key)) {
+            return true;
+        }
+        let queued = self.outbox(lane).push_counted(self.codec, &[frame], PEER_FRAME_MAX);
+        match queued {
+            Ok(bytes) => ledger.on_queued(bytes, key),
+            // A full queue is normal and is only counted.
+            Err(NotQueued::Full) => {}
+            Err(NotQueued::TooLarge) => {
+                let reason = format!("a message of more than {PEER_FRAME_MAX} bytes was dropped");
+                *self.last_error.lock() = Some(reason);
+            }
+        }
+        self.count(queued.is_ok());
         queued.is_ok()
     }
 
+    pub(super) fn on_receipt(&self, arrived: LaneBytes) {
+        for (ledger, bytes) in self.ledgers.lock().iter_mut().zip(arrived) {
+            ledger.on_arrived(Instant::now(), bytes);
+        }
+    }
+
+    /// The bytes that have left the queues.
+    pub(super) fn written(&self) -> LaneBytes {
+        let ledgers = self.ledgers.lock();
+        let waiting = |lane| self.outbox(lane).size() as u64;
+        LANES.map(|lane| ledgers[usize::from(lane)].queued.saturating_sub(waiting(lane)))
+    }
+
+    /// The peer has a new link to this node. Its earlier answers may be lost.
+    pub(super) fn forget_copies(&self) {
+        self.ledgers.lock().iter_mut().for_each(Ledger::forget_copies);
+    }
+
+    /// `read`: the bytes that have arrived from the peer.
+    pub(super) fn measure(&self, read: LaneBytes) -> LinkMeasurement {
+        let (now, connection) = (Instant::now(), self.connection());
+        let relays = &mut self.ledgers.lock()[usize::from(RELAY)];
+        let mut link = self.gauge.lock().measure(now, connection.as_ref(), read, relays.arrived);
+        link.relay_lag = relays.lag(now);
+        link
+    }
+
     pub(super) fn set_connection(&self, connection: &Connection, version: FrameworkVersion) {
+        *self.gauge.lock() = Gauge::of(connection);
         *self.up.lock() = Some((connection.clone(), version));
     }
 
     /// Closes the connection and clears the queues. Returns whether the link was up.
     pub(super) fn disconnect(&self) -> bool {
         let was = self.up.lock().take();
-        for outbox in [&self.control, &self.values, &self.relay, &self.snapshots] {
-            outbox.clear();
-        }
+        self.outboxes.iter().for_each(Outbox::clear);
+        *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::{CertificateReport, Credentials};
+use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
 use crate::transport::tls::{self, TlsError, Verifier};
 use crate::wire::codec::{Codec, Protocol};
@@ -33,7 +34,8 @@ impl EndpointCertificate {
     /// [`TlsError`] if the certificate cannot be used. The old one then stays in use.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), TlsError> {
         let Some(shared) = self.0.upgrade() else { return Ok(()) };
-        let (server, dialing) = tls_configs(credentials, &shared.limits, shared.codec)?;
+        let (server, dialing) =
+            tls_configs(credentials, &shared.limits, shared.codec, shared.congestion)?;
         shared.quic.set_server_config(Some(server));
         shared.certificate.replace(credentials, dialing)
     }
@@ -82,11 +84,12 @@ pub(crate) fn tls_configs(
     credentials: &Credentials,
     limits: &Limits,
     codec: Codec,
+    congestion: CongestionControl,
 ) -> Result<(ServerConfig, ClientConfig), TlsError> {
     let mut server = ServerConfig::with_crypto(Arc::new(tls::listening(credentials)?));
-    limits.apply(&mut server);
+    limits.apply(&mut server, congestion);
     let alpn = Protocol::Peer.alpn(codec);
     let mut dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
-    dialing.transport_config(Arc::new(limits.link()));
+    dialing.transport_config(Arc::new(limits.link(congestion)));
     Ok((server, dialing))
 }

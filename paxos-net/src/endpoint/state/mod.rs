@@ -12,6 +12,7 @@ pub mod service;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
 use crate::transport::network::Network;
 use crate::wire::close::Close;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) hello: Hello,
     pub(super) service_name: String,
     pub(super) codec: Codec,
+    pub(super) congestion: CongestionControl,
     pub(super) limits: Limits,
     pub(crate) clients: ClientRegistry,
     pub(crate) service: Arc<dyn Service>,

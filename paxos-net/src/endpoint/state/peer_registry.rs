@@ -9,6 +9,7 @@ use quinn::Connection;
 use tokio::sync::Notify;
 
 use crate::wire::close::Close;
+use crate::wire::receipts::{LaneBytes, ReadBytes};
 
 /// The connections from peers, and the links that wait for one.
 #[derive(Default)]
@@ -16,13 +17,22 @@ pub(crate) struct PeerRegistry {
     /// The incarnation in which each peer connected last.
     incarnations: Mutex<BTreeMap<NodeId, u64>>,
     connections: Mutex<BTreeMap<NodeId, Connection>>,
+    /// What was read from the last connection of each peer.
+    read: Mutex<BTreeMap<NodeId, Arc<ReadBytes>>>,
     /// Wakes the link to a peer when that peer connects.
     seen: Mutex<BTreeMap<NodeId, Arc<Notify>>>,
 }
 
 impl PeerRegistry {
     /// Registers the connection of a peer, and closes an older one.
-    pub(crate) fn register(&self, peer: NodeId, incarnation: u64, connection: &Connection) {
+    pub(crate) fn register(
+        &self,
+        peer: NodeId,
+        incarnation: u64,
+        connection: &Connection,
+        read: Arc<ReadBytes>,
+    ) {
+        self.read.lock().insert(peer, read);
         self.incarnations.lock().insert(peer, incarnation);
         if let Some(older) = self.connections.lock().insert(peer, connection.clone()) {
             Close::REPLACED.apply(&older);
@@ -31,6 +41,11 @@ impl PeerRegistry {
         if let Some(notify) = self.seen.lock().get(&peer) {
             notify.notify_waiters();
         }
+    }
+
+    /// The bytes that were read from the last connection of a peer.
+    pub(crate) fn read_from(&self, peer: NodeId) -> LaneBytes {
+        self.read.lock().get(&peer).map(|read| read.counts()).unwrap_or_default()
     }
 
     /// Removes a connection that has ended.
