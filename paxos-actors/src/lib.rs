@@ -90,7 +90,7 @@ pub use bootstrap::{
     init_from, node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
-pub use config::settings::NodeSettings;
+pub use config::settings::{NodeSettings, TimerMode};
 pub use config::start_error::StartError;
 pub use legacy::{Migration, MigrationError, MigrationReport};
 pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
@@ -99,7 +99,7 @@ pub use paxos_core::{
     Context, Encoding, HostedRoles, IdempotencyKey, NodeId, Position, ReadLevel, RestoreError,
     SessionId, Slot, StateMachine, Time, TopicFilter,
 };
-pub use paxos_net::{Client, ClientError, Credentials, Read, Watched, Watcher};
+pub use paxos_net::{Client, ClientError, CongestionControl, Credentials, Read, Watched, Watcher};
 pub use runtime::environment::{Environment, NodeStep, Observer, Writes};
 pub use runtime::failure::Failure;
 pub use runtime::service::LoggedCommand;

@@ -9,16 +9,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{
-    ElectionMessage, ExtendedMessage, LocalMessage, Message, NodeId, PeerRun, Synced, Time,
+    ElectionMessage, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseChange, LocalMessage,
+    Message, NodeId, PeerRun, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
-use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service};
+use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service, is_admin};
 use tokio::sync::oneshot;
 
+use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{GatewayInput, LogInput, PeerDate};
+use crate::runtime::network::lease_proposal;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -85,6 +88,24 @@ impl Ingress {
         };
         runs.insert(node, written(run.clone(), self.router.clock.now()));
         Ok(Some(run))
+    }
+
+    fn check_lease_change(&self, caller: &Caller, change: LeaseChange) -> Result<(), Refused> {
+        if !is_admin(&caller.identity) {
+            return Err(Refused::NotAllowed { identity: caller.identity.to_string() });
+        }
+        let is_valid = match change {
+            LeaseChange::Fix(length) => length.is_zero() || LEASE_LIMITS.contains(&length),
+            other => other == LeaseChange::Follow,
+        };
+        if !is_valid || self.router.upgrades.required() < FrameworkVersion::V2 {
+            return Err(Refused::Unsupported);
+        }
+        match self.leader() {
+            Some(leader) if leader != self.router.me => Err(Refused::NotLeader { leader }),
+            Some(_) if self.router.log_capacity() == LogCapacity::Open => Ok(()),
+            _ => Err(Refused::Busy),
+        }
     }
 
     /// Records how far the log of a peer is synced, so that an older copy of its disk is refused.
@@ -154,11 +175,15 @@ impl Service for Ingress {
                     tracing::error!(target: LOG_TARGET, why = %divergence, "alarm");
                 }
             }
+            ExtendedMessage::Priority { priority, reaches_quorum } => {
+                let input = ExtendedInput::Priority { node: from, priority, reaches_quorum };
+                self.router.network.offer_to_roles(input);
+            }
             _ => self.router.upgrades.on_message(from, &message, peers),
         }
     }
 
-    fn extended_call(&self, _: &Caller, call: ExtendedCall) -> ExtendedResponse {
+    fn extended_call(&self, caller: &Caller, call: ExtendedCall) -> ExtendedResponse {
         let Some(peers) = self.router.peers.get() else {
             return ExtendedResponse::Refused(Refused::Busy);
         };
@@ -166,8 +191,17 @@ impl Service for Ingress {
             ExtendedCall::Details => {
                 let mut details = self.router.upgrades.details(peers);
                 details.alarms = self.router.health.alarms();
+                details.network = Some(Box::new(self.router.network.details.lock().clone()));
                 ExtendedResponse::Details(details)
             }
+            ExtendedCall::ChangeLease(change) => match self.check_lease_change(caller, change) {
+                Ok(()) => {
+                    tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "lease");
+                    self.router.send_local(lease_proposal(change));
+                    ExtendedResponse::Proposed
+                }
+                Err(refused) => ExtendedResponse::Refused(refused),
+            },
             _ => ExtendedResponse::Refused(Refused::Unsupported),
         }
     }

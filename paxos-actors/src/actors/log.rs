@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{DiskCondition, Envelope, FrameworkVersion, Record};
+use paxos_core::{DiskCondition, Envelope, ExtendedInput, FrameworkVersion, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -21,6 +21,7 @@ use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::LogInput;
+use crate::runtime::network::StoreLease;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 use crate::runtime::upgrades::RaiseFormat;
 
@@ -91,6 +92,8 @@ struct Job {
     done: Option<oneshot::Sender<()>>,
     /// The version with which to mark the data directory.
     format: Option<FrameworkVersion>,
+    /// The length of leases to store.
+    lease: Option<Duration>,
     /// The job writes nothing and only retries a full disk.
     retry: bool,
 }
@@ -291,6 +294,14 @@ impl Handler<RaiseFormat> for LogActor {
     }
 }
 
+impl Handler<StoreLease> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, StoreLease(length): StoreLease, context: &mut Context<Self>) {
+        self.submit(Job { lease: Some(length), ..Job::default() }, context);
+    }
+}
+
 /// The size in bytes that a record without its value, or a dependent message, counts in the queue.
 const RECORD_BYTES: usize = 32;
 
@@ -328,6 +339,8 @@ struct Queue {
     /// A group that could not be written because the disk is full. Later groups wait too, because
     /// an accepted value may depend on a record in an earlier group.
     held: Option<SyncGroup>,
+    /// A length of leases that is not stored yet. If the disk is full, a later group stores it.
+    lease: Option<Duration>,
     /// Whether the disk may have space again.
     retry: bool,
     done: Arc<AtomicU64>,
@@ -335,10 +348,11 @@ struct Queue {
 
 impl Queue {
     fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
-        Queue { log, router, jobs: VecDeque::new(), held: None, retry: false, done }
+        Queue { log, router, jobs: VecDeque::new(), held: None, lease: None, retry: false, done }
     }
 
     fn add(&mut self, job: Job) {
+        self.lease = job.lease.or(self.lease);
         match job.retry {
             true => self.look_for_space(),
             false => self.jobs.push_back(job),
@@ -400,12 +414,22 @@ impl Queue {
             unless_full(self.log.raise_format(version))?;
             self.router.upgrades.on_stored(self.log.version());
         }
+        unless_full(self.store_lease())?;
         // No message depends on this. If the node crashes first, the next group repeats it.
         let segments = unless_full(self.log.release())?;
         if segments > 0 {
             tracing::info!(target: LOG_TARGET, segments, "removed trimmed segments from the log");
         }
         self.router.set_space(self.log.space());
+        Ok(())
+    }
+
+    fn store_lease(&mut self) -> Result<(), LogError> {
+        if let Some(length) = self.lease {
+            self.log.store_lease(length)?;
+            self.lease = None;
+            self.router.network.tell_roles(ExtendedInput::LeaseStored);
+        }
         Ok(())
     }
 
@@ -509,6 +533,7 @@ pub(crate) mod tests {
     use crate::runtime::clock::Clock;
     use crate::runtime::health::ReplicaHealth;
     use crate::runtime::load::Load;
+    use crate::runtime::network::NetworkState;
     use crate::runtime::router::Router;
     use crate::runtime::upgrades::Upgrades;
 
@@ -538,6 +563,7 @@ pub(crate) mod tests {
             upgrades: Upgrades::new(upgrader, nobody.clone().recipient()),
             state: None,
             health: ReplicaHealth::new(DivergenceCheck::new(NodeId(1), 1, 0)),
+            network: NetworkState::new(Default::default(), Vec::new(), nobody.clone().recipient()),
             dates: nobody.clone().recipient(),
             gateway: nobody.recipient(),
             peers: OnceLock::new(),

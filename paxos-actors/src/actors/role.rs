@@ -2,11 +2,12 @@
 //! rules.
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{Effect, Envelope, Input, Role, RoleKind, Time};
+use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind, Time};
 
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::network::{ExtendedRoleInput, StoreLease};
 use crate::runtime::router::SharedRouter;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -49,6 +50,11 @@ impl RoleActor {
                 }
                 Effect::MembershipChanged(status) => self.router.update_membership(status),
                 Effect::Alarm(why) => tracing::error!(target: LOG_TARGET, why, "alarm"),
+            }
+        }
+        while let Some(effect) = self.role.poll_extended() {
+            if let ExtendedEffect::StoreLease(length) = effect {
+                self.router.network.log.do_send(StoreLease(length));
             }
         }
         self.router.dispatch(sends);
@@ -126,5 +132,15 @@ impl Handler<RoleInput> for RoleActor {
             }
             RoleInput::Shutdown => context.stop(),
         }
+    }
+}
+
+impl Handler<ExtendedRoleInput> for RoleActor {
+    type Result = ();
+
+    fn handle(&mut self, ExtendedRoleInput(input): ExtendedRoleInput, context: &mut Context<Self>) {
+        self.role.handle_extended(self.router.clock.now(), &input, &mut self.effects);
+        self.perform();
+        self.arm(context);
     }
 }

@@ -5,6 +5,6 @@ pub(crate) mod folders;
 pub(crate) mod gateway_options;
 mod node_sections;
 pub(crate) mod old_keys;
-mod setting_ranges;
+pub(crate) mod setting_ranges;
 pub(crate) mod settings;
 pub(crate) mod start_error;

@@ -2,7 +2,9 @@
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::LazyLock;
+use std::time::Duration;
 
+use paxos_core::LeaseSetting;
 use paxos_core::service::batch::COMMAND_MAX;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -12,6 +14,10 @@ use crate::log::SEGMENT_BYTES_MAX;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::setting_ranges";
+
+/// The permitted lengths of a leader lease, apart from zero. A shorter lease would expire before it
+/// is renewed. A longer one would block a cluster that has lost its leader for too long.
+pub const LEASE_LIMITS: RangeInclusive<Duration> = Duration::from_millis(20)..=LeaseSetting::MAX;
 
 const TERABYTE: u64 = 1 << 40;
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use paxos_core::parse_duration;
+use paxos_net::{CongestionControl, TransportOptions};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -38,6 +39,29 @@ pub struct NodeSettings {
     /// leadership, raises an alarm and fails its probes. At least 100 ms. Default: 5 s.
     #[serde(deserialize_with = "blocked_after")]
     pub blocked_after: Option<Duration>,
+    /// Among the nodes that work, one with the highest number leads. Default: 0.
+    #[serde(deserialize_with = "priority")]
+    pub priority: u8,
+    /// Whether the timers follow the measured round trips. Default: they do.
+    pub timers: TimerMode,
+    /// How the connections of the node find their rate. Default: `tolerant-cubic`.
+    pub congestion_control: CongestionControl,
+    /// The size of each buffer of the node's socket, from 64 KiB to 1 GiB. The system may allow
+    /// less. Default: 2 MiB.
+    #[serde(deserialize_with = "socket_buffer_bytes")]
+    pub socket_buffer_bytes: Option<usize>,
+}
+
+/// How a node determines the timers that wait for the network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum TimerMode {
+    /// The configured values are floors, and slow links raise them.
+    #[default]
+    Adaptive,
+    /// The configured values apply on every network. As leader, the node keeps the lease as it is.
+    Fixed,
 }
 
 impl NodeSettings {
@@ -60,6 +84,15 @@ impl NodeSettings {
         };
         settings.map_err(|reason| StartError::Settings { path, reason })
     }
+
+    pub(crate) fn transport(&self) -> TransportOptions {
+        let mut options = TransportOptions::default();
+        options.congestion_control = self.congestion_control;
+        if let Some(bytes) = self.socket_buffer_bytes {
+            options.socket_buffer_bytes = bytes;
+        }
+        options
+    }
 }
 
 fn blocked_after<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
@@ -68,6 +101,17 @@ fn blocked_after<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>,
         return Err(D::Error::custom("blocked_after must be at least 100ms"));
     }
     Ok(Some(duration))
+}
+
+fn priority<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    u8::deserialize(from).map_err(|_| D::Error::custom("priority must be a number from 0 to 255"))
+}
+
+fn socket_buffer_bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
+    match usize::deserialize(from) {
+        Ok(bytes) if (64 << 10..=1 << 30).contains(&bytes) => Ok(Some(bytes)),
+        _ => Err(D::Error::custom("socket_buffer_bytes must be a number from 65536 to 1073741824")),
+    }
 }
 
 fn read(path: &Path) -> io::Result<String> {

@@ -51,7 +51,7 @@ impl Listener {
             addresses: cluster.nodes.clone(),
             service: Arc::new(ingress),
         };
-        let endpoint = Endpoint::bind_on(listening, network)?;
+        let endpoint = Endpoint::bind_with(listening, network, config.settings.transport())?;
         let address = endpoint.local_addr().map_err(|error| StartError::Address {
             address: address.clone(),
             reason: error.to_string(),

@@ -6,11 +6,14 @@ use paxos_core::{
     Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time,
     Upgrader,
 };
+use paxos_net::NetworkDetails;
 
 use super::GraphConfig;
 use super::recovery::Run;
+use crate::actors::gateway::link_monitor::LinkMonitor;
 use crate::actors::gateway::oversight::Oversight;
 use crate::config::gateway_options::GatewayOptions;
+use crate::config::settings::TimerMode;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
     let options = AcceptorOptions {
@@ -19,6 +22,7 @@ pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
         ..AcceptorOptions::default()
     };
     Acceptor::recover(config.me, options, &run.recovered, now)
+        .with_stored_lease(run.lease.unwrap_or(run.genesis.lease), now)
 }
 
 pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
@@ -56,4 +60,25 @@ pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
 pub(super) fn oversight(config: &GraphConfig) -> Oversight {
     let blocked_after = config.settings.blocked_after.unwrap_or(Duration::from_secs(5));
     Oversight::new((config.service.types)(), blocked_after)
+}
+
+pub(super) fn link_monitor(config: &GraphConfig, run: &Run) -> LinkMonitor {
+    LinkMonitor::new(&config.settings, config.cluster.election.suspect_after, run.genesis.lease)
+}
+
+/// What the node reports about its settings.
+pub(super) fn network_details(config: &GraphConfig) -> NetworkDetails {
+    let GraphConfig { cluster, settings, .. } = config;
+    let mut details = NetworkDetails::default();
+    details.election = cluster.election.clone();
+    details.has_fixed_timers = settings.timers == TimerMode::Fixed;
+    details.priority = settings.priority;
+    let compared = [
+        ("congestion_control", format!("\"{}\"", settings.congestion_control)),
+        ("gateway.batches_in_flight", cluster.gateway.batches_in_flight.to_string()),
+        ("gateway.batch_bytes", cluster.gateway.batch_bytes.to_string()),
+        ("snapshots.every_bytes", cluster.snapshots.every_bytes.to_string()),
+    ];
+    details.settings = compared.map(|(key, value)| (key.to_owned(), value)).into();
+    details
 }

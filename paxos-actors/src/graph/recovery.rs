@@ -1,6 +1,6 @@
 //! Reads the log and the snapshots of a node, before any actor runs.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
@@ -31,6 +31,8 @@ pub(super) struct Run {
     pub(super) membership: MembershipStatus,
     /// The content of the log.
     pub(super) recovered: Recovered,
+    /// The length of leases that the acceptor has stored, if any.
+    pub(super) lease: Option<Duration>,
     /// The first slot that is not applied.
     pub(super) next: Slot,
     /// The hashes of the applied slots.
@@ -81,6 +83,7 @@ pub(super) fn recover(
         genesis,
         membership,
         recovered,
+        lease: log.lease(),
         next,
         divergence,
     };

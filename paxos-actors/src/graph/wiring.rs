@@ -40,6 +40,7 @@ use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
+use crate::runtime::network::NetworkState;
 use crate::runtime::router::{Router, SharedRouter, StateActors};
 use crate::runtime::upgrades::Upgrades;
 
@@ -131,12 +132,13 @@ impl Graph {
         let gateway = GatewayActor::new(
             parts::gateway_options(config),
             config.service.check_command,
-            (config.address.clone(), run.genesis),
+            (config.address.clone(), run.genesis.clone()),
             run.next,
             leader.clone(),
             router.clone(),
         )
-        .with_oversight(parts::oversight(config));
+        .with_oversight(parts::oversight(config))
+        .with_link_monitor(parts::link_monitor(config, &run));
 
         for (kind, mailbox) in mailboxes.roles {
             let role = roles.remove(&kind).expect("there is a role for each mailbox");
@@ -218,6 +220,11 @@ impl Mailboxes {
             failures: failing,
             load: Load::default(),
             health: ReplicaHealth::new(run.divergence.clone()),
+            network: NetworkState::new(
+                parts::network_details(config),
+                self.roles.values().map(|role| role.address().recipient()).collect(),
+                self.log.address().recipient(),
+            ),
             dates: self.gateway.address().recipient(),
             http: OnceLock::new(),
         };

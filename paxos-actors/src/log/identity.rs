@@ -1,6 +1,7 @@
 //! The identity of a data directory: the cluster and the node that it belongs to.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use paxos_core::{
     Ballot, ClusterId, FrameworkVersion, MemberRole, Membership, NodeId, Record, Slot,
@@ -35,6 +36,15 @@ pub struct DataIdentity {
     /// The other roles are permanent: a witness cannot recover the slots that it has trimmed from
     /// its log.
     pub role: MemberRole,
+}
+
+/// The parts of the identity file that change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DirectoryState {
+    /// The directory has the format of this version.
+    pub(crate) version: FrameworkVersion,
+    /// See [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
+    pub(crate) lease: Option<Duration>,
 }
 
 impl DataIdentity {
@@ -74,19 +84,28 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     first.extend(first_frame(checksum));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let text = encode(identity, FrameworkVersion::V1);
+    let text = encode(identity, DirectoryState { version: FrameworkVersion::V1, lease: None });
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
 }
 
-/// Marks a data directory with the format of a version, durably. Earlier releases then refuse it.
+/// Marks a new data directory with the format of a version. Earlier releases then refuse it.
 pub(crate) fn set_format(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
     version: FrameworkVersion,
 ) -> Result<(), DiskError> {
-    replace_identity(disk, &encode(identity, version))
+    set_state(disk, identity, DirectoryState { version, lease: None })
+}
+
+/// Changes the identity file in one step, durably.
+pub(super) fn set_state(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    state: DirectoryState,
+) -> Result<(), DiskError> {
+    replace_identity(disk, &encode(identity, state))
 }
 
 /// Replaces the content of the identity file in one step, durably.
@@ -96,12 +115,12 @@ pub(crate) fn replace_identity(disk: &mut dyn Disk, text: &[u8]) -> Result<(), D
     write_and_rename(disk, TEMPORARY, IDENTITY, text)
 }
 
-/// Reads the identity and the version of its format. Checks the cluster and the node.
+/// Reads the identity file. Checks the cluster and the node.
 pub(crate) fn read(
     disk: &mut dyn Disk,
     cluster: ClusterId,
     node: NodeId,
-) -> Result<(DataIdentity, FrameworkVersion), OpenError> {
+) -> Result<(DataIdentity, DirectoryState), OpenError> {
     let names = match disk.list() {
         Err(error) if error.is_not_found() => Vec::new(),
         listed => listed?,
@@ -114,9 +133,9 @@ pub(crate) fn read(
         return Err(OpenError::NoIdentity { path: path.join(IDENTITY) });
     }
     let text = disk.read(IDENTITY)?;
-    let (identity, version) = parse(path.join(IDENTITY), &text)?;
+    let (identity, state) = parse(path.join(IDENTITY), &text)?;
     identity.check_owner(path, cluster, node)?;
-    Ok((identity, version))
+    Ok((identity, state))
 }
 
 /// The content of the identity file.
@@ -124,8 +143,10 @@ pub(crate) fn read(
 struct IdentityFile {
     format: u64,
     identity: DataIdentity,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease: Option<Duration>,
     /// The CRC-32C of `identity`, serialized without white space. From format 9 on, it also covers
-    /// the format, since one flipped bit turns 8 into 9.
+    /// the format, since one flipped bit turns 8 into 9, and then the lease.
     crc32c: u32,
 }
 
@@ -138,7 +159,7 @@ pub(crate) struct FormatHeader {
     pub(crate) migrating: bool,
 }
 
-fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, FrameworkVersion), OpenError> {
+fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, DirectoryState), OpenError> {
     let damaged = |reason: String| OpenError::DamagedIdentity { path: path.clone(), reason };
     let FormatHeader { format, migrating } =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
@@ -155,27 +176,30 @@ fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, FrameworkVersion),
     };
     let file: IdentityFile =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
-    if file.crc32c != crc(&file.identity, version) {
+    let state = DirectoryState { version, lease: file.lease };
+    if file.crc32c != crc(&file.identity, state) {
         return Err(damaged("its checksum is wrong".to_owned()));
     }
-    Ok((file.identity, version))
+    Ok((file.identity, state))
 }
 
-fn encode(identity: &DataIdentity, version: FrameworkVersion) -> Vec<u8> {
+fn encode(identity: &DataIdentity, state: DirectoryState) -> Vec<u8> {
     let file = IdentityFile {
-        format: version.data_format().into(),
+        format: state.version.data_format().into(),
         identity: identity.clone(),
-        crc32c: crc(identity, version),
+        lease: state.lease,
+        crc32c: crc(identity, state),
     };
     serde_json::to_vec_pretty(&file).expect("an identity is plain data")
 }
 
-fn crc(identity: &DataIdentity, version: FrameworkVersion) -> u32 {
+fn crc(identity: &DataIdentity, DirectoryState { version, lease }: DirectoryState) -> u32 {
     let crc = crc32c::crc32c(&serde_json::to_vec(identity).expect("an identity is plain data"));
-    match version {
+    let crc = match version {
         FrameworkVersion::V1 => crc,
         _ => crc32c::crc32c_append(crc, &version.data_format().to_le_bytes()),
-    }
+    };
+    lease.map_or(crc, |lease| crc32c::crc32c_append(crc, &lease.as_nanos().to_le_bytes()))
 }
 
 fn first_frame(checksum: Checksum) -> Vec<u8> {

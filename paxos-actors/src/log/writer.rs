@@ -1,6 +1,7 @@
 //! The log of a running node: appends, syncs and removes trimmed segments.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use paxos_core::{ClusterId, FrameworkVersion, NodeId, Record, Recovered};
 use serde::Deserialize;
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use super::disk::{Disk, Preparation};
 use super::error::{LogError, OpenError};
 use super::frame::{self, BODY_MAX, Checksum, HEADER, Header};
-use super::identity::{self, DataIdentity};
+use super::identity::{self, DataIdentity, DirectoryState};
 use super::recovery::{self, Found};
 use super::segment::{self, Extent, FRAMES_FROM, NEXT};
 
@@ -70,7 +71,7 @@ pub struct Log {
     disk: Box<dyn Disk + Send>,
     options: LogOptions,
     identity: DataIdentity,
-    version: FrameworkVersion,
+    directory: DirectoryState,
     checksum: Checksum,
     /// The state that a head contains. It excludes accepted values and chosen slots.
     state: Recovered,
@@ -111,11 +112,11 @@ impl Log {
         node: NodeId,
         options: LogOptions,
     ) -> Result<(Log, Recovered, DataIdentity), OpenError> {
-        let (identity, version) = identity::read(disk.as_mut(), cluster, node)?;
+        let (identity, directory) = identity::read(disk.as_mut(), cluster, node)?;
         let checksum = Checksum::new(cluster, node);
         let found = recovery::read(disk.as_mut(), checksum)?;
         tracing::info!("read the log: {}", found.read_times);
-        let (log, recovered) = Log::resume(disk, identity.clone(), version, options, found)?;
+        let (log, recovered) = Log::resume(disk, identity.clone(), directory, options, found)?;
         Ok((log, recovered, identity))
     }
 
@@ -237,14 +238,29 @@ impl Log {
 
     /// The version whose format the data directory has.
     pub(crate) fn version(&self) -> FrameworkVersion {
-        self.version
+        self.directory.version
+    }
+
+    /// The length of leases that the acceptor has stored, if any.
+    pub(crate) fn lease(&self) -> Option<Duration> {
+        self.directory.lease
+    }
+
+    /// Stores the length of leases. Programs of version 1 would ignore it, so they are locked out.
+    pub(crate) fn store_lease(&mut self, length: Duration) -> Result<(), LogError> {
+        let version = self.version().max(FrameworkVersion::V2);
+        self.change_directory(DirectoryState { version, lease: Some(length) })
     }
 
     /// Marks the data directory with the format of a higher version.
     pub(crate) fn raise_format(&mut self, version: FrameworkVersion) -> Result<(), LogError> {
+        self.change_directory(DirectoryState { version, ..self.directory })
+    }
+
+    fn change_directory(&mut self, state: DirectoryState) -> Result<(), LogError> {
         self.stop_on_error(|log| {
-            match identity::set_format(log.disk.as_mut(), &log.identity, version) {
-                Ok(()) => log.version = version,
+            match identity::set_state(log.disk.as_mut(), &log.identity, state) {
+                Ok(()) => log.directory = state,
                 Err(error) if error.is_no_space() => {
                     return Err(LogError::NoSpace { path: error.path });
                 }
@@ -257,7 +273,7 @@ impl Log {
     fn resume(
         disk: Box<dyn Disk + Send>,
         identity: DataIdentity,
-        version: FrameworkVersion,
+        directory: DirectoryState,
         options: LogOptions,
         found: Found,
     ) -> Result<(Log, Recovered), LogError> {
@@ -268,7 +284,7 @@ impl Log {
             options,
             checksum: Checksum::new(identity.cluster, identity.node),
             identity,
-            version,
+            directory,
             state: Recovered::default(),
             first: found.first,
             segment: found.tail.segment,

@@ -19,6 +19,7 @@ use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::config::gateway_options::GatewayOptions;
+pub use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::legacy;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,
@@ -29,11 +30,6 @@ use crate::runtime::clock::Clock;
 #[doc(hidden)]
 pub use crate::compat::in_bootstrap::*;
 pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
-
-/// The permitted lengths of a leader lease, apart from zero. A shorter lease would expire before it
-/// is renewed. A longer one would block a cluster that has lost its leader for too long.
-pub const LEASE_LIMITS: RangeInclusive<Duration> =
-    Duration::from_millis(20)..=Duration::from_secs(10);
 
 /// The years 2001 to 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to
 /// which JSON parsers are exact.

@@ -111,6 +111,18 @@ impl<S: StateMachine> Node<S> {
             Some(_) => NodeSettings::load(&config.folder)?,
             None => NodeSettings::default(),
         };
+        Self::start_on_with(environment, config, settings)
+    }
+
+    /// Like [`Node::start_on`], with these settings.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start_on_with(
+        environment: Environment,
+        config: NodeConfig,
+        settings: NodeSettings,
+    ) -> Result<Self, StartError> {
         let running = RunningNode::start_on(AnyService::of::<S>(), environment, config, settings)?;
         Ok(Node { running, service: PhantomData })
     }

@@ -139,8 +139,11 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
         return;
     }
     router.send_local(LocalMessage::Transfer { to: None });
-    wait_until(TRANSFER_TIMEOUT, || leader() != router.me.0 && leader() != 0).await;
-    wait_until(DRAIN_TIMEOUT, || router.load.waiting.load(Ordering::Relaxed) == 0).await;
+    let timeout = router.network.slowest_link().timeout();
+    wait_until(TRANSFER_TIMEOUT.max(8 * timeout), || leader() != router.me.0 && leader() != 0)
+        .await;
+    wait_until(DRAIN_TIMEOUT.max(4 * timeout), || router.load.waiting.load(Ordering::Relaxed) == 0)
+        .await;
 }
 
 async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) {

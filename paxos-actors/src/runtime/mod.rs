@@ -7,6 +7,7 @@ pub(crate) mod failure;
 pub(crate) mod health;
 pub(crate) mod load;
 pub mod messages;
+pub(crate) mod network;
 pub(crate) mod peers;
 pub(crate) mod router;
 pub(crate) mod service;

@@ -24,6 +24,7 @@ use crate::runtime::load::Load;
 use crate::runtime::messages::{
     ApplyInput, GatewayInput, LogInput, PeerDate, RoleInput, SnapshotInput,
 };
+use crate::runtime::network::NetworkState;
 use crate::runtime::peers::Peers;
 use crate::runtime::upgrades::Upgrades;
 
@@ -73,6 +74,8 @@ pub struct Router {
     pub load: Load,
     /// The condition of its replica.
     pub(crate) health: ReplicaHealth,
+    /// Its view of the network.
+    pub(crate) network: NetworkState,
     /// The gateway, for the dates of peers.
     pub(crate) dates: Recipient<PeerDate>,
     /// The URL of its HTTP server, once it listens.

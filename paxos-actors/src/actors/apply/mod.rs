@@ -71,6 +71,7 @@ impl ApplyActor {
         router: SharedRouter,
     ) -> Self {
         *router.health.encodings.lock() = Some(replica.accepted_encodings());
+        *router.network.lease.lock() = Some(replica.lease());
         ApplyActor {
             advanced: (replica.time(), router.clock.now()),
             replica,
@@ -230,6 +231,7 @@ impl ApplyActor {
             self.advanced = (self.replica.time(), self.router.clock.now());
         }
         *self.router.health.encodings.lock() = Some(self.replica.accepted_encodings());
+        *self.router.network.lease.lock() = Some(self.replica.lease());
         Ok(batches)
     }
 

@@ -4,6 +4,7 @@
 
 mod command_queue;
 mod fair_queue;
+pub(crate) mod link_monitor;
 pub(crate) mod oversight;
 mod pending;
 mod quorum_log;
@@ -22,8 +23,8 @@ use actix::{
     WrapFuture,
 };
 use paxos_core::{
-    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind, Slot,
-    Status, Time,
+    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Measurements, Membership, NodeId,
+    RoleKind, Slot, Status, Time,
 };
 use paxos_net::Caller;
 use paxos_net::frame::PEER_FRAME_MAX;
@@ -34,6 +35,7 @@ use paxos_net::protocol::{
 use tokio::sync::oneshot;
 
 pub use crate::config::gateway_options::GatewayOptions;
+use link_monitor::LinkMonitor;
 use oversight::Oversight;
 pub use pending::Source;
 use quorum_log::QuorumLog;
@@ -91,6 +93,7 @@ pub struct GatewayActor {
     no_space: bool,
     quorum_log: QuorumLog,
     oversight: Option<Oversight>,
+    link_monitor: Option<LinkMonitor>,
     /// The version of the service in the next slot.
     service_version: u32,
     /// The latest leader changes, oldest first. They are lost on a restart.
@@ -125,6 +128,7 @@ impl GatewayActor {
             no_space,
             quorum_log: QuorumLog::default(),
             oversight: None,
+            link_monitor: None,
             service_version: 1,
             leader_changes,
         }
@@ -133,6 +137,19 @@ impl GatewayActor {
     pub(crate) fn with_oversight(mut self, oversight: Oversight) -> Self {
         self.oversight = Some(oversight);
         self
+    }
+
+    pub(crate) fn with_link_monitor(mut self, link_monitor: LinkMonitor) -> Self {
+        self.link_monitor = Some(link_monitor);
+        self
+    }
+
+    fn measure_links(&mut self) {
+        if let Some(monitor) = &mut self.link_monitor
+            && let Some(paths) = monitor.tick(&self.router, self.request_table.leader(), self.next)
+        {
+            self.request_table.set_paths(self.router.clock.now(), paths);
+        }
     }
 
     /// Invariant: this comes before the first command of a leadership, which needs the date.
@@ -148,6 +165,8 @@ impl GatewayActor {
         // The first leader needs the dates of its peers before their first periodic report.
         if let Some(peers) = self.router.peers.get().filter(|_| up) {
             oversight::send_date(&self.router, &peers.links, peer);
+            self.link_monitor.iter_mut().for_each(LinkMonitor::on_link_up);
+            self.measure_links();
         }
         self.request_table.link_changed(now, peer, up);
     }
@@ -431,6 +450,7 @@ impl Actor for GatewayActor {
                 actor.run_actions(context);
             });
         }
+        context.run_interval(Measurements::INTERVAL, |actor, _| actor.measure_links());
         context.run_interval(CLEANUP_INTERVAL, |actor, _| actor.request_table.drop_disconnected());
         context.spawn(self.update_reach());
         context.run_interval(REACH_INTERVAL, |actor, context| {

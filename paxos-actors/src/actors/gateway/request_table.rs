@@ -8,6 +8,7 @@
 mod batches;
 mod freshness;
 mod leader_view;
+mod paths;
 mod proposals;
 mod queues;
 mod quota;
@@ -36,6 +37,7 @@ use crate::runtime::router::LogCapacity;
 use batches::Batches;
 use freshness::Freshness;
 use leader_view::{LeaderContact, LeaderView};
+pub(super) use paths::Paths;
 pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
 use queues::RequestQueues;
@@ -340,7 +342,7 @@ impl RequestTable {
         for (to, relay) in self.relays.repeat_overdue(now) {
             self.actions.push(GatewayAction::Relay(to, relay));
         }
-        self.queues.requeue(self.reads.take_overdue(now));
+        self.queues.requeue(self.reads.take_overdue(now, self.relays.timeout()));
         self.unsent = Some(now);
     }
 

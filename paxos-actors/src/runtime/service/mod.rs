@@ -7,9 +7,9 @@ mod timed;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::{
-    AcceptedEncodings, Applied, Configurations, FrameworkVersion, LocalMessage, LogDigest,
-    Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest, StateMachine,
-    Time, Undecodable, Value,
+    AcceptedEncodings, Applied, Configurations, FrameworkVersion, LeaseSetting, LocalMessage,
+    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest,
+    StateMachine, Time, Undecodable, Value,
 };
 
 pub use self::logged_command::LoggedCommand;
@@ -103,6 +103,7 @@ pub(crate) trait AnyReplica: Send {
     fn log_bytes(&self) -> Option<u64>;
     fn log_digest(&self) -> LogDigest;
     fn state_digest(&self) -> StateDigest;
+    fn lease(&self) -> LeaseSetting;
     fn accepted_encodings(&self) -> AcceptedEncodings;
     fn type_conflict(&self) -> Option<String>;
     fn replayed(&self) -> &[usize];
@@ -147,6 +148,10 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn state_digest(&self) -> StateDigest {
         Replica::state_digest(self)
+    }
+
+    fn lease(&self) -> LeaseSetting {
+        Replica::lease(self)
     }
 
     fn accepted_encodings(&self) -> AcceptedEncodings {

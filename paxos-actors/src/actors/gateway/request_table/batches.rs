@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::{Slot, Time};
+use paxos_core::{LinkMeasurement, Slot, Time};
 
 use crate::actors::gateway::command_queue::CommandQueue;
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::{Pending, is_large};
+
+/// If the quorum is far away, the limits grow by up to this factor.
+const FAR_FACTOR: usize = 4;
 
 /// The batches in flight.
 #[derive(Debug)]
@@ -16,6 +19,8 @@ pub(super) struct Batches {
     in_flight: BTreeMap<u64, Batch>,
     count_max: usize,
     bytes_max: usize,
+    /// The link to the quorum, if it is far.
+    far: Option<LinkMeasurement>,
     /// The time from proposal to application of each batch, until it is taken.
     commit_times: Vec<Duration>,
 }
@@ -35,7 +40,34 @@ impl Batches {
         // Large commands get their own batches. They must not delay the commands after them by more
         // than full batches do.
         let bytes_max = count_max.saturating_mul(batch_bytes);
-        Batches { in_flight: BTreeMap::new(), count_max, bytes_max, commit_times: Vec::new() }
+        Batches {
+            in_flight: BTreeMap::new(),
+            count_max,
+            bytes_max,
+            far: None,
+            commit_times: Vec::new(),
+        }
+    }
+
+    pub(super) fn set_quorum_link(&mut self, link: LinkMeasurement) {
+        self.far = link.is_far().then_some(link);
+    }
+
+    /// On a far link, the bytes follow its window. Further batches are spread over the round trip,
+    /// so that a command does not wait for the votes on earlier ones.
+    fn has_room(&self, now: Time) -> bool {
+        let count = self.in_flight.len();
+        let bytes: usize = self.in_flight.values().map(|batch| batch.bytes).sum();
+        if count < self.count_max && bytes < self.bytes_max {
+            return true;
+        }
+        let (Some(link), Some((_, newest))) = (self.far, self.in_flight.last_key_value()) else {
+            return false;
+        };
+        let window = (link.window_bytes as usize).saturating_mul(2);
+        count < self.count_max.saturating_mul(FAR_FACTOR)
+            && bytes < window.clamp(self.bytes_max, self.bytes_max.saturating_mul(FAR_FACTOR))
+            && now.since(newest.proposed) >= link.distance() / 16
     }
 
     /// The queue that fills the next batch; `None` if no further batch may be proposed now.
@@ -44,8 +76,7 @@ impl Batches {
         now: Time,
         commands: &'a mut CommandQueue,
     ) -> Option<&'a mut FairQueue> {
-        let bytes: usize = self.in_flight.values().map(|batch| batch.bytes).sum();
-        if self.in_flight.len() >= self.count_max || bytes >= self.bytes_max {
+        if !self.has_room(now) {
             return None;
         }
         let large = self.in_flight.values().filter(|batch| batch.is_large()).count();

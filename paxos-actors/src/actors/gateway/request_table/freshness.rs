@@ -1,5 +1,6 @@
 //! How old the state of this node is. Stale reads report this.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use paxos_core::{Slot, Time};
@@ -7,6 +8,9 @@ use paxos_core::{Slot, Time};
 /// Minimum time between two questions to the leader about its latest slot. They are asked while
 /// stale reads arrive.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The answers to this many questions can be under way.
+const QUESTIONS_MAX: usize = 32;
 
 /// Maximum number of entries for slots that are not applied yet.
 const KNOWN_MAX: usize = 64;
@@ -16,24 +20,27 @@ const KNOWN_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     known: Vec<(Slot, Time)>,
-    /// The ticket of the latest question about the leader's progress, and when it was asked.
-    question: Option<(u64, Time)>,
+    /// The tickets of the latest questions about the leader's progress, and when they were asked.
+    questions: VecDeque<(u64, Time)>,
 }
 
 impl Freshness {
     /// Whether the leader was asked for its latest slot only a short time ago.
     pub(super) fn asked_recently(&self, now: Time) -> bool {
-        self.question.is_some_and(|(_, asked)| now < asked.after(PROGRESS_INTERVAL))
+        self.questions.back().is_some_and(|(_, asked)| now < asked.after(PROGRESS_INTERVAL))
     }
 
     /// The leader is asked for its latest slot.
     pub(super) fn on_question(&mut self, now: Time, ticket: u64) {
-        self.question = Some((ticket, now));
+        if self.questions.len() == QUESTIONS_MAX {
+            self.questions.pop_front();
+        }
+        self.questions.push_back((ticket, now));
     }
 
-    /// When the latest question was asked, if it has this ticket.
+    /// When the question with this ticket was asked.
     pub(super) fn asked_at(&self, ticket: u64) -> Option<Time> {
-        self.question.filter(|(own, _)| *own == ticket).map(|(_, asked)| asked)
+        self.questions.iter().find(|(own, _)| *own == ticket).map(|(_, asked)| *asked)
     }
 
     /// The slots below `slot` contain everything that was acknowledged before `asked`.

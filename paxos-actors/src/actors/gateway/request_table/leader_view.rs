@@ -10,6 +10,9 @@ use paxos_net::protocol::Unavailable;
 pub(super) struct LeaderView {
     /// How long requests wait for a leader.
     timeout: Duration,
+    timeout_min: Duration,
+    /// The nodes with working links, if they are no quorum.
+    minority: Option<Vec<NodeId>>,
     node: Option<NodeId>,
     /// Since when no leader has been known.
     leaderless_since: Option<Time>,
@@ -23,6 +26,8 @@ impl LeaderView {
     pub(super) fn new(timeout: Duration) -> Self {
         LeaderView {
             timeout,
+            timeout_min: timeout,
+            minority: None,
             node: None,
             leaderless_since: None,
             answered: Time(0),
@@ -45,6 +50,18 @@ impl LeaderView {
         self.reach = reach;
     }
 
+    pub(super) fn set_network(&mut self, answer_time: Duration, minority: Option<Vec<NodeId>>) {
+        self.timeout = self.timeout_min.max(answer_time);
+        self.minority = minority;
+    }
+
+    /// Whether this node can neither relay to a leader nor take part in an election. Heartbeats do
+    /// not show this if only its own packets are lost.
+    fn is_cut_off(&self) -> bool {
+        let lacks_leader = |reached: &Vec<_>| self.node.is_none_or(|node| !reached.contains(&node));
+        self.minority.as_ref().is_some_and(lacks_leader)
+    }
+
     pub(super) fn on_change(&mut self, now: Time, leader: Option<NodeId>) {
         self.node = leader;
         if leader.is_some() {
@@ -64,14 +81,14 @@ impl LeaderView {
     /// Advances the timeout. The silence of a leader counts only while it `is_awaited`.
     pub(super) fn tick(&mut self, now: Time, is_awaited: bool) -> LeaderContact {
         if self.node.is_none() {
-            let alone = self.reach.reached < self.reach.needed;
+            let alone = self.reach.reached < self.reach.needed || self.is_cut_off();
             let timeout = if alone { Duration::ZERO } else { self.timeout };
             let timed_out = self.leaderless_since.get_or_insert(now).after(timeout) <= now;
             if timed_out { LeaderContact::Lost } else { LeaderContact::Recent }
         } else if !is_awaited {
             self.answered = now;
             LeaderContact::Recent
-        } else if self.answered.after(self.timeout) <= now {
+        } else if self.answered.after(self.timeout) <= now || self.is_cut_off() {
             LeaderContact::Lost
         } else if self.answered.after(self.timeout / 2) <= now {
             LeaderContact::Overdue

@@ -1,17 +1,21 @@
 //! Reads that wait for their confirmation, and then for the state machine.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
 use paxos_net::protocol::{Call, ClientRequest, Forwarded, Relay};
 
-use super::relays::RELAY_TIMEOUT;
 use crate::actors::gateway::pending::Pending;
 use crate::runtime::messages::QueryRequest;
 
 /// Timeout of a request for a read index at the leader's gateway.
 const INDEX_TIMEOUT_MS: u64 = 5_000;
+
+/// The limit of confirmations in flight if they cross a far link. A read must not wait for the
+/// round trip of an earlier one.
+const FAR_CONFIRMING_MAX: usize = 1024;
 
 /// The reads in flight.
 #[derive(Debug)]
@@ -21,6 +25,7 @@ pub(super) struct Reads {
     /// Read confirmations in flight, by level.
     confirming: BTreeMap<ReadLevel, usize>,
     confirming_max: usize,
+    is_far: bool,
     /// The ticket of the reads that the state machine started to answer last.
     answering: u64,
 }
@@ -51,7 +56,17 @@ pub(super) struct ConfirmedGroup {
 
 impl Reads {
     pub(super) fn new(confirming_max: usize) -> Self {
-        Reads { groups: BTreeMap::new(), confirming: BTreeMap::new(), confirming_max, answering: 0 }
+        Reads {
+            groups: BTreeMap::new(),
+            confirming: BTreeMap::new(),
+            confirming_max,
+            is_far: false,
+            answering: 0,
+        }
+    }
+
+    pub(super) fn set_far(&mut self, is_far: bool) {
+        self.is_far = is_far;
     }
 
     /// Adds a stale read. It needs no confirmation, only every slot below `next`.
@@ -70,7 +85,8 @@ impl Reads {
 
     /// Whether another confirmation of this level may be in flight.
     pub(super) fn has_room(&self, level: ReadLevel) -> bool {
-        self.confirming.get(&level).copied().unwrap_or_default() < self.confirming_max
+        let confirming = self.confirming.get(&level).copied().unwrap_or_default();
+        confirming < self.confirming_max || (self.is_far && confirming < FAR_CONFIRMING_MAX)
     }
 
     /// Adds reads that share one confirmation, by `asked_node` or else by this node.
@@ -144,10 +160,8 @@ impl Reads {
 
     /// Takes the reads that have waited too long for a read index. Their next group has a new
     /// ticket, so that a late response to the old request is ignored.
-    pub(super) fn take_overdue(&mut self, now: Time) -> Vec<Pending> {
-        self.take_groups(|group| {
-            group.asked_node.is_some() && group.asked.after(RELAY_TIMEOUT) <= now
-        })
+    pub(super) fn take_overdue(&mut self, now: Time, timeout: Duration) -> Vec<Pending> {
+        self.take_groups(|group| group.asked_node.is_some() && group.asked.after(timeout) <= now)
     }
 
     /// Removes all requests that match, except those that the state machine is answering now. Their

@@ -12,7 +12,7 @@ use crate::actors::gateway::pending::Pending;
 const RELAY_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A relay without a response is repeated after this time, with the same id.
-pub(super) const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A large command often waits longer at the leader.
 const LARGE_RELAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +26,10 @@ pub(super) struct Relays {
     /// The requests, by the id that this gateway gave them.
     in_flight: BTreeMap<u64, Relayed>,
     paused_until: Time,
+    /// The time that the round trips allow for a response.
+    answer_time: Duration,
+    /// Relays of this age have not reached the leader yet.
+    lag: Duration,
 }
 
 #[derive(Debug)]
@@ -36,6 +40,16 @@ struct Relayed {
 }
 
 impl Relays {
+    pub(super) fn set_delays(&mut self, answer_time: Duration, lag: Duration) {
+        self.answer_time = answer_time;
+        self.lag = lag;
+    }
+
+    /// After this time without a response, a small request or its response is probably lost.
+    pub(super) fn timeout(&self) -> Duration {
+        RELAY_TIMEOUT.max(self.answer_time) + self.lag
+    }
+
     /// Adds a request. Returns it in the form in which it is sent.
     pub(super) fn add(&mut self, now: Time, id: u64, to: NodeId, pending: Pending) -> Forwarded {
         let forwarded = pending.forward(id, now);
@@ -60,9 +74,10 @@ impl Relays {
     /// Returns the relays to repeat, with their receivers: a relay or its response may be lost.
     pub(super) fn repeat_overdue(&mut self, now: Time) -> Vec<(NodeId, Relay)> {
         let mut repeated = Vec::new();
+        let small = self.timeout();
+        let large = small.max(LARGE_RELAY_TIMEOUT + self.lag);
         for (id, Relayed { to, sent, pending }) in &mut self.in_flight {
-            let is_large = pending.is_large_command();
-            let timeout = if is_large { LARGE_RELAY_TIMEOUT } else { RELAY_TIMEOUT };
+            let timeout = if pending.is_large_command() { large } else { small };
             if sent.after(timeout) <= now {
                 *sent = now;
                 pending.may_be_logged = true;

@@ -1,0 +1,34 @@
+//! Adapts the timeouts and windows of a request table to the network.
+
+use paxos_core::{LinkMeasurement, NodeId, Time};
+
+use super::RequestTable;
+
+/// The links that the requests of a gateway wait for.
+#[derive(Debug, Default)]
+pub(crate) struct Paths {
+    /// The link that completes the nearest quorum.
+    pub(crate) quorum: LinkMeasurement,
+    /// The link to the leader.
+    pub(crate) leader: LinkMeasurement,
+    /// The slowest link that an election can need.
+    pub(crate) slowest: LinkMeasurement,
+    /// This node and the peers with working links, if they are no quorum.
+    pub(crate) minority: Option<Vec<NodeId>>,
+}
+
+impl RequestTable {
+    pub(crate) fn set_paths(&mut self, now: Time, paths: Paths) {
+        let Paths { quorum, leader, slowest, minority } = paths;
+        self.batches.set_quorum_link(quorum);
+        self.reads.set_far(quorum.is_far() || leader.is_far());
+        // A relay crosses to the leader and then to a quorum, and can lose a packet on each way.
+        let answer_time = 6 * slowest.timeout();
+        self.relays.set_delays(answer_time, leader.relay_lag);
+        self.leader.set_network(answer_time, minority);
+        // On a slow link, the answers of the leader wait behind large relays.
+        if let Some(node) = self.leader.node().filter(|_| leader.carries_relays) {
+            self.leader.on_response(now, node);
+        }
+    }
+}
