@@ -4,15 +4,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use paxos_core::{Ballot, NodeId, Quorums, Slot, Time};
+use paxos_core::{Ballot, Membership, NodeId, Quorums, RoundId, Slot, Time};
 
-/// The number of lease requests of one leader that are remembered.
-const ROUNDS: u64 = 64;
+/// The number of lease requests of one leader that are remembered. A leader keeps as many open.
+const ROUNDS: usize = 256;
+
+/// How long a leader may use the lease of a round, by its own clock.
+#[derive(Clone, Copy, Debug)]
+pub struct HeldDuration {
+    initial: Duration,
+    drift_ppm: u64,
+}
+
+/// How long the leaders of a cluster with this first membership may use their leases.
+pub fn held_duration(genesis: &Membership) -> HeldDuration {
+    HeldDuration { initial: genesis.lease, drift_ppm: genesis.drift_ppm }
+}
+
+impl HeldDuration {
+    fn of(self, round: RoundId) -> Duration {
+        let micros = round.lease().unwrap_or(self.initial).as_micros();
+        let whole = 1_000_000 + u128::from(self.drift_ppm);
+        Duration::from_micros((micros * 1_000_000 / whole) as u64)
+    }
+}
 
 /// Checks the granted leases.
 #[derive(Debug)]
 pub struct Leases {
-    duration: Duration,
+    duration: HeldDuration,
     requested: BTreeMap<NodeId, Requests>,
     /// The lease that each node holds.
     held: BTreeMap<NodeId, HeldLease>,
@@ -38,12 +58,13 @@ struct HeldLease {
 struct Requests {
     ballot: Ballot,
     reads_from: Slot,
+    /// The end of the requested lease and the acceptors that granted it, by number of the round.
     rounds: BTreeMap<u64, (Time, BTreeSet<NodeId>)>,
 }
 
 impl Leases {
     /// A checker for a cluster with leases of this length.
-    pub fn new(duration: Duration) -> Self {
+    pub fn new(duration: HeldDuration) -> Self {
         Leases {
             duration,
             requested: BTreeMap::new(),
@@ -66,8 +87,12 @@ impl Leases {
         if requested.ballot != ballot {
             *requested = Requests { ballot, reads_from: chosen, rounds: BTreeMap::new() };
         }
-        requested.rounds.entry(round).or_insert((clock, BTreeSet::new()));
-        requested.rounds = requested.rounds.split_off(&round.saturating_sub(ROUNDS));
+        let round = RoundId(round);
+        let request = || (clock.after(self.duration.of(round)), BTreeSet::new());
+        requested.rounds.entry(round.number()).or_insert_with(request);
+        if requested.rounds.len() > ROUNDS {
+            requested.rounds.pop_first();
+        }
     }
 
     /// The owner of a ballot receives the last page of the promise of an acceptor.
@@ -111,7 +136,8 @@ impl Leases {
     ///
     /// A lease is valid only if the leader may answer reads by it: it knows every slot that was
     /// chosen before its leadership, and has complete promises from a phase 1 quorum of the current
-    /// membership. Otherwise it may have been elected by a former membership.
+    /// membership. Otherwise it may have been elected by a former membership. An answer that only
+    /// echoes a named length grants nothing.
     ///
     /// # Errors
     /// A description of the violation.
@@ -128,9 +154,11 @@ impl Leases {
             self.requested.get_mut(&ballot.node).filter(|requested| requested.ballot == ballot);
         let Some(requested) = requested.filter(|_| !has_ended) else { return Ok(()) };
         let reads_from = requested.reads_from;
-        let Some((sent, granted_by)) = requested.rounds.get_mut(&round) else { return Ok(()) };
+        let round = RoundId(round);
+        let request = requested.rounds.get_mut(&round.number()).filter(|_| round.is_understood());
+        let Some((until, granted_by)) = request else { return Ok(()) };
         granted_by.insert(by);
-        let (until, by) = (sent.after(self.duration), granted_by.clone());
+        let (until, by) = (*until, granted_by.clone());
         let promised = &self.promised;
         let valid = |held: &HeldLease| {
             let none = (Ballot::ZERO, BTreeSet::new());
@@ -173,7 +201,8 @@ mod tests {
     }
 
     fn held_by_the_first() -> Leases {
-        let mut leases = Leases::new(Duration::from_micros(100));
+        let initial = Duration::from_micros(125);
+        let mut leases = Leases::new(HeldDuration { initial, drift_ppm: 250_000 });
         for by in [1, 2].map(NodeId) {
             leases.promised(by, ballot(1, 1));
         }
@@ -201,6 +230,32 @@ mod tests {
         let mut given_up = held_by_the_first();
         given_up.ended(ballot(1, 1));
         assert_eq!(grant_to_second(&mut given_up, 60), Ok(()));
+    }
+
+    /// The first leader also gets leases of these lengths in milliseconds, all requested at time 0.
+    fn renewed(lengths: &[u64], answer: fn(RoundId) -> RoundId) -> Leases {
+        let mut leases = held_by_the_first();
+        for (number, millis) in (2..).zip(lengths) {
+            let round = RoundId::new(number, Some(Duration::from_millis(*millis)));
+            leases.requested(ballot(1, 1), round.0, Time(0), Slot(1));
+            for by in [1, 2].map(NodeId) {
+                let RoundId(round) = answer(round);
+                leases.granted(by, ballot(1, 1), round, |_| Some(Time(9)), three).unwrap();
+            }
+        }
+        leases
+    }
+
+    #[test]
+    fn a_lease_has_the_longest_named_length_minus_the_drift() {
+        let leases = renewed(&[5, 1], RoundId::answer);
+        assert_eq!(leases.held[&NodeId(1)].until, Time(4000));
+    }
+
+    #[test]
+    fn an_echo_of_a_named_length_is_no_grant() {
+        assert!(grant_to_second(&mut renewed(&[5], RoundId::answer), 100).is_err());
+        assert_eq!(grant_to_second(&mut renewed(&[5], |echo| echo), 100), Ok(()));
     }
 
     #[test]

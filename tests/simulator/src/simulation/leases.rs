@@ -3,19 +3,12 @@
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Envelope, LocalMessage, Membership, Message, NodeId, ProposerMessage,
-    Slot, Time,
+    AcceptorMessage, Ballot, Envelope, LocalMessage, Message, NodeId, ProposerMessage, Slot, Time,
 };
 
 use super::node::Running;
 use super::situations::Situation;
 use super::world::World;
-
-/// How long a leader of this membership may use a lease, by its own clock.
-pub fn held_duration(membership: &Membership) -> Duration {
-    let whole = 1_000_000 + u128::from(membership.drift_ppm);
-    Duration::from_micros((membership.lease.as_micros() * 1_000_000 / whole) as u64)
-}
 
 impl World<'_> {
     /// Records a request for a lease when its message is sent.

@@ -30,8 +30,8 @@ mod snapshots;
 mod state_machine;
 mod world;
 
+pub use crate::checkers::leases::held_duration;
 pub use client::Sum;
-pub use leases::held_duration;
 pub use node::CLUSTER;
 pub use plan::{DRIFT_PPM, FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};
 pub use plan::{quorums, separate_random};

@@ -19,7 +19,6 @@ use super::faults::StopKind;
 use super::followers::Follower;
 use super::frameworks::Frameworks;
 use super::full_disks::SPACE_RETRY;
-use super::leases;
 use super::network::CutLinks;
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, Plan};
@@ -33,7 +32,7 @@ use crate::checkers::followers::Followers;
 use crate::checkers::holders::Holders;
 use crate::checkers::keys::Keys;
 use crate::checkers::leadership::Leadership;
-use crate::checkers::leases::Leases;
+use crate::checkers::leases::{Leases, held_duration};
 use crate::checkers::locks::Locks;
 use crate::checkers::memory;
 use crate::checkers::replication::Replication;
@@ -196,7 +195,7 @@ impl<'a> World<'a> {
             restored: 0,
             resumed: 0,
             leadership: Leadership::new(plan.membership.quorums.clone()),
-            leases: Leases::new(leases::held_duration(&plan.membership)),
+            leases: Leases::new(held_duration(&plan.membership)),
             lease_reads: 0,
             confirmed_reads: BTreeMap::new(),
             replication: Replication::default(),
