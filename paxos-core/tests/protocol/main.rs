@@ -5,6 +5,8 @@ mod durability;
 mod golden;
 mod hooks;
 mod learner;
+mod lease_length;
+mod measurements;
 mod quorums;
 mod random_messages;
 mod scenarios;

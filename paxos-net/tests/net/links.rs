@@ -113,10 +113,12 @@ async fn b25_a_snapshot_in_transfer_does_not_delay_other_messages() {
     let link = first.link(NodeId(2), address(&second));
     let _back = second.link(NodeId(1), address(&first));
     until("both links are up", || one.is_up(2) && two.is_up(1)).await;
-    let chunk = || {
+    let mut offset = 0;
+    let mut chunk = || {
+        offset += CHUNK_BYTES as u64;
         let snapshot = Manifest { end: Slot(9), bytes: 1 << 30, crc32c: 0 };
         let bytes = Bytes::from(vec![7; CHUNK_BYTES]);
-        Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset: 0, bytes })
+        Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, bytes })
     };
     let arrived = |wanted: fn(&Message) -> bool| {
         two.messages.lock().iter().filter(|(_, message)| wanted(message)).count()
@@ -142,6 +144,24 @@ async fn b25_a_snapshot_in_transfer_does_not_delay_other_messages() {
         assert!(overtaken <= 8, "{overtaken} chunks arrived first");
         until("the snapshot makes progress too", || chunks() > before).await;
     }
+}
+
+#[tokio::test]
+async fn a_value_is_repeated_only_after_the_receipt_for_its_first_copy() {
+    let world = World::new();
+    let (one, two) = (Stub::new(1), Stub::new(2));
+    let (first, second) = (world.endpoint(&one), world.endpoint(&two));
+    let link = first.link(NodeId(2), address(&second));
+    until("the link is up", || one.is_up(2)).await;
+    for slot in [1, 1, 1, 2] {
+        link.send(&accept(slot, 100));
+    }
+    until("a copy arrives", || {
+        link.send(&accept(1, 100));
+        two.messages.lock().len() >= 3
+    })
+    .await;
+    assert_eq!(two.messages.lock()[..3], [1, 2, 1].map(|slot| (NodeId(1), accept(slot, 100))));
 }
 
 #[tokio::test]
