@@ -179,6 +179,8 @@ async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapsh
     let pad = async |cluster: &Cluster, kilobytes| {
         for _ in 0..kilobytes {
             cluster.run::<Jobs>(1, Command::Pad("x".repeat(1000))).await;
+            // A node that lags would fetch the next snapshot instead of making its own.
+            cluster.catch_up().await;
         }
     };
     // Two nodes make snapshots for backups, at different slots.
