@@ -6,14 +6,17 @@ use paxos_actors::NodeStep;
 use paxos_actors::clock::Clock;
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId,
-    ProposerMessage, Record, Recovered, Replica, Slot, Time, Value,
+    ProposerMessage, Record, Recovered, Slot, Time, Value,
 };
 use paxos_simulator::checkers::agreement::Agreement;
 use paxos_simulator::checkers::leadership::Leadership;
 use paxos_simulator::checkers::leases::Leases;
 use paxos_simulator::checkers::snapshots::Snapshots;
 use paxos_simulator::checkers::{durability, recovery, window};
-use paxos_simulator::simulation::{Sum, held_duration};
+use paxos_simulator::simulation::held_duration;
+
+use crate::plan::Setup;
+use crate::service::CounterReplica;
 
 /// The checkers of a run, and the first violation that they found.
 #[derive(Debug)]
@@ -52,7 +55,7 @@ struct NodeState {
 /// The value of the counter after each applied slot.
 #[derive(Debug)]
 struct States {
-    replica: Replica<Sum>,
+    replica: CounterReplica,
     /// Applied values that follow a slot which no node has applied yet.
     waiting: BTreeMap<Slot, Value>,
     after: BTreeMap<Slot, u64>,
@@ -65,19 +68,18 @@ impl States {
         }
         while let Some(value) = self.waiting.remove(&self.replica.next()) {
             let slot = self.replica.next();
-            self.replica.apply(slot, &value).expect("a node has applied it");
-            self.after.insert(slot, self.replica.machine().0);
+            self.after.insert(slot, self.replica.apply(slot, &value));
         }
     }
 }
 
 impl RunCheckers {
     /// The checkers for a cluster with this initial membership and these clocks.
-    pub fn new(genesis: Membership, clocks: BTreeMap<NodeId, Clock>, leases_hold: bool) -> Self {
-        let replica = Replica::new(Configurations::genesis(genesis.clone()));
+    pub fn new(genesis: Membership, clocks: BTreeMap<NodeId, Clock>, setup: &Setup) -> Self {
+        let replica = CounterReplica::new(setup.service, Configurations::genesis(genesis.clone()));
         RunCheckers {
             leadership: Leadership::new(genesis.quorums.clone()),
-            leases: leases_hold.then(|| Leases::new(held_duration(&genesis))),
+            leases: setup.leases_hold.then(|| Leases::new(held_duration(&genesis))),
             snapshots: Snapshots::new(genesis.clone()),
             states: States { replica, waiting: BTreeMap::new(), after: BTreeMap::new() },
             alpha: genesis.alpha,

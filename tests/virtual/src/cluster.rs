@@ -16,7 +16,8 @@ use paxos_actors::log::{
     SnapshotError,
 };
 use paxos_actors::{
-    ClusterFile, Environment, Failure, Node, NodeConfig, NodeStep, Observer, StartError, Writes,
+    ClusterFile, Environment, Failure, NodeConfig, NodeSettings, NodeStep, Observer, StartError,
+    Writes,
 };
 use paxos_core::{Membership, NodeId, Random, Recovered, StateMachine, Time};
 use paxos_net::{Client, ClientConfig, Credentials, Entropy, Network};
@@ -25,8 +26,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::checkers::RunCheckers;
 use crate::credentials::{self, CLIENTS_MAX, CLUSTER};
+use crate::link::{LinkBytes, LinkProfile};
 use crate::operator;
 use crate::plan::Setup;
+use crate::service::{CounterKind, CounterNode};
 use crate::switch::{Host, Switch, address_of, address_of_client};
 use crate::syncs::{NextStall, Syncs};
 use crate::trace::{Trace, describe};
@@ -40,9 +43,6 @@ const ADMIN: u64 = CLIENTS_MAX;
 /// Small, so that the log uses many segments.
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-/// Small, so that nodes save snapshots often, and lagging nodes must fetch them.
-const SNAPSHOT_BYTES: u64 = 2 << 10;
-
 /// The clocks of two nodes differ by up to this at the start, about twelve days.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(1 << 20);
 
@@ -53,6 +53,7 @@ pub struct Cluster {
     /// The trace of the run.
     pub trace: Trace,
     file: ClusterFile,
+    service: CounterKind,
     genesis: Membership,
     checkers: Arc<Mutex<RunCheckers>>,
     nodes: BTreeMap<NodeId, Machine>,
@@ -75,6 +76,7 @@ pub type Listener = Arc<Mutex<dyn FnMut(Duration, NodeId, &NodeStep<'_>) + Send>
 struct Machine {
     disk: Arc<Mutex<MemoryDisk>>,
     clock: RuntimeClock,
+    settings: NodeSettings,
     /// The duration of the next write, if the disk stalls.
     next_stall: NextStall,
     /// The injected disk failure after which the node must stop.
@@ -85,7 +87,7 @@ struct Machine {
 }
 
 struct Running {
-    node: Node<Sum>,
+    node: CounterNode,
     host: Host,
     observed: Arc<AtomicBool>,
 }
@@ -110,7 +112,7 @@ impl Cluster {
         let nodes = genesis.members.keys().map(|node| (*node, address(*node))).collect();
         let mut file = ClusterFile::new(CLUSTER, Sum::NAME, nodes);
         file.log.segment_bytes = SEGMENT_BYTES;
-        file.snapshots.every_bytes = SNAPSHOT_BYTES;
+        file.snapshots.every_bytes = setup.snapshot_bytes;
         file.codec = setup.codec;
         file.election = setup.election.clone();
         let drift_ppm = if setup.drift { DRIFT_PPM } else { genesis.drift_ppm };
@@ -127,17 +129,25 @@ impl Cluster {
                 clock.jump(random.duration_below(CLOCK_OFFSET_MAX));
             }
             let (next_stall, expected_fault, running) = (Arc::default(), None, None);
-            let machine =
-                Machine { disk, clock, next_stall, expected_fault, damaged: false, running };
+            let machine = Machine {
+                disk,
+                clock,
+                settings: setup.settings.clone(),
+                next_stall,
+                expected_fault,
+                damaged: false,
+                running,
+            };
             machines.insert(node, machine);
         }
         let clock = |machine: &Machine| Clock::Runtime(machine.clock.clone());
         let clocks = machines.iter().map(|(node, machine)| (*node, clock(machine))).collect();
-        let checkers = RunCheckers::new(genesis.clone(), clocks, setup.leases_hold);
+        let checkers = RunCheckers::new(genesis.clone(), clocks, setup);
         Ok(Cluster {
             switch: Switch::new(random.draw(), trace.clone()),
             trace,
             file,
+            service: setup.service,
             checkers: Arc::new(Mutex::new(checkers)),
             genesis,
             nodes: machines,
@@ -154,6 +164,42 @@ impl Cluster {
     /// Also sends the events of all nodes that start from now on to this listener.
     pub fn set_listener(&mut self, listener: Listener) {
         self.listener = Some(listener);
+    }
+
+    /// The settings with which a node starts the next time.
+    ///
+    /// # Panics
+    /// If there is no such node.
+    pub fn settings(&mut self, node: NodeId) -> &mut NodeSettings {
+        &mut self.nodes.get_mut(&node).expect("the node exists").settings
+    }
+
+    /// Sets the link between two nodes from now on.
+    pub fn set_link(&self, one: NodeId, other: NodeId, profile: LinkProfile) {
+        self.switch.set_link(address_of(one), address_of(other), profile);
+    }
+
+    /// Sets all links between nodes from now on.
+    pub fn set_links(&self, profile: LinkProfile) {
+        for one in self.nodes.keys() {
+            self.nodes.range(..one).for_each(|(other, _)| self.set_link(*one, *other, profile));
+        }
+    }
+
+    /// Sets the link between a node and a client from now on.
+    pub fn set_client_link(&self, node: NodeId, client: u64, profile: LinkProfile) {
+        self.switch.set_link(address_of(node), address_of_client(client), profile);
+    }
+
+    /// The bytes that all other nodes have sent to a node so far.
+    pub fn bytes_to(&self, node: NodeId) -> LinkBytes {
+        let mut total = LinkBytes::default();
+        for peer in self.nodes.keys() {
+            let bytes = self.switch.bytes(address_of(*peer), address_of(node));
+            total.sent += bytes.sent;
+            total.carried += bytes.carried;
+        }
+        total
     }
 
     /// All nodes, running or not.
@@ -269,7 +315,7 @@ impl Cluster {
             observer: Some(observer),
         };
         let config = NodeConfig::new(self.file.clone(), node, PathBuf::new());
-        match Node::start_on(environment, config) {
+        match CounterNode::start(self.service, environment, config, machine.settings.clone()) {
             Ok(_) if machine.damaged => Err(format!("recovery: {node} starts from a damaged disk")),
             Ok(started) => {
                 machine.running = Some(Running { node: started, host, observed });
@@ -480,6 +526,11 @@ impl Cluster {
     /// If the client cannot be created.
     pub fn client(&mut self, number: u64, via: Option<NodeId>) -> Result<Client, String> {
         self.client_of(number, credentials::of_client(number), via)
+    }
+
+    /// The client within the process of a node, if the node is running. It needs no network.
+    pub fn local_client(&self, node: NodeId) -> Option<Client> {
+        Some(self.nodes.get(&node)?.running.as_ref()?.node.client())
     }
 
     fn client_of(

@@ -5,13 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxos_actors::NodeSettings;
 use paxos_core::{
     ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums, Random,
 };
 use paxos_net::{ClientConfig, Codec};
 use paxos_simulator::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
 
+use crate::service::CounterKind;
 use crate::switch::{Conditions, Traffic};
+
+/// Small, so that nodes save snapshots often, and lagging nodes must fetch them.
+const SNAPSHOT_BYTES: u64 = 2 << 10;
 
 /// The plan of a run.
 #[derive(Clone, Debug)]
@@ -63,6 +68,12 @@ pub struct Setup {
     pub lease: Duration,
     /// Clients leave a node that sends no packets for this long.
     pub patience: Duration,
+    /// The service.
+    pub service: CounterKind,
+    /// Nodes save a snapshot after this many bytes of values.
+    pub snapshot_bytes: u64,
+    /// The initial settings of each node.
+    pub settings: NodeSettings,
 }
 
 impl Setup {
@@ -86,6 +97,9 @@ impl Setup {
             election: ElectionOptions::default(),
             lease: Membership::LEASE,
             patience: ClientConfig::PATIENCE,
+            service: CounterKind::Plain,
+            snapshot_bytes: SNAPSHOT_BYTES,
+            settings: NodeSettings::default(),
         })
     }
 
@@ -151,6 +165,9 @@ impl Setup {
             election: election(random),
             lease: Membership::LEASE,
             patience: ClientConfig::PATIENCE,
+            service: CounterKind::Plain,
+            snapshot_bytes: SNAPSHOT_BYTES,
+            settings: NodeSettings::default(),
         };
         setup.with_separate_roles(random)
     }
@@ -247,10 +264,11 @@ pub struct FaultCounts {
 impl FaultCounts {
     /// The number of faults of each kind.
     pub fn by_kind(&self) -> impl Iterator<Item = (String, u64)> {
-        let Traffic { lost, duplicated, reordered, cut, .. } = self.traffic;
+        let Traffic { lost, duplicated, reordered, cut, overflowed, .. } = self.traffic;
         let counts = [
             ("datagrams lost", lost),
             ("datagrams on cut links", cut),
+            ("datagrams beyond full queues", overflowed),
             ("datagrams duplicated", duplicated),
             ("datagrams reordered", reordered),
             ("torn writes", self.torn),

@@ -22,6 +22,7 @@ use rustc_hash::FxHasher;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::link::{DirectedLink, LinkBytes, LinkProfile, Undelivered};
 use crate::quic;
 use crate::trace::Trace;
 
@@ -31,10 +32,10 @@ const INBOX_MAX: usize = 4096;
 /// The first port for sockets that request no specific port.
 const PORTS_FROM: u16 = 50_000;
 
-/// The network conditions.
+/// The conditions of all links. They add to the [`LinkProfile`] of each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
-    /// The minimum delay of a datagram, in whole milliseconds. At least 1 ms.
+    /// The minimum delay on a link without a profile, in whole milliseconds. At least 1 ms.
     pub delay: Duration,
     /// The maximum additional random delay.
     pub jitter: Duration,
@@ -67,6 +68,8 @@ pub struct Traffic {
     pub reordered: u64,
     /// Lost because their link was cut.
     pub cut: u64,
+    /// Dropped because the queue of their link was full.
+    pub overflowed: u64,
 }
 
 /// The network. Clones share it.
@@ -84,9 +87,7 @@ struct Shared {
 struct State {
     seed: u64,
     conditions: Conditions,
-    /// For each link, the time of the last datagram in microseconds, and the number of earlier
-    /// datagrams at the same time.
-    links: BTreeMap<(IpAddr, IpAddr), (u64, u64)>,
+    links: BTreeMap<(IpAddr, IpAddr), DirectedLink>,
     /// Suspended hosts, and when they resume.
     paused: BTreeMap<IpAddr, Instant>,
     cut_links: BTreeSet<(IpAddr, IpAddr)>,
@@ -136,6 +137,18 @@ impl Switch {
         self.state().conditions = conditions;
     }
 
+    /// Sets the profile of both directions between two hosts, for all further datagrams.
+    pub fn set_link(&self, one: IpAddr, other: IpAddr, profile: LinkProfile) {
+        for direction in [(one, other), (other, one)] {
+            self.state().links.entry(direction).or_default().profile = Some(profile);
+        }
+    }
+
+    /// The bytes that one host has sent to another so far.
+    pub fn bytes(&self, from: IpAddr, to: IpAddr) -> LinkBytes {
+        self.state().links.get(&(from, to)).map(|link| link.bytes).unwrap_or_default()
+    }
+
     /// Drops all datagrams from one host to another. The opposite direction still works.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.state().cut_links.insert((from, to));
@@ -153,7 +166,7 @@ impl Switch {
         *paused = until.max(*paused);
     }
 
-    /// Ends all cuts and restores the default conditions.
+    /// Ends all cuts and restores the default conditions. The profiles of links remain.
     pub fn heal(&self) {
         let mut state = self.state();
         state.cut_links.clear();
@@ -170,11 +183,11 @@ impl Switch {
     }
 
     fn send(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
-        let now = self.shared.trace.elapsed().as_micros() as u64;
+        let now = self.shared.trace.elapsed();
         let mut state = self.state();
         let state = &mut *state;
         state.traffic.sent += 1;
-        let copies = state.delays(from.ip(), to.ip(), now);
+        let copies = state.delays(from.ip(), to.ip(), now, bytes.len() as u64);
         let text = || format!("{from} -> {to}: {} bytes, {copies:?}", bytes.len());
         self.shared.trace.datagram(&(from, to, bytes.len(), &copies), text);
         if copies.is_empty() {
@@ -192,15 +205,15 @@ impl Switch {
 }
 
 impl State {
-    /// The delay of each copy of a datagram. Empty if the datagram is lost. The result depends only
-    /// on seed, link and time, and not on earlier traffic. Thus a datagram that is sent at the same
-    /// time in two runs is treated alike.
-    fn delays(&mut self, from: IpAddr, to: IpAddr, now: u64) -> Vec<Duration> {
-        let (at, count) = self.links.entry((from, to)).or_default();
-        *count = if *at == now { *count + 1 } else { 0 };
-        *at = now;
+    /// The delay of each copy of a datagram. Empty if the datagram is lost. Without a profile, the
+    /// result depends only on seed, link and time, and not on earlier traffic. Thus a datagram that
+    /// is sent at the same time in two runs is treated alike.
+    fn delays(&mut self, from: IpAddr, to: IpAddr, now: Duration, bytes: u64) -> Vec<Duration> {
+        let link = self.links.entry((from, to)).or_default();
         let mut hasher = FxHasher::default();
-        (self.seed, from, to, now, *count).hash(&mut hasher);
+        (self.seed, from, to).hash(&mut hasher);
+        let link_seed = hasher.finish();
+        (now.as_micros() as u64, link.count(now, bytes)).hash(&mut hasher);
         let mut random = Random::new(hasher.finish());
         if self.cut_links.contains(&(from, to)) {
             self.traffic.cut += 1;
@@ -211,6 +224,17 @@ impl State {
             self.traffic.lost += 1;
             return Vec::new();
         }
+        let delay = match link.carry(now, bytes, link_seed, &mut random) {
+            Ok(of_profile) => of_profile.unwrap_or(delay.max(Duration::from_millis(1))),
+            Err(why) => {
+                match why {
+                    Undelivered::Lost => self.traffic.lost += 1,
+                    Undelivered::QueueFull => self.traffic.overflowed += 1,
+                }
+                return Vec::new();
+            }
+        };
+        link.bytes.carried += bytes;
         let duplicated = random.below(1000) < duplication;
         self.traffic.duplicated += u64::from(duplicated);
         let mut delay_of_copy = || {
@@ -218,7 +242,7 @@ impl State {
             self.traffic.reordered += u64::from(reordered);
             let extra_millis = random.below(jitter.as_millis() as u64 + 1)
                 + if reordered { random.below(100) } else { 0 };
-            delay.max(Duration::from_millis(1)) + Duration::from_millis(extra_millis)
+            delay + Duration::from_millis(extra_millis)
         };
         if duplicated { vec![delay_of_copy(), delay_of_copy()] } else { vec![delay_of_copy()] }
     }

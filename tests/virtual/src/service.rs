@@ -1,0 +1,149 @@
+//! The services that a cluster can run. Both are counters, so the same checkers apply.
+
+use bytes::Bytes;
+use paxos_actors::{
+    Environment, ExternalDetector, Failure, Node, NodeConfig, NodeSettings, StartError,
+};
+use paxos_core::{Configurations, Context, Replica, Slot, StateMachine, Value};
+use paxos_net::Client;
+use paxos_simulator::simulation::Sum;
+use serde::{Deserialize, Serialize};
+
+/// The service of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CounterKind {
+    /// [`Sum`].
+    Plain,
+    /// [`PaddedSum`].
+    Padded,
+}
+
+/// A [`Sum`] with commands and states of any size. It has the same queries and events.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct PaddedSum {
+    sum: Sum,
+    stored: Vec<Bytes>,
+}
+
+/// The command of a [`PaddedSum`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PaddedAdd {
+    by: u64,
+    padding: Bytes,
+    is_stored: bool,
+}
+
+impl PaddedAdd {
+    /// Adds `by`, in a command with this number of further bytes.
+    pub fn new(by: u64, padding: u64) -> Self {
+        PaddedAdd { by, padding: vec![0xa5; padding as usize].into(), is_stored: false }
+    }
+
+    /// The same command, whose padding becomes part of the state.
+    #[must_use]
+    pub fn stored(self) -> Self {
+        PaddedAdd { is_stored: true, ..self }
+    }
+}
+
+impl StateMachine for PaddedSum {
+    const NAME: &'static str = Sum::NAME;
+    const VERSION: u32 = Sum::VERSION;
+    type Command = PaddedAdd;
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+
+    fn apply(&mut self, context: &mut Context<'_>, command: PaddedAdd) -> u64 {
+        if command.is_stored {
+            self.stored.push(command.padding);
+        }
+        self.sum.apply(context, command.by)
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.sum.query(())
+    }
+}
+
+/// A node of either service.
+pub(crate) enum CounterNode {
+    Plain(Node<Sum>),
+    Padded(Node<PaddedSum>),
+}
+
+impl CounterNode {
+    pub(crate) fn start(
+        kind: CounterKind,
+        environment: Environment,
+        config: NodeConfig,
+        settings: NodeSettings,
+    ) -> Result<Self, StartError> {
+        Ok(match kind {
+            CounterKind::Plain => Self::Plain(Node::start_on_with(environment, config, settings)?),
+            CounterKind::Padded => {
+                Self::Padded(Node::start_on_with(environment, config, settings)?)
+            }
+        })
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        match self {
+            Self::Plain(node) => node.client(),
+            Self::Padded(node) => node.client(),
+        }
+    }
+
+    pub(crate) fn external_detector(&self) -> ExternalDetector {
+        match self {
+            Self::Plain(node) => node.external_detector(),
+            Self::Padded(node) => node.external_detector(),
+        }
+    }
+
+    pub(crate) async fn failed(&mut self) -> Failure {
+        match self {
+            Self::Plain(node) => node.failed().await,
+            Self::Padded(node) => node.failed().await,
+        }
+    }
+
+    pub(crate) async fn stop(self) {
+        match self {
+            Self::Plain(node) => node.stop().await,
+            Self::Padded(node) => node.stop().await,
+        }
+    }
+}
+
+/// A replica of either service.
+#[derive(Debug)]
+pub(crate) enum CounterReplica {
+    Plain(Replica<Sum>),
+    Padded(Replica<PaddedSum>),
+}
+
+impl CounterReplica {
+    pub(crate) fn new(kind: CounterKind, genesis: Configurations) -> Self {
+        match kind {
+            CounterKind::Plain => Self::Plain(Replica::new(genesis)),
+            CounterKind::Padded => Self::Padded(Replica::new(genesis)),
+        }
+    }
+
+    pub(crate) fn next(&self) -> Slot {
+        match self {
+            Self::Plain(replica) => replica.next(),
+            Self::Padded(replica) => replica.next(),
+        }
+    }
+
+    /// Applies a value that a node has applied, and returns the counter.
+    pub(crate) fn apply(&mut self, slot: Slot, value: &Value) -> u64 {
+        let sum = match self {
+            Self::Plain(replica) => replica.apply(slot, value).map(|_| replica.machine().0),
+            Self::Padded(replica) => replica.apply(slot, value).map(|_| replica.machine().sum.0),
+        };
+        sum.expect("a node has applied it")
+    }
+}
