@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::TimerMode;
 use paxos_core::{Membership, NodeId, Random};
 use paxos_net::ClientConfig;
 use paxos_simulator::checkers::counter_history::{self, Action, Call};
@@ -174,7 +175,9 @@ impl Trial {
         let (lease, patience) =
             (Duration::from_millis(lease_ms), Duration::from_millis(patience_ms));
         let rest = Setup::of_voters(NODES, SYNC_TIME_MAX)?;
-        let setup = Setup { election, lease, patience, ..rest };
+        let mut setup = Setup { election, lease, patience, ..rest };
+        // Measured round trips would replace the timeout and the lease that the trial names.
+        setup.settings.timers = TimerMode::Fixed;
         let mut cluster = Cluster::of(&setup, nodes, trace.clone())?;
         let observer = RunObserver::new(trace.clone());
         cluster.set_listener(observer.listener());
