@@ -17,7 +17,8 @@ pub struct Status {
     pub reached_weight: u64,
     /// From the election role: the total weight of all acceptors.
     pub total_weight: u64,
-    /// From the election role: the weight that a quorum needs, for the phase that needs more.
+    /// From the election role: the weight that a quorum needs: that of phase 2 while there is a
+    /// leader, and otherwise that of the phase that needs more.
     pub needed_weight: u64,
     /// From the election role: no command can be chosen, because too many acceptors have full
     /// disks.

@@ -511,6 +511,9 @@ impl Role for Election {
         let peers = self.peers.others(self.now).into_iter();
         status.suspicion = peers.map(|peer| (peer, level(peer))).collect();
         self.peers.describe(self.now, self.disk == DiskCondition::Full, status);
+        if self.leader.is_some() {
+            status.needed_weight = self.peers.membership().quorums.phase2();
+        }
     }
 }
 
