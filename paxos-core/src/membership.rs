@@ -159,7 +159,7 @@ pub enum ChangeError {
     },
     /// It changes a setting that never changes, or a client has tried to change the version of the
     /// service.
-    #[error("the service, window, lease and clock drift of a cluster cannot be changed")]
+    #[error("the service, window, initial lease and clock drift of a cluster cannot be changed")]
     FixedSetting,
     /// It reuses the id of a node, or skips ids.
     #[error("node ids are assigned in order and never reused: the next id is {next}")]

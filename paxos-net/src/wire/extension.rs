@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, LeaseChange, Measurements, NodeId, VersionEnvelope,
+    ElectionOptions, FrameworkVersion, LeaseChange, Measurements, NodeId, Slot, VersionEnvelope,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,8 @@ pub struct NetworkDetails {
     pub lease: Option<Duration>,
     /// Whether an operator has chosen that length.
     pub has_fixed_lease: bool,
+    /// Both reflect at least the slots below this one.
+    pub lease_next: Slot,
     /// Further settings that should be equal on all nodes: each key with its value as in TOML.
     pub settings: BTreeMap<String, String>,
 }

@@ -166,6 +166,7 @@ impl ApplyActor {
         };
         self.router.observe(&NodeStep::Restored { next });
         self.router.health.divergence.lock().on_restored(replica.log_digest());
+        *self.router.network.lease.lock() = Some(replica.lease());
         self.replica = replica;
         self.snapshot_schedule.restored();
         self.is_small = false;

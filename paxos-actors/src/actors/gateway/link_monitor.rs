@@ -65,7 +65,7 @@ impl LinkMonitor {
         let reached: Vec<_> = links.map(|(peer, _)| *peer).chain([router.me]).collect();
         let reaches_quorum = quorums.is_phase1(&reached) && quorums.is_phase2(&reached);
         self.send_priority(router, &peers.links, reaches_quorum);
-        self.pass_on_lease(router);
+        self.pass_on_lease(router, next);
         if self.timers == TimerMode::Fixed {
             return None;
         }
@@ -100,7 +100,7 @@ impl LinkMonitor {
     }
 
     /// Passes the length from the replica to the roles.
-    fn pass_on_lease(&mut self, router: &Router) {
+    fn pass_on_lease(&mut self, router: &Router, next: Slot) {
         let Some(setting) = *router.network.lease.lock() else { return };
         let length = setting.length.unwrap_or(self.initial_lease);
         if std::mem::replace(&mut self.lease, length) != length {
@@ -110,6 +110,7 @@ impl LinkMonitor {
         let mut details = router.network.details.lock();
         details.lease = Some(length);
         details.has_fixed_lease = setting.is_fixed;
+        details.lease_next = next;
     }
 
     fn tune_lease(&mut self, router: &Router, quorum: Option<LinkMeasurement>) {
