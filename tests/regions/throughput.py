@@ -1,0 +1,81 @@
+"""Experiments on how well a cluster uses its links."""
+
+import time
+from dataclasses import replace
+
+from network import NEAR, Link, SharedLink
+from paxos import allow_size
+from service import Workload
+from trial import Result, Trial
+
+LOSSY = Link(80, loss=0.01)
+SHARED_MBIT = 100
+LARGE_BYTES = 500_000
+# A throughput counts as lower if it is below this share of another. Smaller differences are noise.
+SAME_SHARE = 0.95
+
+
+def lossy(trial: Trial) -> Result:
+    service = trial.started(trial.network(LOSSY))
+    since = time.time()
+    figures = service.measure(Workload(trial.scaled(15, 5), clients=512, size=256))
+    text = f"{figures.per_second:,.0f}/s, {figures.failed} failed"
+    text += f", {service.elections(since)} elections"
+    return Result(text, figures.failed == 0, figures.per_second)
+
+
+def shared_link(trial: Trial) -> Result:
+    allow_size(LARGE_BYTES)
+    service = trial.started(SharedLink(SHARED_MBIT))
+    # A write crosses the link three times: to the leader, and to each follower.
+    possible = SHARED_MBIT * 1e6 / 8 / (3 * LARGE_BYTES)
+    workload = Workload(trial.scaled(15, 5), clients=4, size=LARGE_BYTES, timeout=20)
+    few = service.measure(workload)
+    many = service.measure(replace(workload, clients=16))
+    share, failed = few.per_second / possible, few.failed + many.failed
+    text = f"{few.per_second:.1f}/s, {share * 100:.0f} % of the link"
+    text += f"; 16 clients: {many.per_second:.1f}/s; {failed} failed"
+    is_steady = many.per_second >= SAME_SHARE * few.per_second
+    return Result(text, share >= 0.8 and is_steady and failed == 0)
+
+
+def snapshot(trial: Trial) -> Result:
+    """Measures from the first link of a lagging node until it has stored the snapshot."""
+    link = Link(80, mbit=5)
+    network = trial.network(NEAR)
+    service = trial.started(network)
+    node = service.followers()[0]
+    service.kill(node)
+    service.fill_and_trim(trial.scaled(40_000, 20_000))
+    network.set_between(network.nodes, link)
+    service.begin(Workload(10, clients=64))
+    before, since = network.bytes_received(node), time.time()
+    service.start(node)
+    fetched = service.await_event(service.SNAPSHOT, since)
+    size = int(fetched.match[1])
+    copies = (network.bytes_received(node) - before) / size
+    connected = min(event.time for event in service.events(service.LINK, since))
+    share = size * 8 / (fetched.time - connected) / (link.mbit * 1e6)
+    text = f"{size / 1e6:.1f} MB sent {copies:.2f} times, at {share * 100:.0f} % of the link"
+    return Result(text, copies <= 1.2 and share >= 0.8)
+
+
+def transport(
+    trial: Trial, link: Link | None, clients: int, size: int, settings: dict[str, str | int]
+) -> Result:
+    """Throughput with other settings than the defaults. Without `link`, all share one."""
+    allow_size(size)
+    hosts = trial.network(link) if link else SharedLink(SHARED_MBIT)
+    paxos = trial.paxos(hosts)
+    for node in hosts.nodes:
+        paxos.configure(node, **settings)
+    paxos.start(*hosts.nodes)
+    paxos.settle()
+    since = time.time()
+    figures = paxos.measure(Workload(trial.scaled(10, 3), clients, size, timeout=20))
+    digits = 1 if figures.per_second < 100 else 0
+    text = f"{figures.per_second:,.{digits}f}/s, p99 {figures.p99_ms:,.0f} ms"
+    for count, name in (figures.failed, "failed"), (paxos.elections(since), "elections"):
+        if count:
+            text += f", {count} {name}"
+    return Result(text, True)
