@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
-use paxos_virtual::{Printed, Report, run};
+use paxos_virtual::{PlanKind, Printed, Report, run_kind};
 use serde::{Deserialize, Serialize};
 
 /// Run complete nodes in virtual time with random faults: print every event of one seed, or check a
@@ -17,17 +17,27 @@ struct Arguments {
     /// Also print every datagram
     #[arg(long, requires = "seed")]
     datagrams: bool,
+    /// Use links with round trips of 0.2 to 600 ms, jitter, loss and rate limits
+    #[arg(long)]
+    wide: bool,
+    /// Inject no faults; check that there is no election and that commands are sent once
+    #[arg(long, requires = "wide")]
+    no_faults: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, datagrams } = Arguments::parse();
+    let Arguments { seeds, datagrams, wide, no_faults } = Arguments::parse();
     let printed = if datagrams { Printed::Datagrams } else { Printed::Events };
-    seeds.seed.map_or_else(|| run_range::<Sums>(seeds), |seed| run_one(seed, printed))
+    match (wide, no_faults) {
+        (false, _) => Sums::<false, true>::run_seeds(seeds, printed),
+        (true, false) => Sums::<true, true>::run_seeds(seeds, printed),
+        (true, true) => Sums::<true, false>::run_seeds(seeds, printed),
+    }
 }
 
 /// Runs a seed and prints every event.
-fn run_one(seed: u64, printed: Printed) -> ExitCode {
-    let report = run(seed, printed);
+fn run_one(kind: PlanKind, seed: u64, printed: Printed) -> ExitCode {
+    let report = run_kind(kind, seed, printed);
     let Report { answered, slots, leaders, events, duration, hash, .. } = &report;
     println!(
         "{answered} operations answered, {slots} slots, {leaders} leaders, {events} events in \
@@ -55,7 +65,7 @@ fn list(faults: impl IntoIterator<Item = (String, u64)>) -> String {
 
 /// The combined results of several seeds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Sums {
+struct Sums<const WIDE: bool, const FAULTS: bool> {
     operations: u64,
     slots: u64,
     /// Faults that happened, by kind.
@@ -63,12 +73,32 @@ struct Sums {
     millis: u64,
 }
 
-impl SeedResults for Sums {
+impl<const WIDE: bool, const FAULTS: bool> Sums<WIDE, FAULTS> {
+    const KIND: PlanKind = match (WIDE, FAULTS) {
+        (false, _) => PlanKind::Local,
+        (true, true) => PlanKind::Wide,
+        (true, false) => PlanKind::WideWithoutFaults,
+    };
+
+    fn run_seeds(seeds: SeedArguments, printed: Printed) -> ExitCode {
+        match seeds.seed {
+            Some(seed) => run_one(Self::KIND, seed, printed),
+            None => run_range::<Self>(seeds),
+        }
+    }
+}
+
+impl<const WIDE: bool, const FAULTS: bool> SeedResults for Sums<WIDE, FAULTS> {
     const PROGRAM: &str = "virtual";
+    const ARGUMENTS: &[&str] = match Self::KIND {
+        PlanKind::Local => &[],
+        PlanKind::Wide => &["--wide"],
+        PlanKind::WideWithoutFaults => &["--wide", "--no-faults"],
+    };
 
     fn run(seed: u64) -> Result<Self, String> {
         let Report { answered, slots, faults, duration, violation, .. } =
-            run(seed, Printed::Nothing);
+            run_kind(Self::KIND, seed, Printed::Nothing);
         violation.map_or(Ok(()), Err)?;
         Ok(Sums {
             operations: answered as u64,

@@ -31,6 +31,8 @@ pub struct RunCheckers {
     clocks: BTreeMap<NodeId, Clock>,
     nodes: BTreeMap<NodeId, NodeState>,
     leaders: BTreeSet<Ballot>,
+    /// The leader that must stay, because there is no fault.
+    stable: Option<Ballot>,
     /// The number of membership changes.
     changes: usize,
     violation: Option<String>,
@@ -87,6 +89,7 @@ impl RunCheckers {
             agreement: Agreement::new(genesis),
             nodes: BTreeMap::new(),
             leaders: BTreeSet::new(),
+            stable: None,
             changes: 0,
             violation: None,
         }
@@ -114,6 +117,17 @@ impl RunCheckers {
         }
     }
 
+    /// No election without a fault: from now on, the present leader must not resign, and no node
+    /// may campaign against it.
+    pub fn forbid_elections(&mut self) {
+        self.stable = Some(self.leader().unwrap_or(Ballot::ZERO));
+    }
+
+    /// Faults may occur from now on.
+    pub fn allow_elections(&mut self) {
+        self.stable = None;
+    }
+
     /// Checks an event of a node.
     pub fn observe(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) {
         let result = self.check(now, node, step);
@@ -130,6 +144,7 @@ impl RunCheckers {
                     window::check(envelope, next_unknown, self.alpha)?;
                 }
                 self.leadership.sent(now, envelope)?;
+                self.check_stability(&envelope.message)?;
                 self.on_sent(node, &envelope.message)?;
                 if envelope.to == node {
                     self.leadership.delivered(envelope);
@@ -173,6 +188,19 @@ impl RunCheckers {
             NodeStep::LeaderChanged(change) => {
                 self.leaders.extend(change.leader);
                 Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_stability(&self, sent: &Message) -> Result<(), String> {
+        let Some(leader) = self.stable else { return Ok(()) };
+        match sent {
+            Message::Acceptor(AcceptorMessage::Prepare { ballot, .. }) if *ballot > leader => {
+                Err(format!("stability: {ballot} campaigns against {leader} without a fault"))
+            }
+            Message::Local(LocalMessage::Resigned { ballot, .. }) if *ballot == leader => {
+                Err(format!("stability: {leader} resigns without a fault"))
             }
             _ => Ok(()),
         }

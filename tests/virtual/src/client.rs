@@ -14,6 +14,8 @@ use paxos_simulator::simulation::Sum;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::byte_budget::Demand;
+use crate::service::{PaddedAdd, PaddedSum};
 use crate::trace::Trace;
 
 /// A group of clients.
@@ -21,6 +23,7 @@ pub struct Clients {
     trace: Trace,
     clients: Vec<Client>,
     leases: bool,
+    padding: Option<u64>,
     results: Arc<Mutex<Results>>,
     finishing: Arc<AtomicBool>,
     tasks: JoinSet<()>,
@@ -35,6 +38,8 @@ pub struct Results {
     pub stale: Vec<StaleRead>,
     /// The number of linearizable reads that were answered under a leader lease.
     pub lease_reads: u64,
+    /// All operations that were started.
+    pub demand: Demand,
 }
 
 impl Clients {
@@ -42,7 +47,12 @@ impl Clients {
     pub fn new(trace: Trace, leases: bool) -> Self {
         let (clients, tasks) = (Vec::new(), JoinSet::new());
         let (results, finishing) = (Arc::default(), Arc::default());
-        Clients { trace, clients, leases, results, finishing, tasks }
+        Clients { trace, clients, leases, padding: None, results, finishing, tasks }
+    }
+
+    /// Further clients use the service [`PaddedSum`], with up to this many bytes in a command.
+    pub fn set_padding(&mut self, bytes: u64) {
+        self.padding = Some(bytes);
     }
 
     /// Adds a client. It stops once it has completed `operations` operations and
@@ -53,6 +63,7 @@ impl Clients {
             client: client.clone(),
             trace: self.trace.clone(),
             leases: self.leases,
+            padding: self.padding,
             newest: Slot(0),
             results: self.results.clone(),
             finishing: self.finishing.clone(),
@@ -90,6 +101,7 @@ struct Worker {
     client: Client,
     trace: Trace,
     leases: bool,
+    padding: Option<u64>,
     /// The newest slot that a read of this client has returned.
     newest: Slot,
     results: Arc<Mutex<Results>>,
@@ -102,6 +114,7 @@ impl Worker {
         let mut operations_left = operations;
         while operations_left > 0 || !self.finishing.load(Ordering::Relaxed) {
             operations_left = operations_left.saturating_sub(1);
+            self.lock_results().demand.operations += 1;
             if self.random.below(4) == 0 {
                 self.read().await;
             } else {
@@ -115,7 +128,14 @@ impl Worker {
         let by = 1 + self.random.below(9);
         let invoked = self.now();
         self.trace.event(&self.name, &by, || format!("adds {by}"));
-        match self.client.execute_as::<Sum>(&by).await {
+        let reply = match self.padding.map(|most| self.random.below(most + 1)) {
+            None => self.client.execute_as::<Sum>(&by).await,
+            Some(bytes) => {
+                self.lock_results().demand.bytes += bytes;
+                self.client.execute_as::<PaddedSum>(&PaddedAdd::new(by, bytes)).await
+            }
+        };
+        match reply {
             Ok(became) => {
                 self.trace.event(&self.name, &became, || format!("receives {became}"));
                 self.record(invoked, true, Action::Increment { by, became: Some(became) });

@@ -20,7 +20,7 @@ use paxos_actors::{
     Writes,
 };
 use paxos_core::{Membership, NodeId, Random, Recovered, StateMachine, Time};
-use paxos_net::{Client, ClientConfig, Credentials, Entropy, Network};
+use paxos_net::{Client, ClientConfig, Codec, Credentials, Entropy, Network};
 use paxos_simulator::simulation::{DRIFT_PPM, FaultKind, Sum};
 use tokio::time::{Instant, timeout_at};
 
@@ -45,6 +45,9 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// The clocks of two nodes differ by up to this at the start, about twelve days.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(1 << 20);
+
+/// A new cluster must have a leader within this time.
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster with its own network.
 pub struct Cluster {
@@ -202,6 +205,10 @@ impl Cluster {
         total
     }
 
+    pub(crate) fn codec(&self) -> Codec {
+        self.file.codec
+    }
+
     /// All nodes, running or not.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
@@ -267,7 +274,11 @@ impl Cluster {
         Ok(())
     }
 
-    fn admin(&mut self) -> Result<Client, String> {
+    /// The client of the administrator.
+    ///
+    /// # Errors
+    /// If it cannot be created.
+    pub fn admin(&mut self) -> Result<Client, String> {
         let admin = match self.admin.take() {
             Some(admin) => admin,
             None => self.client_of(ADMIN, credentials::of_admin(), None)?,
@@ -584,6 +595,24 @@ impl Cluster {
         self.trace.event(&node.to_string(), &failure.to_string(), text);
         self.crash(node);
         Ok(Some((node, fault)))
+    }
+
+    /// Runs a new cluster until it has a leader and its longest links are up. Then forbids
+    /// elections: see [`RunCheckers::forbid_elections`].
+    ///
+    /// # Errors
+    /// The first violated guarantee, or if no leader is elected.
+    pub async fn settle(&mut self, round_trip: Duration) -> Result<(), String> {
+        let since = Instant::now();
+        while self.checkers().leader().is_none() {
+            if since.elapsed() > FIRST_LEADER_TIMEOUT {
+                return Err(format!("no leader within {FIRST_LEADER_TIMEOUT:?} of the start"));
+            }
+            self.run_until(Instant::now() + Duration::from_millis(50)).await?;
+        }
+        self.run_until(Instant::now() + Duration::from_secs(1) + 6 * round_trip).await?;
+        self.checkers().forbid_elections();
+        Ok(())
     }
 
     /// Restarts a node after its roles have changed.

@@ -9,10 +9,12 @@ use paxos_simulator::simulation::network::{self, CutLinks};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::geography::Geography;
 use crate::plan::{FaultCounts, Plan};
 
-/// Additional time for planned faults that have not happened yet.
+/// Additional time for planned faults that have not happened yet. Long links add round trips.
 const EXTRA_TIME: Duration = Duration::from_secs(30);
+const EXTRA_ROUND_TRIPS: u32 = 200;
 
 /// A flapping link fails for 0.5, 1 or 2 times the duration of an election, in milliseconds.
 const FLAPS: [u64; 3] = [125, 250, 500];
@@ -55,6 +57,8 @@ impl<'a> FaultInjector<'a> {
     /// The first violated guarantee.
     pub async fn inject_faults(mut self) -> Result<(), String> {
         let end = Instant::now() + self.plan.fault_period;
+        let extent = self.plan.geography.as_ref().map(Geography::extent).unwrap_or_default();
+        let last = end + EXTRA_TIME + EXTRA_ROUND_TRIPS * extent;
         let mut next = Instant::now() + self.random.duration_below(self.plan.fault_interval);
         loop {
             let first = self.undo.keys().next().map_or(next, |(at, _)| next.min(*at));
@@ -77,7 +81,7 @@ impl<'a> FaultInjector<'a> {
                 self.faults.counts.insert(FaultKind::MembershipChange, changed as u64);
             }
             let is_over = first >= end;
-            if is_over && (first >= end + EXTRA_TIME || self.faults.missing(self.plan).is_empty()) {
+            if is_over && (first >= last || self.faults.missing(self.plan).is_empty()) {
                 break;
             }
             let kinds = if is_over {

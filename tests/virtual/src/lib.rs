@@ -19,12 +19,14 @@
 //!                  +-------------------------- Trace <---------------+--------------------+
 //! ```
 
+mod byte_budget;
 mod checkers;
 mod client;
 mod cluster;
 mod credentials;
 mod faults;
 mod followers;
+mod geography;
 mod link;
 mod operator;
 mod plan;
@@ -35,14 +37,16 @@ mod switch;
 mod syncs;
 mod trace;
 
+pub use byte_budget::{ByteBudget, Demand};
 pub use checkers::RunCheckers;
 pub use client::Clients;
 pub use cluster::{Cluster, Listener};
 pub use faults::FaultInjector;
 pub use followers::Followers;
+pub use geography::Geography;
 pub use link::{Bottleneck, LinkBytes, LinkProfile};
-pub use plan::{FaultCounts, Plan, Setup};
-pub use run::{Report, in_virtual_time, run};
+pub use plan::{FaultCounts, Plan, PlanKind, Setup};
+pub use run::{Report, in_virtual_time, run, run_kind};
 pub use service::{CounterKind, PaddedAdd, PaddedSum};
 pub use switch::{Conditions, Host, Switch, address_of, address_of_client};
 pub use trace::{Printed, Trace};

@@ -12,17 +12,33 @@ use paxos_core::{
 use paxos_net::{ClientConfig, Codec};
 use paxos_simulator::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
 
+use crate::geography::Geography;
 use crate::service::CounterKind;
 use crate::switch::{Conditions, Traffic};
 
 /// Small, so that nodes save snapshots often, and lagging nodes must fetch them.
 const SNAPSHOT_BYTES: u64 = 2 << 10;
 
+/// The kinds of plans that a seed has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlanKind {
+    /// Faults, on links of a few milliseconds.
+    Local,
+    /// Faults, on the links of a [`Geography`].
+    Wide,
+    /// The same links without faults. There must be no election, and bytes are bounded.
+    WideWithoutFaults,
+}
+
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The cluster.
     pub setup: Setup,
+    /// The links, if they are not the local ones.
+    pub geography: Option<Geography>,
+    /// The most bytes in a command, if the service is [`CounterKind::Padded`].
+    pub padding: u64,
     /// The number of clients. Each sends one operation at a time.
     pub clients: u64,
     /// The minimum number of operations of each client. Clients work for as long as faults occur.
@@ -180,7 +196,49 @@ impl Setup {
 
 impl Plan {
     /// The plan of a seed.
-    pub fn draw(random: &mut Random) -> Self {
+    pub fn draw(kind: PlanKind, random: &mut Random) -> Self {
+        let plan = Self::draw_local(random);
+        match kind {
+            PlanKind::Local => plan,
+            PlanKind::Wide => plan.widened(random),
+            PlanKind::WideWithoutFaults => plan.widened(random).without_faults(random),
+        }
+    }
+
+    fn widened(self, random: &mut Random) -> Self {
+        let nodes = self.setup.quorums.acceptors().count() as u64 + self.setup.learners;
+        let geography = Geography::draw(random, nodes);
+        // Far nodes need longer to notice a fault, and to recover from it.
+        let extent = geography.extent();
+        Plan {
+            geography: Some(geography),
+            fault_interval: self.fault_interval + 10 * extent,
+            fault_duration: self.fault_duration + 10 * extent,
+            fault_period: self.fault_period + 30 * extent,
+            operations: 10,
+            ..self
+        }
+    }
+
+    fn without_faults(self, random: &mut Random) -> Self {
+        Plan {
+            setup: Setup {
+                slow_syncs: false,
+                drift: false,
+                leases_hold: true,
+                service: CounterKind::Padded,
+                // No node needs a snapshot only because its link is longer.
+                snapshot_bytes: 16 << 20,
+                ..self.setup
+            },
+            padding: [0, 10_000, 100_000][random.below(3) as usize],
+            conditions: Conditions::default(),
+            faults: BTreeSet::new(),
+            ..self
+        }
+    }
+
+    fn draw_local(random: &mut Random) -> Self {
         let mut setup = Setup::draw(random);
         let single_node = setup.quorums.acceptors().count() as u64 + setup.learners == 1;
         let mut faults = BTreeSet::new();
@@ -219,6 +277,8 @@ impl Plan {
         let (loss, duplication, reordering) = (rate(), rate(), rate());
         Plan {
             setup,
+            geography: None,
+            padding: 0,
             clients: between(2, 4),
             operations: between(15, 40),
             pause: millis(between(100, 600)),

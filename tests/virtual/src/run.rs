@@ -8,14 +8,16 @@ use paxos_core::{Random, ReadLevel, Slot};
 use paxos_simulator::checkers::{counter_history, stale_reads};
 use paxos_simulator::simulation::Sum;
 use tokio::runtime::Builder;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::byte_budget::ByteBudget;
 use crate::client::{Clients, Results};
 use crate::cluster::Cluster;
 use crate::credentials::CLIENTS_MAX;
 use crate::faults::FaultInjector;
 use crate::followers::Followers;
-use crate::plan::{FaultCounts, Plan};
+use crate::plan::{FaultCounts, Plan, PlanKind};
+use crate::service::CounterKind;
 use crate::trace::{Printed, Trace};
 
 /// After all faults have ended, the cluster must answer all clients and agree within this virtual
@@ -67,12 +69,17 @@ pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
     System::with_tokio_rt(runtime).block_on(future)
 }
 
-/// Runs a seed.
+/// Runs the local plan of a seed.
 pub fn run(seed: u64, printed: Printed) -> Report {
+    run_kind(PlanKind::Local, seed, printed)
+}
+
+/// Runs a plan of a seed.
+pub fn run_kind(kind: PlanKind, seed: u64, printed: Printed) -> Report {
     in_virtual_time(async {
         let trace = Trace::new(printed);
         let mut report = Report::default();
-        let result = run_plan(seed, &trace, &mut report).await;
+        let result = run_plan(kind, seed, &trace, &mut report).await;
         (report.hash, report.events) = trace.hash();
         report.duration = trace.elapsed();
         report.violation = result.err();
@@ -80,16 +87,20 @@ pub fn run(seed: u64, printed: Printed) -> Report {
     })
 }
 
-async fn run_plan(seed: u64, trace: &Trace, report: &mut Report) -> Result<(), String> {
+async fn run_plan(
+    kind: PlanKind,
+    seed: u64,
+    trace: &Trace,
+    report: &mut Report,
+) -> Result<(), String> {
     let mut random = Random::new(seed);
-    let plan = Plan::draw(&mut random);
+    let plan = Plan::draw(kind, &mut random);
     trace.event("plan", &seed, || format!("{plan:?}"));
-    let mut cluster = Cluster::of(&plan.setup, random.draw(), trace.clone())?;
-    for node in cluster.nodes() {
-        cluster.start(node)?;
-        sleep(random.duration_below(Duration::from_millis(200))).await;
-    }
+    let mut cluster = start_cluster(&plan, &mut random, trace).await?;
     let mut clients = Clients::new(trace.clone(), plan.setup.leases_hold);
+    if plan.setup.service == CounterKind::Padded {
+        clients.set_padding(plan.padding);
+    }
     for number in 0..plan.clients {
         let client = cluster.client(number, None)?;
         clients.add(client, plan.operations, plan.pause, random.draw());
@@ -98,10 +109,16 @@ async fn run_plan(seed: u64, trace: &Trace, report: &mut Report) -> Result<(), S
     for number in FOLLOWERS {
         followers.add(cluster.client(number, None)?, trace.clone());
     }
-    cluster.switch.set_conditions(plan.conditions.clone());
-    FaultInjector::new(&plan, &mut cluster, &mut random, &mut report.faults)
-        .inject_faults()
-        .await?;
+    if kind == PlanKind::WideWithoutFaults {
+        run_without_faults(&plan, &mut cluster, &clients, &mut random).await?;
+        report.faults.traffic = cluster.switch.traffic();
+    } else {
+        cluster.checkers().allow_elections();
+        cluster.switch.set_conditions(plan.conditions.clone());
+        FaultInjector::new(&plan, &mut cluster, &mut random, &mut report.faults)
+            .inject_faults()
+            .await?;
+    }
     clients.finish();
     let finished = async {
         while timeout(CHECK_INTERVAL, clients.wait()).await.is_err() {
@@ -115,13 +132,14 @@ async fn run_plan(seed: u64, trace: &Trace, report: &mut Report) -> Result<(), S
     };
     let progress = timeout(PROGRESS_TIMEOUT, finished).await;
     progress.map_err(|_| format!("no progress within {PROGRESS_TIMEOUT:?} of healing"))??;
+    cluster.checkers().allow_elections();
     clients.close().await;
     followers.close().await;
     for node in cluster.nodes() {
         cluster.stop(node).await;
     }
     cluster.check_disks()?;
-    let Results { calls, mut stale, lease_reads } = clients.results();
+    let Results { calls, mut stale, lease_reads, .. } = clients.results();
     report.answered = calls.iter().filter(|call| call.answered.is_some()).count();
     (report.stale, report.lease_reads) = (stale.len(), lease_reads);
     followers.check(&calls)?;
@@ -138,6 +156,38 @@ async fn run_plan(seed: u64, trace: &Trace, report: &mut Report) -> Result<(), S
         stale.iter_mut().for_each(|read| read.age = None);
     }
     stale_reads::check(&stale, &calls, cluster.checkers().states(), plan.setup.slowest())
+}
+
+async fn start_cluster(plan: &Plan, random: &mut Random, trace: &Trace) -> Result<Cluster, String> {
+    let mut cluster = Cluster::of(&plan.setup, random.draw(), trace.clone())?;
+    if let Some(geography) = &plan.geography {
+        geography.apply(&cluster.switch, plan.clients);
+    }
+    for node in cluster.nodes() {
+        cluster.start(node)?;
+        sleep(random.duration_below(Duration::from_millis(200))).await;
+    }
+    if let Some(geography) = &plan.geography {
+        cluster.settle(geography.extent()).await?;
+    }
+    Ok(cluster)
+}
+
+/// Lets the clients work while the routes change once, and checks the bytes between nodes.
+async fn run_without_faults(
+    plan: &Plan,
+    cluster: &mut Cluster,
+    clients: &Clients,
+    random: &mut Random,
+) -> Result<(), String> {
+    let budget = ByteBudget::start(cluster);
+    cluster.run_until(Instant::now() + plan.fault_period / 2).await?;
+    if let Some(geography) = plan.geography.as_ref().map(|it| it.rerouted(random)) {
+        cluster.trace.event("network", &"reroute", || format!("changes to {geography:?}"));
+        geography.apply(&cluster.switch, plan.clients);
+    }
+    cluster.run_until(Instant::now() + plan.fault_period / 2).await?;
+    budget.check(cluster, clients.results().demand)
 }
 
 /// Checks that all replicas with intact disks return the same value once they have caught up.
