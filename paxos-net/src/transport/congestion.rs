@@ -71,6 +71,13 @@ pub(crate) fn measure(connection: &Connection) -> LinkMeasurement {
     link
 }
 
+/// When a packet of this connection was last acknowledged for the first time. Other packets of the
+/// peer prove nothing: it repeats them if it receives none.
+pub(crate) fn last_ack(connection: &Connection) -> Option<Instant> {
+    let controller = connection.congestion_state().into_any();
+    controller.downcast::<MeasuringController>().ok()?.trips.last_ack()
+}
+
 /// Wraps a controller of quinn. Only a controller sees each acknowledgement.
 struct MeasuringController {
     inner: Box<dyn Controller>,

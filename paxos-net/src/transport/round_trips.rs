@@ -46,6 +46,10 @@ impl RoundTrips {
         self.minima[1] = self.minima[1].min(now.duration_since(sent));
     }
 
+    pub(crate) fn last_ack(&self) -> Option<Instant> {
+        self.last_ack
+    }
+
     pub(crate) fn variation(&self) -> Duration {
         self.variation
     }

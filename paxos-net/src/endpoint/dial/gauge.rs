@@ -21,6 +21,7 @@ const LOSS_PACKETS_MIN: u64 = 500;
 pub(super) struct Gauge {
     at: Option<Instant>,
     stats: ConnectionStats,
+    last_ack: Option<std::time::Instant>,
     read: LaneBytes,
     relayed: u64,
     silence: Duration,
@@ -51,7 +52,8 @@ impl Gauge {
         // A longer time is a pause of this process, and not the fault of the peer.
         let passed = (now - self.at.replace(now).unwrap_or(now)).min(2 * Measurements::INTERVAL);
         let stats = connection.map_or(self.stats, Connection::stats);
-        let has_heard = stats.udp_rx.datagrams != self.stats.udp_rx.datagrams;
+        let last_ack = connection.map_or(self.last_ack, congestion::last_ack);
+        let has_heard = last_ack != self.last_ack;
         self.silence = if has_heard { Duration::ZERO } else { self.silence + passed };
         self.loss.add(passed, &self.stats, &stats);
 
@@ -64,6 +66,7 @@ impl Gauge {
         link.carries_relays = has_read(RELAY) || relayed > self.relayed;
 
         self.stats = stats;
+        self.last_ack = last_ack;
         self.read = read;
         self.relayed = relayed;
         link
