@@ -21,6 +21,7 @@ HERE = Path(__file__).resolve().parent
 class Etcd(Service):
     STARTED = '"configuring peer listeners"'
     ELECTED = r"became leader at term (\d+)"
+    READY = ELECTED
     FOLLOWS = r"raft.node: \w+ (?:(?:elected|changed) leader .* at term (\d+)|lost leader)"
     LINK = r'"peer became (?:(?P<up>active)|inactive).*"peer-id":"(?P<peer>\w+)"'
     SNAPSHOT = r'"saved database snapshot to disk".*"bytes":(\d+)'

@@ -1,7 +1,7 @@
 """Runs a workload against etcd in the way of `counter bench`, and reports in its format.
 
 The clients use gRPC: the JSON gateway would add a hop and a third to each value. They begin at the
-leader, share connections, and do not measure their first operation.
+leader, share connections, and do not measure their first operation, which has no value.
 """
 
 import argparse
@@ -30,12 +30,12 @@ class Client:
             self.request += VALUE_TAG + varint(workload.size) + b"Z" * workload.size
         self.calls = [channel.unary_unary(f"/etcdserverpb.KV/{method}") for channel in channels]
 
-    async def operate(self) -> bool:
+    async def operate(self, request: bytes) -> bool:
         """Tries one node after the other. Returns whether one has answered in time."""
         deadline = time.monotonic() + self.workload.timeout
         while (left := deadline - time.monotonic()) > 0:
             try:
-                await self.calls[0](self.request, timeout=self.workload.retry_after or left)
+                await self.calls[0](request, timeout=self.workload.retry_after or left)
                 return True
             except grpc.RpcError:
                 # A slow leader remains the best choice, unless the workload expects its failure.
@@ -65,14 +65,14 @@ async def measure(
 ) -> dict[str, float]:
     origin = time.monotonic_ns()
     clients = connect(workload, endpoints)
-    await asyncio.gather(*(client.operate() for client in clients))
+    await asyncio.gather(*(client.operate(KEY_FIELD) for client in clients))
     micros: list[float] = []
     start = time.monotonic()
 
     async def work(client: Client) -> int:
         failed = 0
         while (sent := time.monotonic()) < start + workload.seconds and len(micros) < limit:
-            if not await client.operate():
+            if not await client.operate(client.request):
                 failed += 1
                 continue
             micros.append((time.monotonic() - sent) * 1e6)

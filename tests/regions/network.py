@@ -41,10 +41,17 @@ CUT = Link(0, loss=1)
 class Hosts:
     """One host for each node, numbered from 1, and a last one for the clients."""
 
-    def __init__(self, namespaces: list[int]) -> None:
+    def __init__(self, namespaces: list[int], device: str) -> None:
+        self.device = device
         self.namespaces = dict(enumerate(namespaces, 1))
         self.client = len(namespaces)
         self.nodes = range(1, self.client)
+
+    def bytes_received(self, host: int) -> int:
+        """The size of all packets that have reached a host, with their headers."""
+        with self.inside(host):
+            counters = Path("/proc/thread-self/net/dev").read_text()
+        return int(counters.split(f"{self.device}:")[1].split()[0])
 
     @contextmanager
     def inside(self, host: int) -> Iterator[None]:
@@ -60,7 +67,7 @@ class SharedLink(Hosts):
     """Three nodes and their clients. All packets pass one queue of 20 ms."""
 
     def __init__(self, mbit: int) -> None:
-        super().__init__([enter_new_namespace()] * 4)
+        super().__init__([enter_new_namespace()] * 4, "lo")
         configure("ip link set lo mtu 1500 gso_max_segs 1")
         configure(f"ip address add {address(self.client)}/24 dev lo")
         configure(f"tc qdisc add dev lo root tbf rate {mbit}mbit burst 64k latency 20ms")
@@ -74,7 +81,7 @@ class Network(Hosts):
         for host in range(1, nodes + 2):
             namespaces.append(enter_new_namespace())
             devices.append(open_device(host))
-        super().__init__(namespaces)
+        super().__init__(namespaces, DEVICE)
         line = [str(forwarder), *map(str, devices)]
         self.forwarder = subprocess.Popen(
             line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=devices
@@ -96,12 +103,6 @@ class Network(Hosts):
     def set_to_nodes(self, host: int, link: Link) -> None:
         for node in set(self.nodes) - {host}:
             self.set_between([host, node], link)
-
-    def bytes_received(self, host: int) -> int:
-        """The size of all packets that have reached a host, with their headers."""
-        with self.inside(host):
-            counters = Path("/proc/thread-self/net/dev").read_text()
-        return int(counters.split(f"{DEVICE}:")[1].split()[0])
 
     def close(self) -> None:
         self.forwarder.kill()

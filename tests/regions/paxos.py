@@ -32,6 +32,7 @@ class HostedCluster(Cluster):
 class Paxos(Service):
     STARTED = "read the log"
     ELECTED = r"led by (\d+)\S+ a phase 1 quorum has promised"
+    READY = "the first slot of its leadership is chosen"
     FOLLOWS = r"leadership changed: (?:led by (\S+)|no leader)"
     LINK = r"link (?:(?P<up>up)|down:.*) to=n(?P<peer>\d+)"
     SNAPSHOT = r"snapshot fetched.* bytes=(\d+)"

@@ -44,7 +44,7 @@ def links(trial: Trial, round_trip_ms: int) -> Result:
 
 
 def isolated_leader(trial: Trial) -> Result:
-    """The time from the election of the next leader to the first answer that a client gets."""
+    """How long a client waits for its first answer after the next leader is ready."""
     link = Link(30)
     network = trial.network(link, clients=link)
     service = trial.started(network)
@@ -57,11 +57,11 @@ def isolated_leader(trial: Trial) -> Result:
         for follower in service.followers():
             network.set_direction(leader, follower, outgoing)
             network.set_direction(follower, leader, incoming)
-        elected = service.await_event(service.ELECTED, since).time
+        ready = service.await_event(service.READY, since).time
         time.sleep(1)
         answers = client.finish()
         require(answers and answers[0] < since, "the client had no answer before the fault")
-        waits[name] = min((at - elected for at in answers if at > elected), default=math.inf)
+        waits[name] = min((at - ready for at in answers if at > ready), default=math.inf)
         network.set_to_nodes(leader, link)
         # A node of etcd that returns can cause a further election.
         time.sleep(4)
@@ -88,10 +88,13 @@ def killed_leader(trial: Trial, limits_icmp: bool) -> Result:
             with network.inside(follower):
                 loads.append(service.begin(workload))
         time.sleep(2)
-        leader = service.leader()
+        leader, killed = service.leader(), time.time()
         service.kill(leader)
         for load in loads:
             figures = Figures(load, workload.seconds)
+            service.await_event(service.ELECTED, killed)
+            outage = service.events(service.ELECTED, killed)[0].time - killed
+            require(figures.max_ms / 1000 > outage / 2, "the clients began after the fault")
             waits.append(math.inf if figures.failed else figures.max_ms)
         service.start(leader)
         service.settle()

@@ -45,6 +45,7 @@ class Figures:
         require(out, f"the clients failed: {errors.strip()[-200:]}")
         report = json.loads(out.splitlines()[0])
         require(report.get("operations"), f"no operation succeeded: {out.strip()}")
+        self.operations: int = report["operations"]
         self.per_second: float = report["throughput"]
         self.p50_ms: float = report["p50_us"] / 1000
         self.p99_ms: float = report["p99_us"] / 1000
@@ -67,6 +68,7 @@ class Service(ABC):
     # Patterns of log lines, and their groups.
     STARTED: str
     ELECTED: str  # the round of the ballot
+    READY: str
     FOLLOWS: str  # the ballot that the node now follows or leads with; unmatched: none
     LINK: str  # `up` and `peer`
     SNAPSHOT: str  # the size in bytes

@@ -72,7 +72,7 @@ ROWS = [
         for client, nodes in ((200, 200), (300, 2))
     ),
     Row("isolated", "leader reachable by clients but not by peers, RT 30 ms between all hosts",
-        "an answer at most 0.15 s after the election", recovery.isolated_leader),
+        "an answer at most 0.15 s after the next leader is ready", recovery.isolated_leader),
     Row("killed", "leader killed, clients on the followers' hosts", "150 ms",
         partial(recovery.killed_leader, limits_icmp=True), Demand.BUSY),
     Row("killed-icmp", "leader killed, with `net.ipv4.icmp_ratelimit = 0`", "150 ms",

@@ -32,9 +32,11 @@ def shared_link(trial: Trial) -> Result:
     workload = Workload(trial.scaled(15, 5), clients=4, size=LARGE_BYTES, timeout=20)
     few = service.measure(workload)
     many = service.measure(replace(workload, clients=16))
+    writes = few.operations + many.operations
+    copies = service.hosts.bytes_received(service.hosts.client) / (writes * LARGE_BYTES)
     share, failed = few.per_second / possible, few.failed + many.failed
     text = f"{few.per_second:.1f}/s, {share * 100:.0f} % of the link"
-    text += f"; 16 clients: {many.per_second:.1f}/s; {failed} failed"
+    text += f"; 16 clients: {many.per_second:.1f}/s; {copies:.2f} copies, {failed} failed"
     is_steady = many.per_second >= SAME_SHARE * few.per_second
     return Result(text, share >= 0.8 and is_steady and failed == 0)
 
@@ -46,7 +48,7 @@ def snapshot(trial: Trial) -> Result:
     service = trial.started(network)
     node = service.followers()[0]
     service.kill(node)
-    service.fill_and_trim(trial.scaled(40_000, 20_000))
+    service.fill_and_trim(40_000)
     network.set_between(network.nodes, link)
     service.begin(Workload(10, clients=64))
     before, since = network.bytes_received(node), time.time()
