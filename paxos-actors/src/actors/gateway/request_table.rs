@@ -531,7 +531,7 @@ impl RequestTable {
     /// Another gateway has answered a relayed request, or a request for a read index.
     fn on_response(&mut self, now: Time, response: ClientResponse) {
         let ClientResponse { id, response, .. } = response;
-        if let Some(pending) = self.relays.take(id) {
+        if let Some(pending) = self.relays.take_answered(id) {
             if relays::should_retry(now, &pending, &response) {
                 self.relays.pause(now);
                 self.queues.requeue(vec![pending]);

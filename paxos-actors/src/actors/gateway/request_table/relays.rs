@@ -30,12 +30,15 @@ pub(super) struct Relays {
     answer_time: Duration,
     /// Relays of this age have not reached the leader yet.
     lag: Duration,
+    /// The lowest id with a response since the last search for overdue relays.
+    answered: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Relayed {
     to: NodeId,
-    sent: Time,
+    /// The start of its timeout.
+    since: Time,
     pending: Pending,
 }
 
@@ -53,7 +56,7 @@ impl Relays {
     /// Adds a request. Returns it in the form in which it is sent.
     pub(super) fn add(&mut self, now: Time, id: u64, to: NodeId, pending: Pending) -> Forwarded {
         let forwarded = pending.forward(id, now);
-        self.in_flight.insert(id, Relayed { to, sent: now, pending });
+        self.in_flight.insert(id, Relayed { to, since: now, pending });
         forwarded
     }
 
@@ -76,10 +79,15 @@ impl Relays {
         let mut repeated = Vec::new();
         let small = self.timeout();
         let large = small.max(LARGE_RELAY_TIMEOUT + self.lag);
-        for (id, Relayed { to, sent, pending }) in &mut self.in_flight {
+        let answered = self.answered.take();
+        for (id, Relayed { to, since, pending }) in &mut self.in_flight {
+            // While the leader answers earlier requests, this one probably waits behind them.
+            if answered.is_some_and(|earlier| earlier < *id) {
+                *since = now;
+            }
             let timeout = if pending.is_large_command() { large } else { small };
-            if sent.after(timeout) <= now {
-                *sent = now;
+            if since.after(timeout) <= now {
+                *since = now;
                 pending.may_be_logged = true;
                 repeated.push((*to, Relay::Requests(vec![pending.forward(*id, now)])));
             }
@@ -87,7 +95,14 @@ impl Relays {
         repeated
     }
 
-    /// Takes a request that has a response, or that could not be sent.
+    /// Takes a request that has a response.
+    pub(super) fn take_answered(&mut self, id: u64) -> Option<Pending> {
+        let pending = self.take(id)?;
+        self.answered = Some(self.answered.map_or(id, |lowest| lowest.min(id)));
+        Some(pending)
+    }
+
+    /// Takes a request, such as one that could not be sent.
     pub(super) fn take(&mut self, id: u64) -> Option<Pending> {
         self.in_flight.remove(&id).map(|relayed| relayed.pending)
     }

@@ -66,6 +66,22 @@ fn a_follower_relays_requests_and_returns_the_answers() {
 }
 
 #[test]
+fn only_an_answer_to_an_earlier_relay_postpones_a_repetition() {
+    let mut table = table(GatewayOptions::default());
+    table.on_effect(Time(0), led_by(Some(OTHER)));
+    table.requests(Time(0), caller(), (1..=3).map(|id| run(id, 5000)).collect());
+    let ids = relayed(&mut table);
+    let response = Response::Done(Outcome::Replied(Bytes::new()));
+    table.relayed(Time(900_000), OTHER, relayed_reply(ids[1], response));
+    table.tick(Time(900_000));
+    table.tick(Time(1_000_000));
+    assert_eq!(relayed(&mut table), [ids[0]]);
+    table.relayed(Time(1_800_000), OTHER, Relay::Responses(Vec::new()));
+    table.tick(Time(1_900_000));
+    assert_eq!(relayed(&mut table), [ids[2]]);
+}
+
+#[test]
 fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
     let mut table = table(GatewayOptions::default());
     table.on_effect(Time(0), led_by(Some(OTHER)));
