@@ -8,3 +8,4 @@ mod model;
 mod scenarios;
 mod simulation;
 mod virtual_time;
+mod wide_area;
