@@ -8,7 +8,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use paxos_simulator::model::{BugSearch, Configuration, NoBug, Rule, Verdict, Violation, check};
+use paxos_simulator::model::{
+    BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, Rule, Verdict, Violation, check,
+};
 
 const USAGE: &str = "usage: model [NAME...] | model --large | model --planted | model --help";
 
@@ -49,6 +51,9 @@ also       change: the membership changes through the log; shared: proposers and
            the same nodes; nacks: rejections are delivered; learners: learners count votes and
            announce chosen values
 
+The configurations lease-* change the length of leases. There, rounds are the lease requests of each
+proposer, and crashes are those of all acceptors together.
+
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
 docs/model-check.md describes what is checked and what is not.
 
@@ -60,6 +65,41 @@ Examples:
   model --large      check larger configurations, which takes many minutes
   model --planted    check that each planted bug is found";
 
+/// A configuration of either model.
+#[derive(Clone, Copy)]
+enum Search {
+    Log(Configuration),
+    Leases(LeaseLengths),
+}
+
+impl Search {
+    fn standard() -> Vec<Self> {
+        let log = Configuration::standard().into_iter().map(Search::Log);
+        log.chain(LeaseLengths::standard().into_iter().map(Search::Leases)).collect()
+    }
+
+    fn large() -> Vec<Self> {
+        let log = Configuration::large().into_iter().map(Search::Log);
+        log.chain(LeaseLengths::large().into_iter().map(Search::Leases)).collect()
+    }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Search::Log(configuration) => configuration.name,
+            Search::Leases(bounds) => bounds.name,
+        }
+    }
+
+    fn run(&self, threads: usize) -> Verdict {
+        match self {
+            Search::Log(configuration) => {
+                check(*configuration, Arc::new(NoBug), &Rule::ALL, threads)
+            }
+            Search::Leases(bounds) => bounds.search(None),
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -69,7 +109,7 @@ fn main() -> ExitCode {
             true
         }
         ["--planted"] => planted(),
-        ["--large"] => search(&Configuration::large()),
+        ["--large"] => search(&Search::large()),
         _ => match select(&arguments) {
             Ok(configurations) => search(&configurations),
             Err(name) => {
@@ -83,22 +123,22 @@ fn main() -> ExitCode {
 
 /// The configurations with these names, or the default ones if there are no names. Returns an
 /// unknown name as an error.
-fn select<'a>(names: &[&'a str]) -> Result<Vec<Configuration>, &'a str> {
-    let every = Configuration::standard();
+fn select<'a>(names: &[&'a str]) -> Result<Vec<Search>, &'a str> {
+    let every = Search::standard();
     if names.is_empty() {
         return Ok(every);
     }
-    let known: Vec<_> = every.into_iter().chain(Configuration::large()).collect();
-    let find = |name: &&'a str| known.iter().find(|one| one.name == *name).copied().ok_or(*name);
+    let known: Vec<_> = every.into_iter().chain(Search::large()).collect();
+    let find = |name: &&'a str| known.iter().find(|one| one.name() == *name).copied().ok_or(*name);
     names.iter().map(find).collect()
 }
 
-fn search(configurations: &[Configuration]) -> bool {
+fn search(configurations: &[Search]) -> bool {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (start, mut states, mut failed) = (Instant::now(), 0, 0);
     row(&COLUMNS.map(|(name, _)| name.to_owned()));
     for configuration in configurations {
-        let verdict = check(*configuration, Arc::new(NoBug), &Rule::ALL, threads);
+        let verdict = configuration.run(threads);
         row(&cells(configuration, &verdict));
         states += verdict.states;
         if !verdict.passed() {
@@ -111,7 +151,37 @@ fn search(configurations: &[Configuration]) -> bool {
     failed == 0
 }
 
-fn cells(configuration: &Configuration, verdict: &Verdict) -> [String; COLUMNS.len()] {
+fn cells(search: &Search, verdict: &Verdict) -> Vec<String> {
+    let bounds = match search {
+        Search::Log(configuration) => log_cells(configuration),
+        Search::Leases(bounds) => lease_cells(bounds),
+    };
+    let results = [
+        verdict.states.to_string(),
+        verdict.depth.to_string(),
+        format!("{:.1}", verdict.took.as_secs_f64()),
+        if verdict.passed() { "passed" } else { "FAILED" }.to_owned(),
+    ];
+    bounds.into_iter().chain(results).collect()
+}
+
+fn lease_cells(bounds: &LeaseLengths) -> [String; 10] {
+    let list = |numbers: &[u8]| numbers.iter().map(u8::to_string).collect::<Vec<_>>().join(",");
+    [
+        bounds.name.to_owned(),
+        bounds.rounds.len().to_string(),
+        list(bounds.rounds),
+        bounds.acceptors().to_string(),
+        format!("{} + {}", bounds.quorums.0, bounds.quorums.1),
+        "-".to_owned(),
+        "-".to_owned(),
+        bounds.restarts.to_string(),
+        "-".to_owned(),
+        format!("lengths {}", list(bounds.lengths)),
+    ]
+}
+
+fn log_cells(configuration: &Configuration) -> [String; 10] {
     [
         configuration.name.to_owned(),
         "2".to_owned(),
@@ -123,15 +193,11 @@ fn cells(configuration: &Configuration, verdict: &Verdict) -> [String; COLUMNS.l
         configuration.crash_bounds(),
         configuration.unsynced.to_string(),
         configuration.features(),
-        verdict.states.to_string(),
-        verdict.depth.to_string(),
-        format!("{:.1}", verdict.took.as_secs_f64()),
-        if verdict.passed() { "passed" } else { "FAILED" }.to_owned(),
     ]
 }
 
 /// Prints a table row: text is left-aligned, numbers are right-aligned.
-fn row(cells: &[String; COLUMNS.len()]) {
+fn row(cells: &[String]) {
     let aligned = cells.iter().zip(COLUMNS).map(|(cell, (_, width))| match width {
         Width::Left(width) => format!("{cell:<width$}"),
         Width::Right(width) => format!("{cell:>width$}"),
@@ -144,13 +210,13 @@ fn print(line: fmt::Arguments<'_>) {
     writeln!(io::stdout(), "{line}").ok();
 }
 
-fn explain(configuration: &Configuration, verdict: &Verdict) {
+fn explain(configuration: &Search, verdict: &Verdict) {
     for goal in &verdict.unreached {
         print(format_args!("  never reached: {goal}"));
     }
     if verdict.violation.is_some() {
         // A single thread is slower, but finds a shortest trace.
-        let again = check(*configuration, Arc::new(NoBug), &Rule::ALL, 1);
+        let again = configuration.run(1);
         print_trace(again.violation.as_ref().or(verdict.violation.as_ref()));
     }
 }
@@ -165,15 +231,17 @@ fn print_trace(violation: Option<&Violation>) {
 
 fn planted() -> bool {
     let bugs = BugSearch::every();
+    let log = bugs.iter().map(|bug| (bug.name.to_owned(), bug.search()));
+    let leases =
+        LengthBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
     let mut failed = 0;
-    for bug in &bugs {
-        let verdict = bug.search();
+    for (name, verdict) in log.chain(leases) {
         let found = if verdict.violation.is_some() { "found" } else { "MISSED" };
         let took = verdict.took.as_secs_f64();
-        print(format_args!("{}: {found} after {} states in {took:.1} s", bug.name, verdict.states));
+        print(format_args!("{name}: {found} after {} states in {took:.1} s", verdict.states));
         print_trace(verdict.violation.as_ref());
         failed += usize::from(verdict.violation.is_none());
     }
-    print(format_args!("{} passed, {failed} failed", bugs.len() - failed));
+    print(format_args!("{} passed, {failed} failed", bugs.len() + LengthBug::ALL.len() - failed));
     failed == 0
 }

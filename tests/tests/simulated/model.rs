@@ -5,7 +5,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use paxos_simulator::model::leases::LeaseVerdict;
-use paxos_simulator::model::{BugSearch, Configuration, LeaseBug, Leases, NoBug, Rule, check};
+use paxos_simulator::model::{
+    BugSearch, Configuration, LeaseBug, LeaseLengths, Leases, LengthBug, NoBug, Rule, check,
+};
 
 const TINY: Configuration = Configuration::FLEXIBLE;
 
@@ -113,9 +115,33 @@ fn every_planted_lease_bug_is_found() {
 }
 
 #[test]
+fn a_lease_holds_while_its_length_changes_in_all_small_histories() {
+    for bounds in [LeaseLengths::RESTARTS, LeaseLengths::ECHO] {
+        let verdict = bounds.search(None);
+        assert!(verdict.passed(), "{}: {verdict:#?}", bounds.name);
+    }
+}
+
+#[test]
+fn a_search_of_lengths_fails_if_it_misses_a_goal() {
+    let verdict = LeaseLengths { restarts: 0, ..LeaseLengths::RESTARTS }.search(None);
+    assert_eq!(verdict.unreached.len(), 2, "{verdict:#?}");
+}
+
+#[test]
+fn every_planted_bug_in_a_change_of_the_length_is_found() {
+    for bug in LengthBug::ALL {
+        let verdict = bug.bounds().search(Some(bug));
+        assert!(verdict.violation.is_some(), "{bug:?}: missed in {} states", verdict.states);
+    }
+}
+
+#[test]
 fn all_configurations_have_different_names() {
     let all = Configuration::standard().into_iter().chain(Configuration::large());
     let mut names: Vec<_> = all.map(|one| one.name).collect();
+    let leases = LeaseLengths::standard().into_iter().chain(LeaseLengths::large());
+    names.extend(leases.map(|one| one.name));
     names.sort_unstable();
     let count = names.len();
     names.dedup();

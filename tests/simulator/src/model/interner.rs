@@ -43,6 +43,16 @@ impl<T: Eq + Hash> Interner<T> {
         Arc::clone(&inner.values[id as usize])
     }
 
+    /// The number of a changed copy of a value.
+    pub(super) fn changed(&self, id: u32, change: impl FnOnce(&mut T)) -> u32
+    where
+        T: Clone,
+    {
+        let mut value = T::clone(&self.at(id));
+        change(&mut value);
+        self.id(value)
+    }
+
     /// All values; the index of a value is its number. No value can be added while the result
     /// exists.
     pub(super) fn all(&self) -> impl Deref<Target = Vec<Arc<T>>> {

@@ -4,12 +4,13 @@
 //!
 //! `docs/model-check.md` describes what the search covers and what it does not. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
-//! Leader leases have a separate search, [`leases`].
+//! Leader leases have separate searches, [`leases`] and [`lease_lengths`].
 
 pub mod bug;
 pub mod change;
 pub mod configuration;
 mod interner;
+pub mod lease_lengths;
 pub mod leases;
 pub mod node;
 pub mod planted;
@@ -21,6 +22,7 @@ pub mod verdict;
 pub use bug::{Bug, NoBug};
 pub use change::Change;
 pub use configuration::{Configuration, Placement};
+pub use lease_lengths::{LeaseLengths, LengthBug};
 pub use leases::{LeaseBug, Leases};
 pub use node::{CommandState, Node};
 pub use planted::BugSearch;
