@@ -6,7 +6,9 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use paxos_simulator::checkers::locks::LockCounts;
-use paxos_simulator::simulation::{Counts, Plan, Report, Service, run_traced, run_with};
+use paxos_simulator::simulation::{
+    AdaptationCounts, Counts, Plan, Report, Service, run_traced, run_with,
+};
 use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +54,7 @@ fn main() -> ExitCode {
 /// Runs a seed and prints every event.
 fn run_one(seed: u64, change: fn(Plan) -> Plan) -> ExitCode {
     let mut out = std::io::stdout().lock();
+    let change = |plan| change(plan).with_adaptation();
     let (hash, ran) = run_traced(seed, change, &mut |line| {
         // Ignore errors: the reader may close the pipe.
         writeln!(out, "{line}").ok();
@@ -87,7 +90,7 @@ struct Sums {
 
 impl Sums {
     fn of(seed: u64, change: fn(Plan) -> Plan) -> Result<Self, String> {
-        let report = run_with(seed, change)?;
+        let report = run_with(seed, |plan| change(plan).with_adaptation())?;
         let Report {
             nodes, slots, answered, faults, duration, snapshots, restored, resumed, ..
         } = report;
@@ -151,15 +154,40 @@ impl Sums {
             direct_snapshots,
             hash_reports,
             closed_ports,
+            adaptation,
         } = self.counts;
         format!(
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
-             encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports",
+             encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
+             {}",
             self.switches,
-            quiet_seconds / 3600
+            quiet_seconds / 3600,
+            describe_adaptation(adaptation)
         )
     }
+}
+
+fn describe_adaptation(counts: AdaptationCounts) -> String {
+    let AdaptationCounts {
+        operator_leases,
+        tuned_leases,
+        stored_lengths,
+        lost_lengths,
+        unreported_lengths,
+        preferred_transfers,
+        true_measurements,
+        wrong_measurements,
+        burst_losses,
+        queue_losses,
+    } = counts;
+    format!(
+        "{operator_leases} lease changes by operators and {tuned_leases} by leaders, \
+         {stored_lengths} lengths stored, {lost_lengths} crashes before such a write and \
+         {unreported_lengths} just after it, {preferred_transfers} transfers to a higher priority, \
+         {true_measurements} true and {wrong_measurements} wrong measurements, {burst_losses} \
+         messages lost in bursts and {queue_losses} at full queues"
+    )
 }
 
 /// The results of the counter service.

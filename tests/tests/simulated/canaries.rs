@@ -104,6 +104,7 @@ fn each_checker_detects_a_canary() {
         ("fetches-once", "progress"),
         ("never-syncs", "recovery"),
         ("promises-despite-a-lease", "leases"),
+        ("grants-the-initial-length", "leases"),
         ("next-holder-gets-same-token", "locks"),
         ("no-ops-are-not-applied", "replication"),
         ("window-is-doubled", "window"),

@@ -10,8 +10,8 @@ use paxos_core::{FrameworkVersion, MemberRole, NodeId, Quorums, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{
-    Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, Report, Service, Settings, Situation, run,
-    run_traced, run_with,
+    AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, ROUND_TRIP_MAX, Report,
+    Service, Settings, Situation, run, run_traced, run_with,
 };
 
 /// Number of seeds in every test run.
@@ -131,6 +131,64 @@ fn rate(interval_ms: u64, duration_ms: u64) -> FaultRate {
         interval: Duration::from_millis(interval_ms),
         duration: Duration::from_millis(duration_ms),
     }
+}
+
+/// Runs seeds until their counts together meet the condition. Every run must pass all checks.
+#[track_caller]
+fn run_until_counts(change: impl Fn(Plan) -> Plan, suffice: impl Fn(AdaptationCounts) -> bool) {
+    let mut counts = AdaptationCounts::default();
+    for seed in 0..SEARCHED_SEEDS {
+        let report =
+            run_with(seed, &change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        counts.add(report.counts.adaptation);
+        if suffice(counts) {
+            return;
+        }
+    }
+    panic!("too few situations in {SEARCHED_SEEDS} seeds: {counts:?}");
+}
+
+#[test]
+fn leases_change_while_acceptors_crash_before_and_after_the_store() {
+    let changing = |plan| {
+        let mut plan = short(plan, 3).with_usual_faults();
+        plan.adaptation.lease_interval = Some(Duration::from_millis(300));
+        plan
+    };
+    run_until_counts(changing, |counts| {
+        counts.operator_leases > 30 && counts.lost_lengths > 3 && counts.unreported_lengths > 3
+    });
+}
+
+#[test]
+fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
+    let far = |plan: Plan| plan.with_links_up_to(ROUND_TRIP_MAX);
+    run_until_counts(far, |counts| {
+        counts.tuned_leases > 3 && counts.burst_losses > 0 && counts.queue_losses > 0
+    });
+    assert_eq!(run_with(1, far), run_with(1, far));
+}
+
+#[test]
+fn wrong_measurements_break_no_rule() {
+    let misled = |plan| {
+        let mut plan = short(plan, 3).with_lease(Duration::from_millis(100), 0).with_usual_faults();
+        plan.adaptation.has_wrong_measurements = true;
+        plan
+    };
+    run_until_counts(misled, |counts| counts.wrong_measurements > 1000 && counts.tuned_leases > 0);
+}
+
+/// No operator transfers the leadership in these runs.
+#[test]
+fn leaders_hand_back_to_a_higher_priority_after_crashes() {
+    let preferring = |plan| {
+        let mut plan = Plan { fault_period: Duration::from_secs(30), ..short(plan, 3) };
+        plan.faults.insert(FaultKind::Crash, rate(5000, 2000));
+        plan.adaptation.has_priorities = true;
+        plan
+    };
+    run_until_counts(preferring, |counts| counts.preferred_transfers >= 3);
 }
 
 /// The two nodes of three that do not lead.

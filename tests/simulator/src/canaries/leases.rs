@@ -5,11 +5,12 @@ use std::time::Duration;
 use paxos_core::{
     Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, ElectionMessage,
     Envelope, Input, LocalMessage, Membership, Message, NodeId, Promise, Proposer, ProposerMessage,
-    ProposerOptions, ReadLevel, Recovered, Role, Slot, Time,
+    ProposerOptions, ReadLevel, Recovered, Role, RoundId, Slot, Time,
 };
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};
+use super::plans::latest_framework;
 use super::role_bugs::{acceptors, edit, proposers};
 use super::{Canary, Property};
 use crate::simulation::{AnyRole, FaultKind, FaultRate, Plan, PlantedBug, Settings};
@@ -71,6 +72,22 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Scenario(lease_with_a_stopped_clock),
         bug: lease_outlives_a_stopped_clock,
     },
+    Canary {
+        id: "grants-the-initial-length",
+        property: Property::Safety,
+        rule: "an acceptor grants the whole length that a round names, or nothing",
+        source: "`RoundId`",
+        detected_by: Seeds(changing_leases),
+        bug: grants_the_initial_length,
+    },
+    Canary {
+        id: "restarts-with-the-initial-length",
+        property: Property::Safety,
+        rule: "a restarted acceptor promises nothing for the length that it has stored",
+        source: "C9",
+        detected_by: Seeds(changing_leases),
+        bug: || Box::new(IgnoresStoredLength),
+    },
 ];
 
 const ME: NodeId = NodeId(1);
@@ -95,6 +112,45 @@ fn long_leases(plan: Plan) -> Plan {
     });
     let (think_time, fault_period) = (Duration::from_millis(100), Duration::from_secs(20));
     Plan { think_time, fault_period, latency: Duration::from_millis(5), ..plan }
+}
+
+/// Three voters whose short lease changes often. Acceptors restart while their leader is paused.
+fn changing_leases(plan: Plan) -> Plan {
+    let mut plan =
+        latest_framework(long_leases(plan)).with_lease(Duration::from_millis(100), 50_000);
+    let rate = |interval, duration| FaultRate {
+        interval: Duration::from_millis(interval),
+        duration: Duration::from_millis(duration),
+    };
+    plan.faults = [(FaultKind::Crash, rate(500, 20)), (FaultKind::Pause, rate(1500, 1000))].into();
+    plan.adaptation.lease_interval = Some(Duration::from_secs(1));
+    plan
+}
+
+fn grants_the_initial_length() -> Box<dyn PlantedBug> {
+    acceptors(|context, acceptor, input, out| {
+        let Input::Message(from, Message::Acceptor(AcceptorMessage::Confirm { ballot, round })) =
+            input
+        else {
+            return acceptor.handle(context.now, input, out);
+        };
+        let request = RoundId(round);
+        let unnamed = AcceptorMessage::Confirm { ballot, round: request.number() };
+        acceptor.handle(context.now, Input::Message(from, Message::Acceptor(unnamed)), out);
+        if let Some(Effect::Send(answer)) = out.last_mut()
+            && let Message::Proposer(ProposerMessage::Confirmed { round, .. }) = &mut answer.message
+        {
+            *round = request.answer().0;
+        }
+    })
+}
+
+struct IgnoresStoredLength;
+
+impl PlantedBug for IgnoresStoredLength {
+    fn uses_stored_lease(&self) -> bool {
+        false
+    }
 }
 
 fn grants_lease_to_deposed_leader() -> Box<dyn PlantedBug> {

@@ -25,6 +25,7 @@ pub struct Leadership {
     quorums: Vec<Quorums>,
     claims: BTreeMap<NodeId, Claim>,
     campaigns: BTreeMap<NodeId, Campaigns>,
+    unconfirmed_max: u64,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +46,17 @@ struct Campaigns {
 impl Leadership {
     /// A checker for a cluster that starts with these quorums.
     pub fn new(quorums: Quorums) -> Self {
-        Leadership { quorums: vec![quorums], claims: BTreeMap::new(), campaigns: BTreeMap::new() }
+        Leadership {
+            quorums: vec![quorums],
+            claims: BTreeMap::new(),
+            campaigns: BTreeMap::new(),
+            unconfirmed_max: UNCONFIRMED_MAX,
+        }
+    }
+
+    /// Measurements have raised the quorum timeout of a node by this number of heartbeats.
+    pub fn allow_further_heartbeats(&mut self, heartbeats: u64) {
+        self.unconfirmed_max = self.unconfirmed_max.max(UNCONFIRMED_MAX + heartbeats);
     }
 
     /// The membership has changed. A leader without peers sends no heartbeats, so the checker has
@@ -104,7 +115,7 @@ impl Leadership {
         // transfer has a timeout.
         claim.confirmed += if heartbeat.transferring { new } else { 0 };
         let unconfirmed = claim.last - claim.confirmed;
-        if unconfirmed > UNCONFIRMED_MAX {
+        if unconfirmed > self.unconfirmed_max {
             return Err(format!(
                 "leadership: {node} has claimed {ballot} for {unconfirmed} heartbeats unconfirmed"
             ));

@@ -22,6 +22,9 @@ const SLOT_BYTES_MIN: u64 = 16;
 /// The number of slots that can be chosen while a snapshot is written and reported.
 const WHILE_SAVING: u64 = 400;
 
+/// The number of `Confirm` rounds that a leader keeps open at most.
+pub const OPEN_ROUNDS_MAX: u64 = 256;
+
 /// The limits for the roles of one simulation.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -33,6 +36,8 @@ pub struct Limits {
     pub queued: u64,
     /// The number of nodes in the cluster.
     pub nodes: u64,
+    /// Further `Confirm` rounds that are open because of long timeouts or short leases.
+    pub open_rounds: u64,
 }
 
 impl Limits {
@@ -41,13 +46,14 @@ impl Limits {
     /// # Errors
     /// A description of the violation.
     pub fn role(&self, node: NodeId, kind: RoleKind, bytes: usize) -> Result<(), String> {
-        let Limits { chosen, alpha, queued, nodes } = self;
+        let Limits { chosen, alpha, queued, nodes, open_rounds } = self;
         let entries = match kind {
             // Every value that an acceptor accepts is within the window of some proposer.
             RoleKind::Acceptor => chosen + alpha,
             RoleKind::Learner => chosen + 2 * alpha + nodes,
             // Each acceptor can report values that the learner on this node does not know yet.
-            RoleKind::Proposer => chosen + 2 * alpha + queued + nodes * alpha,
+            // The encoding of each open round contains the memberships.
+            RoleKind::Proposer => chosen + 2 * alpha + queued + nodes * (alpha + open_rounds),
             RoleKind::Election | RoleKind::SnapshotSync => *nodes,
         };
         let limit = BASE + entries * ENTRY;
@@ -99,7 +105,7 @@ mod tests {
 
     #[test]
     fn memory_beyond_a_limit_is_detected() {
-        let limits = Limits { chosen: 10, alpha: 4, queued: 8, nodes: 3 };
+        let limits = Limits { chosen: 10, alpha: 4, queued: 8, nodes: 3, open_rounds: 0 };
         for kind in [RoleKind::Acceptor, RoleKind::Proposer, RoleKind::Learner] {
             assert_eq!(limits.role(NodeId(1), kind, 1500), Ok(()));
             assert!(limits.role(NodeId(1), kind, 20_000).is_err());

@@ -22,6 +22,16 @@ pub(super) enum Event {
     Oversee(NodeId, u64),
     /// A node repeats a refused announcement.
     Announce(NodeId),
+    /// An incarnation measures its links, and informs its roles.
+    Monitor(NodeId, u64),
+    /// The priority of a node arrives.
+    DeliverPriority { from: NodeId, to: NodeId },
+    /// An operator changes the length of leases.
+    ChangeLease,
+    /// The length of leases that an incarnation has requested reaches its disk.
+    WriteLease(NodeId, u64),
+    /// An incarnation learns of that.
+    LeaseStored(NodeId, u64),
     /// The quiet hours begin if the cluster is idle.
     CheckQuiet,
     /// The nodes call their upgraders.

@@ -381,6 +381,7 @@ impl World<'_> {
         }
         self.snapshot_if_due(node)?;
         self.start_oversight(node);
+        self.schedule_monitor(node);
         self.report_deadline(node);
         self.input(node, RoleKind::Election, Input::Timeout)
     }

@@ -154,7 +154,7 @@ impl World<'_> {
         let has_fault = self.healed.is_none() && self.random.below(1000) < self.plan.loss;
         // A stream repeats a lost packet, so the message arrives late.
         let delay_max = if has_fault { Duration::from_secs(3) } else { self.plan.latency };
-        (!is_cut).then(|| self.random_duration(delay_max))
+        (!is_cut).then(|| self.links.delay(from, to) + self.random_duration(delay_max))
     }
 
     fn old_member(&self) -> Option<NodeId> {

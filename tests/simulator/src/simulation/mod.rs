@@ -2,6 +2,7 @@
 //! sessions, state machines and log on a simulated network, disks and clocks, which fail at random.
 //! The same seed always produces the same run and the same trace hash.
 
+mod adaptation;
 mod client;
 mod clock;
 pub mod cluster;
@@ -10,7 +11,10 @@ mod faults;
 mod followers;
 mod frameworks;
 mod full_disks;
+mod lease_changes;
 mod leases;
+mod link_monitor;
+mod links;
 mod lock_clients;
 pub mod lock_requests;
 mod membership_changes;
@@ -31,6 +35,7 @@ mod state_machine;
 mod world;
 
 pub use crate::checkers::leases::held_duration;
+pub use adaptation::{Adaptation, AdaptationCounts, ROUND_TRIP_MAX};
 pub use client::Sum;
 pub use node::CLUSTER;
 pub use plan::{DRIFT_PPM, FAULT_KINDS, FaultCounts, FaultKind, FaultRate, Plan, Settings};

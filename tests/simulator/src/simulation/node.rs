@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
@@ -9,12 +10,14 @@ use paxos_actors::log::{
 };
 use paxos_core::{
     Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
-    Election, Envelope, EventBuffer, EventBufferOptions, HostedRoles, Input, Learner, LocalMessage,
-    MemberRole, MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role,
-    RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Value,
+    Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput,
+    HostedRoles, Input, Learner, LocalMessage, MemberRole, MembershipStatus, NodeId, Persist,
+    Proposer, Record, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync,
+    Status, Time, Undecodable, Value,
 };
 
 use super::clock::Clock;
+use super::link_monitor::LinkMonitor;
 use super::oversight::Oversight;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
@@ -46,6 +49,8 @@ pub struct Host {
     pub clock: Clock,
     /// The state that follows from all records synced so far.
     pub durable: Recovered,
+    /// The length of leases that its acceptor has stored, if any.
+    pub stored_lease: Option<Duration>,
     /// The highest version of the service that its program supports; 0 before the first start.
     pub service_version: u32,
     /// Whether its disk was damaged or erased. The node must then refuse to start.
@@ -65,7 +70,18 @@ impl Host {
         log::format(&mut disk, &identity).expect("a new disk has no faults");
         let (durable, paused_until) = (Recovered::default(), Time(0));
         let (damaged, lost) = (false, false);
-        Host { me, role, disk, clock, durable, service_version: 0, damaged, lost, paused_until }
+        Host {
+            me,
+            role,
+            disk,
+            clock,
+            durable,
+            stored_lease: None,
+            service_version: 0,
+            damaged,
+            lost,
+            paused_until,
+        }
     }
 
     /// Its disk, to inject faults.
@@ -146,6 +162,9 @@ pub struct Running {
     pub divergence: DivergenceCheck,
     /// `None` with the old release.
     pub(super) oversight: Option<Oversight>,
+    pub(super) monitor: LinkMonitor,
+    /// The length in the last `StoreLease`.
+    pub(super) requested_lease: Duration,
     pub(super) service_timers: ServiceTimers,
     /// The tickets of commands with a key that the proposer has neither proposed nor refused.
     pub unproposed_keys: BTreeSet<u64>,
@@ -212,7 +231,8 @@ impl Running {
         let acceptor = || {
             let lease = genesis.lease;
             let options = AcceptorOptions { beside_replica, lease, ..settings.acceptor.clone() };
-            Acceptor::recover(me, options, recovered, now)
+            let stored = host.stored_lease.filter(|_| bug.uses_stored_lease()).unwrap_or(lease);
+            Acceptor::recover(me, options, recovered, now).with_stored_lease(stored, now)
         };
         let proposer = || Proposer::new(me, incarnation, settings.proposer.clone(), initial());
         let snapshot_sync = || SnapshotSync::new(me, settings.snapshot_sync.clone());
@@ -243,6 +263,8 @@ impl Running {
             applied_at_start: Vec::new(),
             divergence: DivergenceCheck::new(me, incarnation, *FAMILY),
             oversight: None,
+            monitor: LinkMonitor::new(genesis.lease),
+            requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),
             unproposed_keys: BTreeSet::new(),
             queue: VecDeque::new(),
@@ -364,6 +386,25 @@ impl Running {
         let Some(mut role) = self.role(kind) else { return };
         bug.handle(me, &mut role, now, input, effects);
         self.timers[kind as usize].deadline = role.next_deadline();
+    }
+
+    /// The same for an extended input. Returns whether the deadline of the role has changed.
+    pub fn handle_extended(
+        &mut self,
+        kind: RoleKind,
+        now: Time,
+        input: &ExtendedInput,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let Some(mut role) = self.role(kind) else { return false };
+        role.handle_extended(now, input, effects);
+        let deadline = role.next_deadline();
+        std::mem::replace(&mut self.timer(kind).deadline, deadline) != deadline
+    }
+
+    /// Takes the next extended effect of a role.
+    pub fn poll_extended(&mut self, kind: RoleKind) -> Option<ExtendedEffect> {
+        self.role(kind)?.poll_extended()
     }
 
     /// The timer of a role.

@@ -166,7 +166,7 @@ impl World<'_> {
         self.running.get_mut(&node)?.oversight.as_mut()
     }
 
-    fn peers_of(&self, node: NodeId) -> Vec<NodeId> {
+    pub(super) fn peers_of(&self, node: NodeId) -> Vec<NodeId> {
         let members = &self.agreement.memberships().newest().1.members;
         members.keys().copied().filter(|peer| *peer != node).collect()
     }

@@ -12,6 +12,7 @@ use paxos_core::{
     SnapshotSyncOptions, StateMachine,
 };
 
+use super::adaptation::Adaptation;
 use super::services::{Service, Services};
 
 /// The plan of one run. A seed determines it.
@@ -68,6 +69,8 @@ pub struct Plan {
     pub service_timers: bool,
     /// The length of the fault period. After it, all faults end.
     pub fault_period: Duration,
+    /// Far links, measurements, changes of the lease and priorities.
+    pub adaptation: Adaptation,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -304,6 +307,7 @@ impl Plan {
             direct_snapshots: third.below(3) > 0,
             closed_ports: third.below(2) == 0,
             wrong_dates: minority(&mut third, membership.members.len() as u64),
+            adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,
@@ -332,6 +336,33 @@ impl Plan {
             snapshot_sync.bytes_per_second *= 16;
         }
         Plan { service, ..self }
+    }
+
+    /// The same plan with the [`Adaptation`] that its seed determines.
+    pub fn with_adaptation(mut self) -> Self {
+        let framework = (!self.mixed_frameworks).then_some(self.framework);
+        self.adaptation = Adaptation::draw(self.adaptation.seed, framework);
+        match self.adaptation.round_trip_max {
+            Some(round_trip) => self.with_links_up_to(round_trip),
+            None => self,
+        }
+    }
+
+    /// The same plan on measured links with round trips from 0.2 ms up to this one. The load and
+    /// the limits are such that the run can end in time.
+    pub fn with_links_up_to(mut self, round_trip: Duration) -> Self {
+        self.adaptation.round_trip_max = Some(round_trip);
+        self.framework = FrameworkVersion::LATEST;
+        self.latency = Duration::from_micros(100);
+        let slower = 1 + round_trip.as_millis() as u64 / 100;
+        self.operations = self.operations.div_ceil(slower);
+        self.think_time *= slower as u32;
+        self.membership.alpha = self.membership.alpha.max(slower);
+        let Settings { proposer, snapshot_sync, .. } = &mut self.settings;
+        proposer.in_flight_max = proposer.in_flight_max.max(slower as usize);
+        snapshot_sync.chunk_bytes *= slower;
+        snapshot_sync.bytes_per_second *= slower * slower;
+        self
     }
 
     /// The same plan with very slow disks and no other faults than reordering.

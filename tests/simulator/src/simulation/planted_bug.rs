@@ -7,9 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, EventBuffer, Input, Learner, LocalMessage, Membership,
-    MembershipStatus, NodeId, Page, Position, Proposer, Recovered, Replica, Role, RoleKind, Slot,
-    SnapshotSchedule, SnapshotSync, Status, Time, TopicFilter, Undecodable, Value,
+    Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput, Input,
+    Learner, LocalMessage, Membership, MembershipStatus, NodeId, Page, Position, Proposer,
+    Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time,
+    TopicFilter, Undecodable, Value,
 };
 
 use super::services::Services;
@@ -31,6 +32,11 @@ pub trait PlantedBug {
 
     /// Can change what a starting node recovers from its log, before the roles receive it.
     fn recovered(&mut self, _: NodeId, _: &mut Recovered) {}
+
+    /// Whether a starting acceptor receives the length of leases that it has stored.
+    fn uses_stored_lease(&self) -> bool {
+        true
+    }
 
     /// Can change the state of a fetched snapshot before the node restores it.
     fn snapshot(&mut self, _: NodeId, _: &mut Vec<u8>) {}
@@ -164,6 +170,26 @@ impl Role for AnyRole<'_> {
             AnyRole::Learner(role) => role.handle(now, input, out),
             AnyRole::Election(role) => role.handle(now, input, out),
             AnyRole::SnapshotSync(role) => role.handle(now, input, out),
+        }
+    }
+
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
+        match self {
+            AnyRole::Acceptor(role) => role.handle_extended(now, input, out),
+            AnyRole::Proposer(role) => role.handle_extended(now, input, out),
+            AnyRole::Learner(role) => role.handle_extended(now, input, out),
+            AnyRole::Election(role) => role.handle_extended(now, input, out),
+            AnyRole::SnapshotSync(role) => role.handle_extended(now, input, out),
+        }
+    }
+
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        match self {
+            AnyRole::Acceptor(role) => role.poll_extended(),
+            AnyRole::Proposer(role) => role.poll_extended(),
+            AnyRole::Learner(role) => role.poll_extended(),
+            AnyRole::Election(role) => role.poll_extended(),
+            AnyRole::SnapshotSync(role) => role.poll_extended(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use paxos_core::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
+use super::adaptation::AdaptationCounts;
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, SnapshotSettings};
 use super::planted_bug::Comparison;
@@ -77,6 +78,8 @@ pub struct Counts {
     pub hash_reports: u64,
     /// Reports that a leader's port is closed.
     pub closed_ports: u64,
+    /// Measurements, changes of the lease and priorities.
+    pub adaptation: AdaptationCounts,
 }
 
 impl Counts {
@@ -89,6 +92,7 @@ impl Counts {
         self.direct_snapshots += other.direct_snapshots;
         self.hash_reports += other.hash_reports;
         self.closed_ports += other.closed_ports;
+        self.adaptation.add(other.adaptation);
     }
 }
 
@@ -96,11 +100,14 @@ impl World<'_> {
     pub(super) fn check_memory(&self) -> Result<(), String> {
         memory::events(self.events.len())?;
         let proposer = &self.plan.settings.proposer;
+        let adaptation = self.plan.adaptation;
+        let has_many_rounds = adaptation.measures() || adaptation.lease_interval.is_some();
         let limits = Limits {
             chosen: self.agreement.chosen() as u64,
             alpha: self.plan.membership.alpha,
             queued: (proposer.queue_max + proposer.reads_max.min(self.clients.len() * 64)) as u64,
             nodes: self.hosts.len() as u64,
+            open_rounds: if has_many_rounds { memory::OPEN_ROUNDS_MAX } else { 0 },
         };
         self.running.iter().try_for_each(|(node, running)| {
             let mut sizes = running.sizes().into_iter();

@@ -140,6 +140,7 @@ impl World<'_> {
         }
         // The timeout doubles with each attempt, up to 16 times, so that a slow cluster can answer.
         let timeout = ATTEMPT_TIMEOUT * (1 << self.clients[id].attempts_of_operation.min(4));
+        let timeout = timeout + 2 * self.plan.adaptation.round_trip_max.unwrap_or_default();
         self.clients[id].attempts_of_operation += 1;
         self.schedule(timeout, Event::AttemptTimeout(id, attempt));
         let message = match self.clients[id].batch(node, incarnation) {

@@ -88,6 +88,7 @@ impl World<'_> {
     ) -> Result<(), String> {
         let AppliedSlot { slot, result: Applied { outcomes, events, .. }, replayed, .. } = applied;
         if *slot == self.timeline.next() {
+            self.count_lease_change(value);
             self.timeline.extend(value, self.agreement.memberships());
             if self.clocks_are_accurate() {
                 self.timeline.check_pace(self.real_time())?;

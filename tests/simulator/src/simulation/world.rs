@@ -6,8 +6,8 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use paxos_core::{
-    Effect, ElectionMessage, Envelope, Input, LocalMessage, Membership, Message, NodeId, Persist,
-    Random, RoleKind, Slot, Synced, Time, receivers,
+    Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, LocalMessage,
+    Membership, Message, NodeId, Persist, Random, RoleKind, Slot, Synced, Time, receivers,
 };
 use rustc_hash::FxHasher;
 
@@ -19,8 +19,9 @@ use super::faults::StopKind;
 use super::followers::Follower;
 use super::frameworks::Frameworks;
 use super::full_disks::SPACE_RETRY;
+use super::links::Links;
 use super::network::CutLinks;
-use super::node::{Host, Running};
+use super::node::{Host, ROLE_KINDS, Running};
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};
 use super::quiet_hours::QuietHours;
@@ -97,6 +98,9 @@ pub fn run_with_bug(
 pub(super) struct World<'a> {
     pub(super) now: Time,
     pub(super) random: Random,
+    /// The random stream of [`Plan::adaptation`].
+    pub(super) adaptation_random: Random,
+    pub(super) links: Links,
     pub(super) plan: Plan,
     pub(super) events: Events,
     effects: Vec<Effect>,
@@ -178,6 +182,8 @@ impl<'a> World<'a> {
         World {
             now: Time(0),
             random,
+            adaptation_random: Random::new(plan.adaptation.seed),
+            links: Links::new(plan.adaptation, plan.latency),
             events: Events::default(),
             effects: Vec::new(),
             hosts,
@@ -231,6 +237,7 @@ impl<'a> World<'a> {
             .for_each(|id| self.schedule(Duration::ZERO, Event::StartOperation(id)));
         self.start_followers();
         self.start_frameworks();
+        self.schedule_lease_change();
         self.schedule(self.plan.fault_period, Event::EndFaults);
         let faults: Vec<_> = self.plan.faults.keys().copied().collect();
         faults.into_iter().for_each(|fault| self.schedule_fault(fault));
@@ -284,6 +291,11 @@ impl<'a> World<'a> {
         self.random.duration_below(bound)
     }
 
+    /// Whether this incarnation of a node is running.
+    pub(super) fn runs(&self, node: NodeId, incarnation: u64) -> bool {
+        self.running.get(&node).is_some_and(|running| running.incarnation() == incarnation)
+    }
+
     /// Whether all clocks have run at the rate of real time.
     pub(super) fn clocks_are_accurate(&self) -> bool {
         self.plan.clocks_are_accurate() && !self.conditions.changed_clocks
@@ -313,6 +325,8 @@ impl<'a> World<'a> {
             Event::DeliverReport(report) => report.to,
             Event::Oversee(node, _) | Event::Announce(node) => *node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
+            Event::Monitor(node, _) | Event::LeaseStored(node, _) => *node,
+            Event::DeliverPriority { to, .. } => *to,
             _ => return Some(event),
         };
         match self.hosts.get(&node) {
@@ -334,6 +348,14 @@ impl<'a> World<'a> {
             Event::DeliverReport(report) => self.deliver_report(*report),
             Event::Oversee(node, incarnation) => self.oversee(node, incarnation),
             Event::Announce(node) => self.announce(node),
+            Event::Monitor(node, incarnation) => self.monitor(node, incarnation),
+            Event::DeliverPriority { from, to } => self.deliver_priority(from, to),
+            Event::ChangeLease => self.change_lease(),
+            Event::WriteLease(node, incarnation) => {
+                self.write_lease(node, incarnation);
+                Ok(())
+            }
+            Event::LeaseStored(node, incarnation) => self.report_stored_lease(node, incarnation),
             Event::CheckQuiet => {
                 self.check_quiet();
                 Ok(())
@@ -350,7 +372,7 @@ impl<'a> World<'a> {
             Event::Fault(fault) => self.inject_fault(fault),
             Event::Restart(node) => self.restart(node),
             Event::ChangeRoles(node, incarnation) => {
-                if self.running.get(&node).is_some_and(|it| it.incarnation() == incarnation) {
+                if self.runs(node, incarnation) {
                     self.stop(node, StopKind::Shutdown);
                 }
                 Ok(())
@@ -383,6 +405,7 @@ impl<'a> World<'a> {
         running.service_timers.on_delivery(&envelope.message);
         envelope.hash(&mut self.hash);
         self.trace(envelope.to, || envelope.to_string());
+        self.links.on_arrival(&envelope, self.now);
         self.leadership.delivered(&envelope);
         if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = &envelope.message {
             let known = self.reported.entry(envelope.from).or_default();
@@ -462,10 +485,33 @@ impl<'a> World<'a> {
         };
         let mut effects = std::mem::take(&mut self.effects);
         running.handle(kind, host.clock.time_at(self.now), input, &mut effects, self.bug);
+        if let Some(ExtendedEffect::StoreLease(length)) = running.poll_extended(kind) {
+            running.requested_lease = length;
+            let write = Event::WriteLease(node, running.incarnation());
+            self.schedule_store_step(write);
+        }
         self.schedule_timer(node, kind);
         let done = effects.drain(..).try_for_each(|effect| self.perform(node, effect));
         self.effects = effects;
         done
+    }
+
+    /// Passes an input to every role of a node.
+    pub(super) fn extended_input(
+        &mut self,
+        node: NodeId,
+        input: &ExtendedInput,
+    ) -> Result<(), String> {
+        let Some(host) = self.hosts.get(&node) else { return Ok(()) };
+        let now = host.clock.time_at(self.now);
+        let mut effects = Vec::new();
+        for kind in ROLE_KINDS {
+            let running = self.running.get_mut(&node);
+            if running.is_some_and(|it| it.handle_extended(kind, now, input, &mut effects)) {
+                self.schedule_timer(node, kind);
+            }
+        }
+        effects.into_iter().try_for_each(|effect| self.perform(node, effect))
     }
 
     fn perform(&mut self, node: NodeId, effect: Effect) -> Result<(), String> {
@@ -525,6 +571,7 @@ impl<'a> World<'a> {
         window::check(&envelope, next, self.plan.membership.alpha)?;
         self.leadership.sent(self.now, &envelope)?;
         self.record_lease_request(&envelope);
+        self.count_preferred_transfer(&envelope);
         self.timeline.sent(self.real_time(), &envelope);
         self.situations.on_send(&envelope, &self.leaders);
         if let Message::Local(LocalMessage::Propose { proposal, .. }) = &envelope.message {
@@ -558,7 +605,12 @@ impl<'a> World<'a> {
             self.faults.lost += 1;
             return Ok(());
         };
-        let mut delay = waits + Duration::from_micros(50) + self.random_duration(self.plan.latency);
+        let (has_bursts, counts) = (self.healed.is_none(), &mut self.counts.adaptation);
+        let Some(transit) = self.links.transmit(&envelope, self.now, has_bursts, counts) else {
+            return Ok(());
+        };
+        let mut delay =
+            waits + transit + Duration::from_micros(50) + self.random_duration(self.plan.latency);
         if self.chance(self.plan.reordering, self.faults.reordered) {
             self.faults.reordered += 1;
             delay += self.random_duration(Duration::from_millis(300));

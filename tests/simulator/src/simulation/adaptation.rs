@@ -1,0 +1,95 @@
+//! The part of a plan that concerns measurements, the length of leases and priorities.
+
+use std::time::Duration;
+
+use paxos_core::{FrameworkVersion, NodeId, Random};
+use serde::{Deserialize, Serialize};
+
+/// The longest round trip of a simulated link.
+pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(600);
+
+/// What the nodes of a run have to adapt to. By default there is nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Adaptation {
+    /// The seed of all these choices. They have a random stream of their own.
+    pub seed: u64,
+    /// The average time between two changes of the lease by an operator.
+    pub lease_interval: Option<Duration>,
+    /// Whether nodes have priorities.
+    pub has_priorities: bool,
+    /// If set, each link has its own round trip up to this one, jitter, bursts of loss and a rate.
+    pub round_trip_max: Option<Duration>,
+    /// Whether measurements are arbitrary at times during the fault period.
+    pub has_wrong_measurements: bool,
+}
+
+impl Adaptation {
+    /// Draws the choices for a cluster that runs this version from its start; `None` with mixed
+    /// releases. Version 1 has fixed timers, and would make no progress on far links.
+    pub(super) fn draw(seed: u64, framework: Option<FrameworkVersion>) -> Self {
+        if framework == Some(FrameworkVersion::V1) {
+            return Adaptation { seed, ..Self::default() };
+        }
+        let mut random = Random::new(!seed);
+        let interval = Duration::from_millis(500 + random.below(8000));
+        let round_trip = ROUND_TRIP_MAX / [1, 1, 2, 4, 8, 60][random.below(6) as usize];
+        Adaptation {
+            seed,
+            lease_interval: (random.below(4) == 0).then_some(interval),
+            has_priorities: random.below(4) == 0,
+            round_trip_max: (random.below(7) == 0 && framework.is_some()).then_some(round_trip),
+            has_wrong_measurements: random.below(10) == 0,
+        }
+    }
+
+    /// Whether the roles receive measurements.
+    pub(super) fn measures(&self) -> bool {
+        self.round_trip_max.is_some() || self.has_wrong_measurements
+    }
+
+    /// The priority of a node, from 0 to 2.
+    pub(super) fn priority(&self, node: NodeId) -> u8 {
+        if self.has_priorities { Random::new(self.seed ^ node.0).below(3) as u8 } else { 0 }
+    }
+}
+
+/// How often the nodes had to adapt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdaptationCounts {
+    /// Chosen changes of the lease by an operator.
+    pub operator_leases: u64,
+    /// Chosen changes of the lease by the tuner.
+    pub tuned_leases: u64,
+    /// Lengths that acceptors have stored.
+    pub stored_lengths: u64,
+    /// Lengths that did not reach the disk, because the process ended.
+    pub lost_lengths: u64,
+    /// Lengths that reached the disk, but the process ended before `LeaseStored`.
+    pub unreported_lengths: u64,
+    /// Leadership transfers to a node with a higher priority.
+    pub preferred_transfers: u64,
+    /// True measurements that nodes passed to their roles.
+    pub true_measurements: u64,
+    /// Arbitrary ones.
+    pub wrong_measurements: u64,
+    /// Messages that were lost in bursts.
+    pub burst_losses: u64,
+    /// Messages that met a full queue.
+    pub queue_losses: u64,
+}
+
+impl AdaptationCounts {
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: Self) {
+        self.operator_leases += other.operator_leases;
+        self.tuned_leases += other.tuned_leases;
+        self.stored_lengths += other.stored_lengths;
+        self.lost_lengths += other.lost_lengths;
+        self.unreported_lengths += other.unreported_lengths;
+        self.preferred_transfers += other.preferred_transfers;
+        self.true_measurements += other.true_measurements;
+        self.wrong_measurements += other.wrong_measurements;
+        self.burst_losses += other.burst_losses;
+        self.queue_losses += other.queue_losses;
+    }
+}
