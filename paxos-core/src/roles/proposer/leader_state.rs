@@ -332,8 +332,8 @@ mod tests {
     }
 
     fn confirms(rounds: &mut Rounds, number: u64) -> Vec<(u64, Slot)> {
-        assert_eq!(rounds.answer(Time(0), NodeId(1), RoundId(number), false), []);
-        rounds.answer(Time(0), NodeId(2), RoundId(number), false)
+        assert_eq!(rounds.answer(Time(6), NodeId(1), RoundId(number), false), []);
+        rounds.answer(Time(7), NodeId(2), RoundId(number), false)
     }
 
     #[test]
@@ -359,7 +359,7 @@ mod tests {
         let configurations = rounds.open[&1].configurations.clone();
         rounds.start(Time(5), Slot(9), &configurations, None);
         assert_eq!(confirms(&mut rounds, 3), []);
-        assert_eq!((rounds.confirmed, rounds.open_count()), (Time(5), 1));
+        assert_eq!((rounds.confirmed, rounds.open_count()), (Time(7), 1));
         assert_eq!(confirms(&mut rounds, 1), [(7, Slot::FIRST)]);
     }
 }
