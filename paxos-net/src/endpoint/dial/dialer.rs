@@ -35,7 +35,7 @@ pub(super) struct Dialed {
 }
 
 /// Makes the connections of one link.
-pub(super) struct Dialer {
+pub(super) struct PeerDialer {
     shared: Arc<Shared>,
     state: Arc<LinkState>,
     /// Notified when the peer connects to this node.
@@ -43,9 +43,9 @@ pub(super) struct Dialer {
     backoff: Backoff,
 }
 
-impl Dialer {
+impl PeerDialer {
     pub(super) fn new(shared: Arc<Shared>, state: Arc<LinkState>, peer_seen: Arc<Notify>) -> Self {
-        Dialer { backoff: Backoff::new(&shared.limits), shared, state, peer_seen }
+        PeerDialer { backoff: Backoff::new(&shared.limits), shared, state, peer_seen }
     }
 
     /// Returns when the peer has accepted a hello. `ready` is the first connection to try.
@@ -105,7 +105,7 @@ impl Dialer {
 
     /// Exchanges hellos, and negotiates a version.
     async fn greet(&self, connection: Connection) -> Result<Dialed, DialError> {
-        let Dialer { shared, state, .. } = self;
+        let PeerDialer { shared, state, .. } = self;
         let deadline =
             dial::hello_deadline(&connection, Instant::now() + shared.limits.hello_deadline);
         let address = connection.remote_address().to_string();

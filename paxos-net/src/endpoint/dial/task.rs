@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::endpoint::dial::dialer::{Dialed, Dialer, LOG_TARGET};
+use crate::endpoint::dial::dialer::{Dialed, LOG_TARGET, PeerDialer};
 use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::state::Shared;
 use crate::transport::tls;
@@ -64,7 +64,7 @@ async fn stay_connected(
     lanes: &mut JoinSet<Result<(), WriteError>>,
 ) {
     let peer = state.peer;
-    let mut dialer = Dialer::new(shared.clone(), state.clone(), peer_seen.clone());
+    let mut dialer = PeerDialer::new(shared.clone(), state.clone(), peer_seen.clone());
     let mut replacement = None;
     // Certificates can be replaced during a dial. Such a change must reach the new connection.
     let verifiers = shared.certificate.verifiers();
@@ -157,7 +157,7 @@ async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connec
 
 /// Returns a new connection, if one can be made while this one is silent. During a partition, QUIC
 /// doubles the time between its probes, so the old connection would recover seconds too late.
-async fn replace_if_silent(dialer: &mut Dialer, connection: &Connection) -> Connection {
+async fn replace_if_silent(dialer: &mut PeerDialer, connection: &Connection) -> Connection {
     let heard = || connection.stats().udp_rx.datagrams;
     // Acknowledgements get no answer.
     let asked = || {
