@@ -22,8 +22,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a request. The follower then moves to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A request gets at least this number of round trips: enough to connect and to read a full page.
+const REQUEST_ROUND_TRIPS: u32 = 12;
+
 /// A node that was last up to date this long ago counts as disconnected from the cluster. The
-/// follower then moves to another node.
+/// follower then moves to another node. At least six round trips.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(3);
 
 /// Delay before the next round after all nodes have failed.
@@ -102,7 +105,7 @@ impl Follower {
         if config.via.is_none() {
             config.via = nodes.first().cloned();
         }
-        let client = Client::new(config.clone())?;
+        let client = connect(&config)?;
         client.check_service::<Chat>()?;
         let watcher = watch(&client, room, Slot(0));
         Ok(Follower {
@@ -231,7 +234,7 @@ impl Follower {
         self.place = (self.place + 1) % self.nodes.len();
         let to = self.node().to_owned();
         self.config.via = Some(to.clone());
-        self.client = Client::new(self.config.clone())?;
+        self.client = connect(&self.config)?;
         self.cursor.iter_mut().for_each(Cursor::lag);
         self.marked = false;
         if self.nodes.len() > 1 {
@@ -239,6 +242,10 @@ impl Follower {
         }
         Ok(())
     }
+}
+
+fn connect(config: &ClientConfig) -> Result<Client, ClientError> {
+    Ok(Client::new(config.clone())?.with_adaptive_timeout(REQUEST_ROUND_TRIPS))
 }
 
 /// The result of waiting for an event.
@@ -265,7 +272,7 @@ async fn wait(
             () = sleep(CHECK_INTERVAL) => {}
         }
         let read = read(client, room, cursor).await?;
-        if is_disconnected(read.source.behind_ms) {
+        if is_disconnected(read.source.behind_ms, client.round_trip()) {
             return Ok(Waited::Disconnected(read.source));
         }
         // The node may have too many watchers to accept another one.
@@ -293,6 +300,7 @@ pub fn watch(client: &Client, room: &str, next: Slot) -> Watcher {
     client.watch(vec![TopicFilter::Exact(topic(room))], Position::start_of(next))
 }
 
-fn is_disconnected(behind_ms: Option<u64>) -> bool {
-    behind_ms.is_none_or(|behind| behind > DISCONNECTED_AFTER.as_millis() as u64)
+fn is_disconnected(behind_ms: Option<u64>, round_trip: Duration) -> bool {
+    let limit = DISCONNECTED_AFTER.max(6 * round_trip);
+    behind_ms.is_none_or(|behind| Duration::from_millis(behind) > limit)
 }

@@ -147,7 +147,8 @@ impl Bench {
         let connections = self.connections();
         let sessions_max = self.clients.div_ceil(connections) as usize;
         // Each connection has a socket of its own, which is faster than a shared one.
-        let connect = |_| Client::new(ClientConfig { sessions_max, ..cluster.config.clone() });
+        let config = ClientConfig { sessions_max, ..cluster.config.clone() };
+        let connect = |_| self.common.client_of(config.clone());
         let load = Arc::new(Load {
             connections: (0..connections).map(connect).collect::<Result<_, _>>()?,
             counters: self.counters,
@@ -157,8 +158,8 @@ impl Bench {
             sent: AtomicU64::new(0),
             observed: Mutex::default(),
         });
-        // The first commands open the sessions, so they are not measured.
-        let first = (0..self.clients).map(|client| load.clone().operate::<S>(client));
+        // The first commands open the sessions, so they are not measured and need no padding.
+        let first = (0..self.clients).map(|client| load.clone().operate::<S>(client, Bytes::new()));
         for reply in first.collect::<JoinSet<_>>().join_all().await {
             reply?;
         }
@@ -239,7 +240,7 @@ impl Load {
     async fn work<S: CountingService>(self: Arc<Self>, client: u64, end: Instant) {
         while Instant::now() < end {
             let start = Instant::now();
-            let reply = self.clone().operate::<S>(client).await;
+            let reply = self.clone().operate::<S>(client, self.padding.clone()).await;
             let elapsed = start.elapsed();
             match reply {
                 Ok(Some(_)) => {
@@ -257,6 +258,7 @@ impl Load {
     async fn operate<S: CountingService>(
         self: Arc<Self>,
         client: u64,
+        padding: Bytes,
     ) -> Result<Option<u64>, ClientError> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let counter = counter_name(number, self.counters, self.name_bytes);
@@ -267,7 +269,7 @@ impl Load {
         }
         let command = S::increment(&counter);
         let reply = match padded::is_enabled() {
-            true => connection.execute_as::<Padded<S>>(&(command, self.padding.clone())).await,
+            true => connection.execute_as::<Padded<S>>(&(command, padding)).await,
             false => connection.execute_as::<S>(&command).await,
         };
         reply.map(S::new_value)

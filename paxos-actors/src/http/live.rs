@@ -6,7 +6,7 @@ use actix_web::HttpResponse;
 use actix_web::web::{Data, Query};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use paxos_net::client::ClusterObserver;
+use paxos_net::client::{Client, ClusterObserver};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -32,7 +32,7 @@ pub(super) async fn status(
     query: Query<Follow>,
 ) -> Result<HttpResponse, HttpError> {
     if query.follow.is_none() {
-        return Ok(answer(ClusterObserver::new(caller.client().clone()).observe().await));
+        return Ok(answer(observer(caller.server(), caller.client()).observe().await));
     }
     let events = unfold(subscribe(caller.server()), async |mut latest| {
         latest.changed().await.ok()?;
@@ -40,6 +40,11 @@ pub(super) async fn status(
         Some((Ok(event), latest))
     });
     caller.send_events(events.boxed_local(), IfCutOff::Continue)
+}
+
+fn observer(server: &ServerState, client: &Client) -> ClusterObserver {
+    let slowest = server.router.network.slowest_link();
+    ClusterObserver::new(client.clone()).with_round_trip(slowest.timeout())
 }
 
 /// Receives the state of the cluster from now on.
@@ -56,7 +61,7 @@ fn subscribe(server: &Data<ServerState>) -> watch::Receiver<Option<ServerEvent>>
 }
 
 async fn observe(server: Data<ServerState>) {
-    let mut observer = ClusterObserver::new(server.client.clone());
+    let mut observer = observer(&server, &server.client);
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -56,7 +56,7 @@ use actix_web::{App, HttpServer, web};
 use parking_lot::Mutex;
 use paxos_net::client::LocalNode;
 use paxos_net::https::HttpsCertificate;
-use paxos_net::{Client, Credentials};
+use paxos_net::{Client, ClientConfig, Credentials};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, watch};
 use utoipa::openapi::OpenApi;
@@ -155,6 +155,7 @@ impl Server {
         let https = (!access.is_local()).then(certificate).transpose();
         let https = https.map_err(|error| failed(error.to_string()))?;
         let page = PageFiles::new(service.name(), router.me.0, access.page_token(), &routes);
+        let client = client.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let shared = Arc::new(ServerState {
             node: router.me,
             client: client.with_identity(access::ANONYMOUS),

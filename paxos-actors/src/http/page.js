@@ -9,6 +9,7 @@ export const me = Number(node);
 const LOST_AFTER_MS = 2000;
 const CUT_OFF_MS = 3000;
 const PROBE_TIMEOUT_MS = 1000;
+const ROUND_TRIP_MAX_MS = 2000;
 const HISTORY_MS = 60_000;
 const SLOTS_SHOWN = 16;
 const CHANGES_SHOWN = 8;
@@ -49,16 +50,25 @@ export function remember(key, value) {
   history.replaceState(null, "", `#${kept}`);
 }
 
+// A time limit: `floorMs`, or a number of round trips from here through this node to its farthest peer.
+function limitMs(floorMs, roundTrips) {
+  const [loaded] = performance.getEntriesByType("navigation");
+  const toNode = loaded ? loaded.responseStart - loaded.requestStart : 0;
+  const links = Object.values(lastState?.nodes.find((one) => one.node === me)?.links ?? {});
+  const toPeer = Math.max(0, ...links.map((link) => (link.rtt_us ?? 0) / 1000));
+  return Math.ceil(Math.max(floorMs, roundTrips * Math.min(toNode + toPeer, ROUND_TRIP_MAX_MS)));
+}
+
 // Reads from this node. Fails with the message of the node.
 export async function get(path) {
-  return answerOf(await fetch(path, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) }));
+  return answerOf(await fetch(path, { signal: AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24)) }));
 }
 
 // Sends a change. It runs once, although it is repeated if the cluster is busy or has no leader.
 export async function send(method, path, body = {}, key = crypto.randomUUID()) {
   const headers = { "Content-Type": "application/json", "X-Page-Token": token, "Idempotency-Key": key };
   for (let repeat = 1; ; repeat += 1) {
-    const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
+    const signal = AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24));
     const response = await fetch(path, { method, headers, signal, body: JSON.stringify(body) });
     if (![429, 503, 504].includes(response.status) || repeat === REPEATS) return answerOf(response);
     await new Promise((resolve) => setTimeout(resolve, REPEAT_DELAY_MS));
@@ -113,7 +123,10 @@ function connect() {
 }
 
 setInterval(() => {
-  if (!document.hidden && Date.now() - lastEvent > LOST_AFTER_MS) leave(`Node ${me} does not answer.`);
+  // Before its first event, the node connects to peers whose distance the page does not know.
+  const isStarting = lastState === null && stream.readyState === EventSource.OPEN;
+  const limit = limitMs(isStarting ? ANSWER_TIMEOUT_MS : LOST_AFTER_MS, 8);
+  if (!document.hidden && Date.now() - lastEvent > limit) leave(`Node ${me} does not answer.`);
 }, 500);
 
 // A browser allows few connections to a server, so hidden pages have none.
@@ -137,7 +150,7 @@ function checkQuorum(state) {
   }
   cutOffSince ??= Date.now();
   const text = `Node ${me} is cut off: it reaches ${reached} of ${total} nodes and needs ${needed}.`;
-  if (Date.now() - cutOffSince > CUT_OFF_MS) leave(text, false);
+  if (Date.now() - cutOffSince > limitMs(CUT_OFF_MS, 10)) leave(text, false);
   else warn(`${text} What this page shows may be old.`);
 }
 
@@ -152,7 +165,7 @@ async function leave(reason, canStay = true) {
   if (canStay) candidates.push(location.origin);
   warn(`${reason} Looking for another node.`);
   const probe = async (url) => {
-    const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS);
+    const signal = AbortSignal.timeout(limitMs(PROBE_TIMEOUT_MS, 5));
     await fetch(`${url}/livez`, { mode: "no-cors", cache: "no-store", signal });
     return url;
   };

@@ -1,4 +1,7 @@
 //! Sends a call, and retries it after losses, refusals and leader changes.
+//!
+//! Invariant: a connection has at most one copy of a call without a response. A live node answers
+//! every call, at the latest when the timeout in its request expires.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -8,38 +11,41 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{NodeId, Operation, Outcome, SessionId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use paxos_core::{NodeId, Operation, Outcome, SessionId, Slot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::delays::within_moving;
 use super::error::{ClientError, NoResponse};
-use super::wire::Wire;
+use super::window::{Window, is_large};
+use super::wire::{SentCall, Wire};
 use super::{Client, rejected, unexpected};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::{Call, Refused, Response, Unavailable};
+use crate::wire::protocol::{Call, ClientResponse, Refused, Response, Unavailable};
 
-/// Time limit for a call to all nodes.
+/// Time limit for a call to all nodes. See [`Client::answer_deadline`] for distant ones.
 pub(super) const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
 /// The minimum delay after a node was busy, for each byte of the call. Without it, clients would
 /// send the same large calls again and again.
 const BUSY_DELAY_PER_BYTE: Duration = Duration::from_micros(1);
+/// The upper limit of that delay.
+const BUSY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The maximum delay between two retries, except for large calls to a busy node.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 /// The node gets a deadline that is this much earlier than that of the client, so that its error
-/// arrives in time.
+/// arrives in time. At least two round trips.
 const ANSWER_MARGIN: Duration = Duration::from_millis(250);
-/// Minimum time for one node before another one is tried, if the deadline allows it.
+/// Minimum time for one node before another one is tried, if the deadline allows it. At least six
+/// round trips.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// The longest time that one node has for an attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
-/// No retry begins with less time left than this.
+/// No retry begins with less time left than this, or than one round trip.
 const RETRY_TIME_MIN: Duration = Duration::from_millis(250);
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
@@ -68,6 +74,26 @@ enum Step {
     NotSent,
 }
 
+/// What the attempts of one call share.
+#[derive(Default)]
+struct Attempts {
+    /// The copies at nodes that fell silent. If such a node recovers, its copy is awaited again.
+    suspended: Vec<(Arc<Wire>, SentCall)>,
+    /// The round trip to the node of the last attempt.
+    round_trip: Duration,
+    /// How long the last attempt waited for its response.
+    took: Duration,
+}
+
+impl Attempts {
+    /// Takes the copy that is under way on this connection.
+    fn resume(&mut self, wire: &Arc<Wire>) -> Option<SentCall> {
+        self.suspended.retain(|(wire, _)| wire.is_open());
+        let place = self.suspended.iter().position(|(other, _)| Arc::ptr_eq(wire, other))?;
+        Some(self.suspended.swap_remove(place).1)
+    }
+}
+
 impl Client {
     /// Retries a call until there is an answer or the deadline has passed. The second value says
     /// why an earlier attempt may have had an effect.
@@ -84,19 +110,35 @@ impl Client {
         call: &Call,
         deadline: Instant,
     ) -> Result<(Response, Option<String>), FailedCall> {
+        let mut share = None;
+        if let Some(window) = self.inner.windows.of(call) {
+            let limit = || self.limit(call, deadline);
+            let entered = Box::pin(window.enter(call.payload_size(), limit));
+            share =
+                Some(entered.await.ok_or(FailedCall { error: ClientError::Busy, doubt: None })?);
+        }
+        let mut attempts = Attempts::default();
         let mut error = ClientError::Unavailable(Unavailable::default());
         let mut doubt = None;
         let mut pause = RETRY_DELAY_MIN;
-        while Instant::now() < deadline {
+        while Instant::now() < self.limit(call, deadline) {
             if self.inner.closed.load(Ordering::Relaxed) {
                 return Err(FailedCall { error: ClientError::Closed, doubt });
             }
-            match self.ask_once(call, deadline).await {
-                Step::Answered(response) => return Ok((response, doubt)),
+            match self.ask_once(call, deadline, &mut attempts).await {
+                Step::Answered(response) => {
+                    if let Some(share) = share {
+                        share.answered(attempts.took, self.round_trip());
+                    } else if matches!(call, Call::Operate(_)) {
+                        let commit = attempts.took.saturating_sub(attempts.round_trip);
+                        self.inner.nodes.dialer().delays.record_commit(commit);
+                    }
+                    return Ok((response, doubt));
+                }
                 Step::Failed(error) => return Err(FailedCall { error, doubt }),
                 Step::Refused(why) => {
                     if matches!(why, ClientError::Busy) {
-                        pause = pause.max(BUSY_DELAY_PER_BYTE * call.payload_size() as u32);
+                        pause = pause.max(busy_delay(call, attempts.took));
                     }
                     error = why;
                 }
@@ -112,7 +154,9 @@ impl Client {
             }
             // There is no time for another answer, and a further attempt could only make the
             // outcome more uncertain.
-            if deadline.saturating_duration_since(Instant::now()) < RETRY_TIME_MIN {
+            let deadline = self.limit(call, deadline);
+            let needed = if is_large(call) { attempts.took } else { attempts.round_trip };
+            if deadline.saturating_duration_since(Instant::now()) < RETRY_TIME_MIN.max(needed) {
                 break;
             }
             sleep_until(deadline.min(Instant::now() + pause)).await;
@@ -121,60 +165,115 @@ impl Client {
         Err(FailedCall { error, doubt })
     }
 
-    async fn ask_once(&self, call: &Call, deadline: Instant) -> Step {
+    async fn ask_once(&self, call: &Call, deadline: Instant, attempts: &mut Attempts) -> Step {
         let nodes = &self.inner.nodes;
-        let wire = match nodes.wire(deadline).await {
-            Ok(wire) => wire,
-            Err(error) => return Step::Failed(error),
+        let wire = match nodes.current_wire() {
+            Some(wire) => wire,
+            // This future is large and rarely needed. Boxing it saves memory in every call.
+            None => match Box::pin(self.find_wire(call, deadline)).await {
+                Ok(wire) => wire,
+                Err(error) => return Step::Failed(error),
+            },
         };
         let node = wire.welcome().node;
-        let (reserve_by, _) = call_deadlines(call, Instant::now(), deadline);
-        let Ok(_permits) = timeout_at(reserve_by, wire.reserve(call)).await else {
+        let limit = || self.limit(call, deadline);
+        let reserve_by = attempt_deadline(call, limit(), self.round_trip());
+        let Ok(_permit) = timeout_at(reserve_by, wire.reserve()).await else {
             return Step::Refused(ClientError::Busy);
         };
-        let now = Instant::now();
-        let (start_by, answer_by) = call_deadlines(call, now, deadline);
-        let timeout_ms = node_timeout_ms(now, start_by);
-        // Sessions make it safe to repeat a command. The changes of an admin have no session.
-        let can_move = !call.needs_admin() && nodes.has_others();
-        let answer = wire.call(call.clone(), timeout_ms, can_move);
-        let answer = match timeout_at(answer_by, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(NoResponse::NotSent(_))) => return Step::NotSent,
-            Ok(Err(NoResponse::TooLarge)) => {
-                let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
-                return Step::Failed(ClientError::TooLarge { size, limit });
-            }
-            Ok(Err(NoResponse::Lost(reason))) => return no_answer(node, reason),
-            Err(_) => {
-                nodes.avoid(node);
-                return no_answer(node, format!("no answer from node {} in time", node.0));
-            }
+        let sent = attempts.resume(&wire).map_or_else(|| self.send(&wire, call, limit()), Ok);
+        let mut sent = match sent {
+            Ok(sent) => sent,
+            Err(error) => return without_response(node, call, error),
         };
-        nodes.set_leader(answer.leader);
+        let began = Instant::now();
+        let answer = within_moving(limit, self.response_unless_silent(call, &mut sent)).await;
+        attempts.took = began.elapsed();
+        attempts.round_trip = wire.round_trip();
+        match answer {
+            Some(Some(Ok(answer))) => self.on_response(node, answer),
+            Some(Some(Err(error))) => without_response(node, call, error),
+            Some(None) => {
+                attempts.suspended.push((wire.clone(), sent));
+                no_answer(node, "the node sends no packets".to_owned())
+            }
+            None => {
+                nodes.avoid(node);
+                no_answer(node, format!("no answer from node {} in time", node.0))
+            }
+        }
+    }
+
+    /// When a call ends. With an adaptive timeout, its time begins anew whenever the oldest call in
+    /// its window gets an answer: until then, it has waited for the link.
+    fn limit(&self, call: &Call, deadline: Instant) -> Instant {
+        let window = self.inner.windows.of(call).filter(|_| self.timeout_round_trips > 0);
+        let postponed = window.map(|window| window.advanced() + self.inner.timeout);
+        self.extended(postponed.map_or(deadline, |postponed| postponed.max(deadline)))
+    }
+
+    async fn find_wire(&self, call: &Call, deadline: Instant) -> Result<Arc<Wire>, ClientError> {
+        let start_by = attempt_deadline(call, deadline, self.round_trip());
+        let early_open = opens_session(call).then(|| node_timeout(start_by, Duration::ZERO));
+        self.inner.nodes.find_wire(|| self.limit(call, deadline), early_open).await
+    }
+
+    fn send(&self, wire: &Wire, call: &Call, deadline: Instant) -> Result<SentCall, NoResponse> {
+        if opens_session(call)
+            && let Some(sent) = wire.take_early_open()
+        {
+            return Ok(sent);
+        }
+        // Sessions make it safe to repeat a command. The changes of an admin have no session.
+        let can_move = !call.needs_admin() && self.inner.nodes.has_others();
+        if can_move && wire.is_silent() {
+            return Err(NoResponse::NotSent("the node sends no packets".to_owned()));
+        }
+        let start_by = attempt_deadline(call, deadline, self.round_trip());
+        wire.send(call.clone(), node_timeout(start_by, wire.round_trip()), can_move)
+    }
+
+    /// A full link causes silences too. So a call in a window stays at a silent node for as long as
+    /// another copy would take.
+    async fn response_unless_silent(
+        &self,
+        call: &Call,
+        sent: &mut SentCall,
+    ) -> Option<Result<ClientResponse, NoResponse>> {
+        if let Some(response) = sent.response_unless_silent().await {
+            return Some(response);
+        }
+        let patience = self.inner.windows.of(call).map(Window::answer_time)?;
+        Box::pin(timeout(patience, sent.response())).await.ok()
+    }
+
+    fn on_response(&self, node: NodeId, answer: ClientResponse) -> Step {
+        let nodes = &self.inner.nodes;
+        let cannot_serve = matches!(
+            answer.response,
+            Response::Unknown { .. }
+                | Response::Refused(Refused::Unavailable(_) | Refused::NoState { .. })
+        );
+        if cannot_serve {
+            nodes.avoid(node);
+        }
+        nodes.set_leader(answer.leader.filter(|leader| !cannot_serve || *leader != node));
         match answer.response {
             Response::Refused(Refused::Rejected(rejection)) => {
                 Step::Answered(Response::Done(Outcome::Rejected(rejection)))
             }
-            Response::Refused(Refused::Busy) => Step::Refused(ClientError::Busy),
-            Response::Refused(Refused::Unavailable(why)) => {
-                nodes.avoid(node);
-                Step::Refused(ClientError::Unavailable(why))
-            }
-            Response::Refused(refused @ Refused::NotLeader { .. }) if !nodes.is_pinned() => {
-                // The next attempt connects to the leader, however long that takes.
-                nodes.leave(node);
-                Step::Refused(refused.into())
-            }
-            Response::Refused(refused @ Refused::NoState { .. }) if !nodes.is_pinned() => {
-                nodes.avoid(node);
-                Step::Refused(refused.into())
-            }
-            Response::Refused(refused) => Step::Failed(refused.into()),
+            Response::Refused(refused) => match refused {
+                Refused::Busy | Refused::Unavailable(_) => Step::Refused(refused.into()),
+                Refused::NotLeader { .. } | Refused::NoState { .. } if !nodes.is_pinned() => {
+                    Step::Refused(refused.into())
+                }
+                _ => Step::Failed(refused.into()),
+            },
             Response::Unknown { why } => {
-                nodes.avoid(node);
                 Step::OutcomeUnknown(ClientError::Unavailable(why), why.to_string())
             }
+            // The node did not open a session with the hello.
+            Response::Pong => Step::NotSent,
             response => Step::Answered(response),
         }
     }
@@ -230,7 +329,7 @@ impl Client {
         }
     }
 
-    /// Sends a call to all nodes at once. Each has at most 2 s to answer.
+    /// Sends a call to all nodes at once. Each has 2 s to answer, a distant one longer.
     pub(super) async fn ask_all_nodes<T>(
         &self,
         call: &Call,
@@ -264,12 +363,48 @@ impl Client {
         deadline: Instant,
     ) -> Result<Response, ClientError> {
         let wire = self.dial(node, deadline).await?;
-        ask_over(&wire, call, deadline).await
+        ask_over(&wire, call, self.answer_deadline(&wire, deadline)).await
     }
 
-    /// A connection to one node.
+    /// The deadline for the first answer on a new connection: `deadline`, or later if the node is
+    /// distant and the timeout of the client allows it.
+    pub(super) fn answer_deadline(&self, wire: &Wire, deadline: Instant) -> Instant {
+        let needed = wire.opened() + 4 * wire.round_trip();
+        deadline.max(needed.min(wire.dialed() + self.timeout()))
+    }
+
+    /// Asks a node for a chunk of a snapshot. The next chunk uses the same connection, because a
+    /// new one needs many round trips to reach the rate of the link.
+    pub(super) async fn ask_chunk(
+        &self,
+        node: NodeId,
+        end: Option<Slot>,
+        offset: u64,
+    ) -> Result<Response, ClientError> {
+        let deadline = self.deadline();
+        let continues = |wire: &Wire| offset > 0 && wire.welcome().node == node && wire.is_open();
+        let kept = self.inner.download.lock().take().filter(continues);
+        let wire = match kept {
+            Some(wire) => wire,
+            None => self.dial(node, deadline).await?,
+        };
+        let call = Call::SnapshotChunk { end, offset };
+        let response = ask_over(&wire, call, self.extended(deadline)).await?;
+        if let Response::SnapshotChunk { snapshot, bytes } = &response
+            && offset.saturating_add(bytes.len() as u64) < snapshot.bytes
+        {
+            *self.inner.download.lock() = Some(wire);
+        }
+        Ok(response)
+    }
+
+    /// A connection to one node. Its hello may end after `deadline`, within the timeout of the
+    /// client.
     pub(super) async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Wire, ClientError> {
-        self.inner.nodes.dial(node, deadline).await.map_err(|error| match error {
+        let nodes = &self.inner.nodes;
+        let limit = deadline.max(self.extended(self.deadline()));
+        let dialed = timeout_at(limit, nodes.dial(node, Some(deadline), None)).await;
+        dialed.unwrap_or_else(|_| Err(nodes.silence_of(node))).map_err(|error| match error {
             DialError::Certificate(reason) => ClientError::Certificate(reason),
             DialError::Unknown(_) | DialError::OldNode(_) => {
                 ClientError::Configuration(error.to_string())
@@ -287,8 +422,8 @@ pub(super) async fn ask_over(
     deadline: Instant,
 ) -> Result<Response, ClientError> {
     let node = wire.welcome().node;
-    let timeout_ms = node_timeout_ms(Instant::now(), deadline);
-    match timeout_at(deadline, wire.call(call, timeout_ms, false)).await {
+    let timeout = node_timeout(deadline, wire.round_trip());
+    match timeout_at(deadline, wire.call(call, timeout)).await {
         Ok(Ok(answer)) => match answer.response {
             Response::Refused(refused) => Err(refused.into()),
             response => Ok(response),
@@ -311,89 +446,51 @@ pub(super) async fn ask_extended_over(
     }
 }
 
+fn opens_session(call: &Call) -> bool {
+    matches!(call, Call::Operate(Operation::Open))
+}
+
+fn without_response(node: NodeId, call: &Call, error: NoResponse) -> Step {
+    match error {
+        NoResponse::NotSent(_) => Step::NotSent,
+        NoResponse::TooLarge => {
+            let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
+            Step::Failed(ClientError::TooLarge { size, limit })
+        }
+        NoResponse::Lost(reason) => no_answer(node, reason),
+    }
+}
+
 fn no_answer(node: NodeId, reason: String) -> Step {
     Step::OutcomeUnknown(unreachable(node, reason.clone()), reason)
 }
 
-fn unreachable(node: NodeId, reason: String) -> ClientError {
+pub(super) fn unreachable(node: NodeId, reason: String) -> ClientError {
     ClientError::Unreachable { total: 1, reasons: [(node, reason)].into() }
 }
 
-/// The deadline for one node: half of the remaining time, but at most [`ATTEMPT_MAX`], so that
-/// another node can be tried.
-fn attempt_deadline(now: Instant, deadline: Instant) -> Instant {
+/// The delay after a node was busy. A refused large call has used the link for `took`, and now
+/// leaves it to the accepted ones.
+fn busy_delay(call: &Call, took: Duration) -> Duration {
+    let by_link = if is_large(call) { 4 * took } else { Duration::ZERO };
+    by_link.max(BUSY_DELAY_PER_BYTE * call.payload_size() as u32).min(BUSY_DELAY_MAX)
+}
+
+/// When one node must give up a call: after half of the remaining time, so that another node can be
+/// tried. A large call gets more, and a watch waits at its node on purpose.
+pub(super) fn attempt_deadline(call: &Call, deadline: Instant, round_trip: Duration) -> Instant {
+    let now = Instant::now();
     let left = deadline.saturating_duration_since(now);
-    deadline.min(now + (left / 2).clamp(ATTEMPT_MIN, ATTEMPT_MAX))
+    let share = match call {
+        Call::Watch { .. } => return deadline,
+        _ if is_large(call) => left - left / 8,
+        _ => left / 2,
+    };
+    deadline.min(now + share.max(6 * round_trip).clamp(ATTEMPT_MIN, ATTEMPT_MAX))
 }
 
-/// Returns two deadlines: by when the node must start to process a call, and by when it must
-/// answer.
-///
-/// A watch waits on its node on purpose. A node reports in time if it cannot start a query. If it
-/// reports nothing, the query is running, and would take as long on another node. All other calls
-/// are retried on another node if the answer is late.
-pub(super) fn call_deadlines(call: &Call, now: Instant, deadline: Instant) -> (Instant, Instant) {
-    let attempt = attempt_deadline(now, deadline);
-    match call {
-        Call::Watch { .. } => (deadline, deadline),
-        Call::Query { .. } => (attempt, deadline),
-        _ => (attempt, attempt),
-    }
-}
-
-/// The timeout that is sent to the node, in milliseconds.
-fn node_timeout_ms(now: Instant, deadline: Instant) -> u64 {
-    let left = deadline.saturating_duration_since(now);
-    (left - ANSWER_MARGIN.min(left / 4)).as_millis() as u64
-}
-
-/// The sessions of a client. Each session has at most one command outstanding, so the number of
-/// sessions limits the number of commands in flight.
-pub(crate) struct SessionPool {
-    idle: Mutex<Vec<Session>>,
-    permits: Arc<Semaphore>,
-}
-
-/// A session and the sequence number of its next command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
-    pub(crate) id: SessionId,
-    pub(crate) next: u64,
-}
-
-/// Permission to have one command in flight.
-pub(crate) struct SessionPermit {
-    sessions: Arc<SessionPool>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl SessionPool {
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        let permits = Arc::new(Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS)));
-        Arc::new(SessionPool { idle: Mutex::default(), permits })
-    }
-
-    /// Waits for a permit. Returns `None` if there is none before the deadline.
-    pub(crate) async fn reserve(self: &Arc<Self>, deadline: Instant) -> Option<SessionPermit> {
-        let permit = timeout_at(deadline, self.permits.clone().acquire_owned()).await.ok()?.ok()?;
-        Some(SessionPermit { sessions: self.clone(), _permit: permit })
-    }
-
-    /// Takes all idle sessions out of the pool, to close them.
-    pub(crate) fn drain(&self) -> Vec<Session> {
-        std::mem::take(&mut *self.idle.lock())
-    }
-}
-
-impl SessionPermit {
-    /// Takes an idle session out of the pool. If the future of a command is dropped, its session
-    /// does not return, because the next sequence number is unknown.
-    pub(crate) fn take(&self) -> Option<Session> {
-        self.sessions.idle.lock().pop()
-    }
-
-    /// Returns a session to the pool after its last command has a known outcome.
-    pub(crate) fn put_back(&self, session: Session) {
-        self.sessions.idle.lock().push(session);
-    }
+/// The timeout that is sent to the node.
+fn node_timeout(deadline: Instant, round_trip: Duration) -> Duration {
+    let left = deadline.saturating_duration_since(Instant::now());
+    left - ANSWER_MARGIN.max(2 * round_trip).min(left / 4)
 }

@@ -4,18 +4,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{FrameworkVersion, Manifest, Membership, NodeId, Outcome, Slot};
+use paxos_core::{FrameworkVersion, LinkMeasurement, Manifest, Membership, NodeId, Outcome, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over};
 use super::error::ClientError;
+use super::wire::Wire;
 use super::{Client, rejected, unexpected};
 use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails, Versions};
 use crate::wire::protocol::{Call, ChangeRecord, MembersReport, NodeReport, Response};
 
-/// How long [`Client::members`] waits for further answers after the first one.
+/// [`Client::members`] waits at least this long for further answers after the first one.
 const FURTHER_ANSWERS: Duration = Duration::from_millis(300);
+
+/// The number of round trips that a node gets for a handshake and one answer.
+const ANSWER_ROUND_TRIPS: u32 = 5;
 
 /// Delay before [`Client::members_at`] asks again.
 const MEMBERS_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -55,25 +59,27 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]: the error of one of the nodes, if none answers.
     pub async fn members(&self) -> Result<MembersReport, ClientError> {
-        let mut deadline = Instant::now() + self.inner.timeout;
+        let began = Instant::now();
+        let mut deadline = began + self.timeout();
         let mut calls = JoinSet::new();
         for node in self.inner.nodes.callable() {
             let client = self.clone();
-            calls.spawn(async move { client.ask_node(node, Call::Members, deadline).await });
+            calls.spawn(async move { client.members_of(node, deadline).await });
         }
         let mut newest = None::<MembersReport>;
         let mut error = unexpected();
         while let Ok(Some(answered)) = timeout_at(deadline, calls.join_next()).await {
             match answered {
-                Ok(Ok(Response::Members(report))) => {
-                    deadline = deadline.min(Instant::now() + FURTHER_ANSWERS);
+                Ok(Ok((report, round_trip))) => {
+                    let farthest = began + ANSWER_ROUND_TRIPS * round_trip;
+                    deadline = deadline.min(farthest.max(Instant::now() + FURTHER_ANSWERS));
                     let rank = |report: &MembersReport| (report.from, report.settled, report.next);
                     if newest.as_ref().is_none_or(|newest| rank(newest) < rank(&report)) {
-                        newest = Some(*report);
+                        newest = Some(report);
                     }
                 }
                 Ok(Err(why)) => error = why,
-                Ok(Ok(_)) | Err(_) => {}
+                Err(_) => {}
             }
         }
         newest.ok_or(error)
@@ -146,9 +152,28 @@ impl Client {
         end: Option<Slot>,
         offset: u64,
     ) -> Result<(Manifest, Bytes), ClientError> {
-        match self.ask_node(node, Call::SnapshotChunk { end, offset }, self.deadline()).await? {
+        match self.ask_chunk(node, end, offset).await? {
             Response::SnapshotChunk { snapshot, bytes } => Ok((snapshot, bytes)),
             _ => Err(unexpected()),
+        }
+    }
+
+    /// Measures the longest round trip between the first node that answers and this client or a
+    /// peer, up to 2 s. `None` if no node answers.
+    pub async fn measure_round_trip(&self) -> Option<Duration> {
+        let deadline = self.deadline();
+        let mut calls = JoinSet::new();
+        for node in self.inner.nodes.callable() {
+            let client = self.clone();
+            calls.spawn(async move {
+                let wire = client.dial(node, deadline).await?;
+                longest_round_trip_over(&wire, deadline).await
+            });
+        }
+        loop {
+            if let Ok(Ok(round_trip)) = calls.join_next().await? {
+                return Some(round_trip);
+            }
         }
     }
 
@@ -185,6 +210,23 @@ impl Client {
         calls.join_all().await.into_iter().collect()
     }
 
+    /// The membership that a node knows, and its longest round trip.
+    fn members_of(
+        &self,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Boxed<'_, Result<(MembersReport, Duration), ClientError>> {
+        Box::pin(async move {
+            let wire = self.dial(node, deadline).await?;
+            let deadline = self.answer_deadline(&wire, deadline);
+            let (report, round_trip) = tokio::join!(
+                members_over(&wire, deadline),
+                longest_round_trip_over(&wire, deadline)
+            );
+            Ok((report?, round_trip.unwrap_or_default()))
+        })
+    }
+
     fn details_of(
         &self,
         node: NodeId,
@@ -192,17 +234,42 @@ impl Client {
     ) -> Boxed<'_, Result<NodeDetails, ClientError>> {
         Box::pin(async move {
             let wire = self.dial(node, deadline).await?;
-            match ask_extended_over(&wire, ExtendedCall::Details, deadline).await? {
-                ExtendedResponse::Details(details) => Ok(details),
-                _ if wire.welcome().version == FrameworkVersion::V1.protocol() => {
-                    let report = node_report(ask_over(&wire, Call::Status, deadline).await?)?;
-                    Ok(NodeDetails::new(Versions::of_v1(report.service_version)))
-                }
-                ExtendedResponse::Refused(refused) => Err(refused.into()),
-                _ => Err(unexpected()),
-            }
+            details_over(&wire, self.answer_deadline(&wire, deadline)).await
         })
     }
+}
+
+pub(super) async fn details_over(
+    wire: &Wire,
+    deadline: Instant,
+) -> Result<NodeDetails, ClientError> {
+    match ask_extended_over(wire, ExtendedCall::Details, deadline).await? {
+        ExtendedResponse::Details(details) => Ok(details),
+        _ if wire.welcome().version == FrameworkVersion::V1.protocol() => {
+            let report = node_report(ask_over(wire, Call::Status, deadline).await?)?;
+            Ok(NodeDetails::new(Versions::of_v1(report.service_version)))
+        }
+        ExtendedResponse::Refused(refused) => Err(refused.into()),
+        _ => Err(unexpected()),
+    }
+}
+
+pub(super) async fn members_over(
+    wire: &Wire,
+    deadline: Instant,
+) -> Result<MembersReport, ClientError> {
+    match ask_over(wire, Call::Members, deadline).await? {
+        Response::Members(report) => Ok(*report),
+        _ => Err(unexpected()),
+    }
+}
+
+/// The longest round trip between a node and this client or one of its peers.
+async fn longest_round_trip_over(wire: &Wire, deadline: Instant) -> Result<Duration, ClientError> {
+    let began = Instant::now();
+    let report = node_report(ask_over(wire, Call::Status, deadline).await?)?;
+    let peers = report.links.values().filter_map(|link| link.rtt_us).map(Duration::from_micros);
+    Ok(peers.fold(began.elapsed(), Duration::max).min(LinkMeasurement::TIMEOUT_MAX))
 }
 
 fn node_report(response: Response) -> Result<NodeReport, ClientError> {

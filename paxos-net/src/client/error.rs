@@ -21,7 +21,10 @@ pub enum ClientError {
     )]
     Busy,
     /// The command, or the answer to a query, is too long.
-    #[error("{size} bytes exceed the limit of {limit}: split it")]
+    #[error(
+        "{size} bytes exceed the limit of {limit}: split it if it is a command, or ask for less \
+         if it is the answer to a query"
+    )]
     TooLarge {
         /// Its size in bytes.
         size: u64,

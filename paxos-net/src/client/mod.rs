@@ -5,16 +5,21 @@
 mod calls;
 mod cluster;
 mod cluster_status;
+mod delays;
 mod error;
+mod lease;
 mod local;
 mod nodes;
 mod observer;
+mod pool;
 mod read;
 mod renewal;
+mod sessions;
 #[cfg(test)]
 mod tests;
 mod typed;
 mod watcher;
+mod window;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -30,7 +35,7 @@ use paxos_core::{
     ClusterId, IdempotencyKey, NodeId, Operation, Outcome, ReadLevel, Rejection, SessionId, Slot,
 };
 use quinn::TokioRuntime;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
 use crate::pki::credentials::Credentials;
@@ -40,20 +45,29 @@ use crate::transport::tls::{self, TlsError};
 use crate::wire::codec::{Codec, Protocol};
 use crate::wire::protocol::{Call, Refused, Response};
 
-use self::calls::{FailedCall, Session, SessionPool};
+use self::calls::FailedCall;
 use self::nodes::Nodes;
-use self::wire::Dialer;
+use self::sessions::{Session, SessionPool};
+use self::window::Windows;
+use self::wire::{Dialer, Wire};
 
 pub use self::cluster_status::{ClusterStatus, NodeStatus, ObservedChange};
 pub use self::error::ClientError;
+pub use self::lease::LeaseStatus;
 pub use self::local::LocalNode;
 pub use self::observer::{ClusterObserver, Observation};
 pub use self::read::{Read, ReadSource};
 pub use self::watcher::{Watched, Watcher};
 
-/// Time limit for closing sessions in [`Client::close`]. Sessions that are not closed end later,
-/// when their space is needed.
+/// Time limit for closing sessions, or four round trips if that is longer. Sessions that are not
+/// closed end later, when their space is needed.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// From this round trip on, [`Client::close`] does not wait until a few sessions are closed.
+const CLOSE_ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
+/// The number of sessions that count as few. If a packet is lost, they stay open.
+const UNCONFIRMED_SESSIONS_MAX: usize = 2;
+/// Time for the transport to send those requests.
+const SEND_TIME: Duration = Duration::from_millis(2);
 /// Time for the transport to send its last packets.
 const LAST_PACKETS_TIMEOUT: Duration = Duration::from_millis(10);
 
@@ -71,7 +85,7 @@ pub struct ClientConfig {
     pub credentials: Credentials,
     /// Use only the node at this address, which must be one of `nodes`.
     pub via: Option<String>,
-    /// Time limit for one call, including retries.
+    /// Time limit for one call, including retries. See [`Client::with_adaptive_timeout`].
     pub timeout: Duration,
     /// If the node sends no packet for this long, or for three round trips if that is longer, calls
     /// move to another node. A slow answer alone is no reason: the node acknowledges packets
@@ -90,6 +104,12 @@ impl ClientConfig {
     /// The default of [`ClientConfig::patience`].
     pub const PATIENCE: Duration = Duration::from_millis(60);
 
+    /// The default of [`ClientConfig::timeout`].
+    pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// A value for [`Client::with_adaptive_timeout`] that lets a call outlast a change of leader.
+    pub const TIMEOUT_ROUND_TRIPS: u32 = 20;
+
     /// The defaults: 5 s per call, 60 ms of patience, 64 sessions, one connection, binary messages.
     pub fn new(
         cluster: ClusterId,
@@ -102,7 +122,7 @@ impl ClientConfig {
             nodes,
             credentials,
             via: None,
-            timeout: Duration::from_secs(5),
+            timeout: Self::TIMEOUT,
             patience: Self::PATIENCE,
             codec: Codec::default(),
             sessions_max: 64,
@@ -115,17 +135,29 @@ impl ClientConfig {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// See [`Client::with_adaptive_timeout`].
+    timeout_round_trips: u32,
 }
 
 struct Inner {
     service: String,
     nodes: Arc<Nodes>,
     sessions: Arc<SessionPool>,
+    windows: Windows,
+    /// The connection of a snapshot download, between two chunks.
+    download: Mutex<Option<Wire>>,
     timeout: Duration,
     quic: quinn::Endpoint,
     /// Stale reads need a state that has applied every slot below this one.
     newest_read: AtomicU64,
     closed: Arc<AtomicBool>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        // The dials in progress would keep the connections open.
+        self.nodes.close();
+    }
 }
 
 impl Client {
@@ -196,6 +228,8 @@ impl Client {
             network: network.clone(),
             local,
             latest_addresses: Arc::default(),
+            delays: Arc::default(),
+            changed: Arc::default(),
         };
         let nodes = Nodes::new(dialer, config.nodes, via, config.connections);
         let sessions = SessionPool::new(config.sessions_max);
@@ -203,6 +237,8 @@ impl Client {
             service: config.service,
             nodes,
             sessions,
+            windows: Windows::new(config.connections),
+            download: Mutex::default(),
             timeout: config.timeout,
             quic,
             newest_read: AtomicU64::new(0),
@@ -212,7 +248,7 @@ impl Client {
         if credentials.are_stored() {
             tokio::spawn(renewal::watch(Arc::downgrade(&inner), credentials));
         }
-        Ok(Client { inner })
+        Ok(Client { inner, timeout_round_trips: 0 })
     }
 
     /// A client that shares the configuration of this one, with another identity at the node in
@@ -223,12 +259,34 @@ impl Client {
             service: service.clone(),
             nodes: nodes.as_local(local),
             sessions: SessionPool::new(sessions_max),
+            windows: Windows::new(1),
+            download: Mutex::default(),
             timeout: *timeout,
             quic: quic.clone(),
             newest_read: AtomicU64::new(0),
             closed: closed.clone(),
         };
-        Client { inner: Arc::new(inner) }
+        Client { inner: Arc::new(inner), timeout_round_trips: self.timeout_round_trips }
+    }
+
+    /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of
+    /// [round trips](Client::round_trip). The time for which a call of 4 KiB or more waits behind
+    /// others does not count while they get answers. With 0, the timeout is exact, as by default.
+    #[must_use]
+    pub fn with_adaptive_timeout(self, round_trips: u32) -> Self {
+        Client { timeout_round_trips: round_trips, ..self }
+    }
+
+    /// The slowest round trip that this client has measured, to a node or from the leader to a
+    /// quorum, with a margin for its variation. It is zero before the first connection, and at
+    /// most 2 s. Use it for time limits, never for safety.
+    pub fn round_trip(&self) -> Duration {
+        self.inner.nodes.round_trip()
+    }
+
+    /// The present time limit for one call.
+    pub fn timeout(&self) -> Duration {
+        self.inner.timeout.max(self.round_trip() * self.timeout_round_trips)
     }
 
     /// Uses another certificate for all new connections. Open connections continue.
@@ -249,7 +307,7 @@ impl Client {
     /// See [`ClientError`], and [`ClientError::certainly_not_applied`].
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
         let deadline = self.deadline();
-        let Some(permit) = self.inner.sessions.reserve(deadline).await else {
+        let Some(permit) = self.inner.sessions.reserve(self.extended(deadline)).await else {
             return Err(ClientError::Busy);
         };
         loop {
@@ -380,26 +438,51 @@ impl Client {
         }
     }
 
-    /// Closes idle sessions, for at most 500 ms, and then the connections.
+    /// Closes idle sessions and then the connections. A distant client with one or two sessions
+    /// does not wait for the answers.
     pub async fn close(&self) {
-        self.close_sessions().await;
+        let sessions = self.take_idle_sessions();
+        let is_few = sessions.len() <= UNCONFIRMED_SESSIONS_MAX;
+        let is_distant = self.round_trip() >= CLOSE_ROUND_TRIP_MAX;
+        let wait = if is_few && is_distant { SEND_TIME } else { self.close_timeout() };
+        self.close_each(sessions, wait).await;
         self.inner.closed.store(true, Ordering::Relaxed);
-        timeout(CLOSE_TIMEOUT, self.inner.nodes.close()).await.ok();
+        self.inner.nodes.close();
         self.inner.quic.close(0u32.into(), b"done");
         // Lets the transport send its last packets, without waiting for an acknowledgement.
         timeout(LAST_PACKETS_TIMEOUT, self.inner.quic.wait_idle()).await.ok();
     }
 
-    /// Closes idle sessions, for at most 500 ms. The client remains usable.
+    /// Closes idle sessions, for at most 500 ms or four round trips. The client remains usable.
     pub async fn close_sessions(&self) {
-        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        self.close_each(self.take_idle_sessions(), self.close_timeout()).await;
+    }
+
+    fn take_idle_sessions(&self) -> Vec<SessionId> {
+        let idle = self.inner.sessions.drain().into_iter().map(|session| session.id);
+        idle.chain(self.inner.nodes.take_unused_sessions()).collect()
+    }
+
+    async fn close_each(&self, sessions: Vec<SessionId>, wait: Duration) {
+        let deadline = Instant::now() + self.close_timeout();
         let mut closing = JoinSet::new();
-        for session in self.inner.sessions.drain() {
+        for session in sessions {
             let client = self.clone();
-            let call = Call::Operate(Operation::Close { session: session.id });
+            let call = Call::Operate(Operation::Close { session });
             closing.spawn(async move { client.ask(&call, deadline).await.is_ok() });
         }
-        closing.join_all().await;
+        // On a busy machine, a short wait could otherwise end before the requests are sent.
+        yield_now().await;
+        timeout(wait, closing.join_all()).await.ok();
+    }
+
+    fn close_timeout(&self) -> Duration {
+        CLOSE_TIMEOUT.max(4 * self.round_trip())
+    }
+
+    /// A deadline with the time that an adaptive timeout adds now.
+    fn extended(&self, deadline: Instant) -> Instant {
+        deadline + (self.timeout() - self.inner.timeout)
     }
 
     fn deadline(&self) -> Instant {

@@ -1,34 +1,23 @@
-//! Chooses the node to connect to: the leader if it is known, otherwise any node that answers.
+//! The addresses of the nodes, and the dials that fill the pool of connections.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{NodeId, Slot};
-use tokio::sync::{Mutex as AsyncMutex, watch};
-use tokio::task::JoinSet;
+use paxos_core::{NodeId, SessionId, Slot};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::error::ClientError;
 use crate::client::local::LocalNode;
+use crate::client::pool::{Choice, Demand, Pool};
 use crate::client::wire::{Dialer, Wire};
 use crate::transport::dial::DialError;
 
-/// After this time without an answer, the next node is dialed in parallel.
-const DIAL_STAGGER: Duration = Duration::from_millis(100);
-/// Time limit for dialing one node.
+/// Time limit for the handshake with one node, or six round trips if that is longer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Delay after the first round of dialing all nodes. It doubles with each further round, and half
-/// of it is random, so that many clients do not dial an overloaded node at the same moment.
-const ROUND_DELAY: Duration = Duration::from_millis(100);
-/// Maximum delay between two rounds.
-const ROUND_DELAY_MAX: Duration = Duration::from_secs(1);
-/// Time limit for switching to the leader. The old connection still works, so it is short.
-const SWITCH_TIMEOUT: Duration = Duration::from_millis(500);
-/// A node that could not serve a call is avoided for this time if there are others.
-const AVOID_TIME: Duration = Duration::from_secs(1);
 
 /// Minimum interval at which a client makes sure that it has a standby connection. The maximum is
 /// twice as long, so that many clients do not connect at the same moment.
@@ -37,28 +26,15 @@ const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 /// The known nodes, and the connections to some of them.
 pub(crate) struct Nodes {
     dialer: Dialer,
-    known: Mutex<Known>,
+    /// The address of each node in the configuration of the client, or from a node.
+    known: Mutex<BTreeMap<NodeId, String>>,
     /// The newest addresses that a node has sent, and the first slot of their membership. They
     /// differ from the known ones if a node has moved.
     received: watch::Sender<(Slot, BTreeMap<NodeId, String>)>,
-    connections: Vec<AsyncMutex<Option<Arc<Wire>>>>,
-    next_connection: AtomicUsize,
-    /// A connection to another node, which is used while the first one sends no packets.
-    standby: AsyncMutex<Option<Arc<Wire>>>,
+    pool: Mutex<Pool>,
+    /// Distributes clients over the nodes. Without it, all would begin with the first node.
+    rotation: usize,
     via: Option<NodeId>,
-}
-
-struct Known {
-    /// The address of each node in the configuration of the client, or from a node.
-    addresses: BTreeMap<NodeId, String>,
-    leader: Option<NodeId>,
-    avoided: BTreeMap<NodeId, Instant>,
-}
-
-impl Known {
-    fn avoids(&self, node: NodeId) -> bool {
-        self.avoided.get(&node).is_some_and(|since| since.elapsed() < AVOID_TIME)
-    }
 }
 
 impl Nodes {
@@ -69,12 +45,11 @@ impl Nodes {
         connections: usize,
     ) -> Arc<Self> {
         let nodes = Arc::new(Nodes {
+            rotation: dialer.random() as usize,
             dialer,
-            known: Mutex::new(Known { addresses, leader: None, avoided: BTreeMap::new() }),
+            known: Mutex::new(addresses),
             received: watch::Sender::default(),
-            connections: (0..connections.max(1)).map(|_| AsyncMutex::default()).collect(),
-            next_connection: AtomicUsize::new(0),
-            standby: AsyncMutex::default(),
+            pool: Mutex::new(Pool::new(connections)),
             via,
         });
         if via.is_none() {
@@ -101,7 +76,7 @@ impl Nodes {
             *self.dialer.latest_addresses.lock() = (from, Some(addresses));
             self.apply_addresses();
         }
-        self.known.lock().addresses.clone()
+        self.known.lock().clone()
     }
 
     /// The nodes that the client may call: all nodes, or the one that it is pinned to.
@@ -109,7 +84,7 @@ impl Nodes {
         self.apply_addresses();
         match self.via {
             Some(via) => vec![via],
-            None => self.known.lock().addresses.keys().copied().collect(),
+            None => self.known.lock().keys().copied().collect(),
         }
     }
 
@@ -120,88 +95,54 @@ impl Nodes {
 
     /// Whether calls can move to another node.
     pub(crate) fn has_others(&self) -> bool {
-        !self.is_pinned() && self.known.lock().addresses.len() > 1
+        !self.is_pinned() && self.known.lock().len() > 1
     }
 
-    /// A connection for a call. Calls use the open connections in turn.
-    pub(crate) async fn wire(
-        self: &Arc<Self>,
-        deadline: Instant,
-    ) -> Result<Arc<Wire>, ClientError> {
-        // Futures that dial are large and rarely needed. Boxing them saves memory in every call.
+    /// The slowest round trip that a call may need.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.dialer.delays.round_trip()
+    }
+
+    /// The connection for a call, unless [`Self::find_wire`] must look for a better one.
+    pub(crate) fn current_wire(&self) -> Option<Arc<Wire>> {
         self.apply_addresses();
-        let next = self.next_connection.fetch_add(1, Ordering::Relaxed) % self.connections.len();
-        let Ok(mut connection) = timeout_at(deadline, self.connections[next].lock()).await else {
-            return Err(self.unreachable(BTreeMap::new()));
-        };
-        if let Some(wire) = connection.as_ref().filter(|wire| wire.is_open()) {
-            if wire.is_silent() {
-                let silent = wire.clone();
-                drop(connection);
-                return Ok(Box::pin(self.standby_for(silent, deadline)).await);
-            }
-            match self.preferred_to(wire.welcome().node) {
-                None => return Ok(wire.clone()),
-                Some(leader) => {
-                    let soon = deadline.min(Instant::now() + SWITCH_TIMEOUT);
-                    match Box::pin(self.dial(leader, soon)).await {
-                        Ok(new) => return Ok(connection.insert(Arc::new(new)).clone()),
-                        Err(_) => {
-                            self.avoid(leader);
-                            return Ok(wire.clone());
-                        }
-                    }
-                }
-            }
+        self.pool.lock().current_wire(self.is_pinned())
+    }
+
+    /// Waits for the best connection. The `deadline` can move when a handshake shows the round
+    /// trip. The dials of a new client carry `early_open`, see [`Dialer::dial`].
+    pub(crate) async fn find_wire(
+        self: &Arc<Self>,
+        deadline: impl Fn() -> Instant,
+        early_open: Option<Duration>,
+    ) -> Result<Arc<Wire>, ClientError> {
+        let since = Instant::now();
+        let urgent_at = since + deadline().saturating_duration_since(since) / 2;
+        while Instant::now() < deadline() {
+            let changed = self.dialer.changed.notified();
+            let demand = Demand { since, urgent_at, round_trip: self.round_trip() };
+            let until = match self.choose(&demand, early_open) {
+                Choice::Use(wire) => return Ok(wire),
+                Choice::Wait(until) => until.map_or(deadline(), |until| until.min(deadline())),
+                Choice::GiveUp => break,
+            };
+            timeout_at(until, changed).await.ok();
         }
-        let standby = connection.take().and_then(|lost| {
-            self.avoid(lost.welcome().node);
-            // If it is locked, it is being opened.
-            self.standby.try_lock().ok()?.take().filter(|wire| wire.is_open())
-        });
-        let wire = match standby {
-            Some(standby) => standby,
-            None => Arc::new(Box::pin(self.dial_any(deadline)).await?),
-        };
-        Ok(connection.insert(wire).clone())
+        Err(self.unreachable())
     }
 
-    /// The standby connection for a silent node; its own connection if there is no other, or if
-    /// the node answers again.
-    async fn standby_for(self: &Arc<Self>, silent: Arc<Wire>, deadline: Instant) -> Arc<Wire> {
-        let standby = async {
-            tokio::select! {
-                biased;
-                Some(standby) = self.standby(silent.welcome().node) => Some(standby),
-                () = silent.end_of_silence() => None,
-            }
-        };
-        timeout_at(deadline, standby).await.ok().flatten().unwrap_or(silent)
-    }
-
-    /// The standby connection. It is opened if there is none to a node other than `node`. `None` if
-    /// that fails, or if another call is opening it.
-    async fn standby(self: &Arc<Self>, node: NodeId) -> Option<Arc<Wire>> {
-        let mut standby = self.standby.try_lock().ok()?;
-        let suits =
-            |wire: &&Arc<Wire>| wire.is_open() && !wire.is_silent() && wire.welcome().node != node;
-        if let Some(wire) = standby.as_ref().filter(suits) {
-            return Some(wire.clone());
-        }
-        *standby = None;
-        let mut others = self.order();
-        others.retain(|other| *other != node);
-        let deadline = Instant::now() + SWITCH_TIMEOUT;
-        let wire = self.dial_round(others, deadline, &Mutex::default()).await?;
-        Some(standby.insert(Arc::new(wire)).clone())
-    }
-
-    /// A connection to one node, for one call.
-    pub(crate) async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Wire, DialError> {
-        let Some(address) = self.known.lock().addresses.get(&node).cloned() else {
+    /// A connection to one node, outside the pool. See [`Dialer::dial`].
+    pub(crate) async fn dial(
+        &self,
+        node: NodeId,
+        deadline: Option<Instant>,
+        early_open: Option<Duration>,
+    ) -> Result<Wire, DialError> {
+        let Some(address) = self.known.lock().get(&node).cloned() else {
             return Err(DialError::Unknown(node.0));
         };
-        let deadline = deadline.min(Instant::now() + DIAL_TIMEOUT);
+        let latest = Instant::now() + DIAL_TIMEOUT.max(6 * self.round_trip());
+        let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
         let mut received = self.received.subscribe();
         let mut addresses = vec![address];
         loop {
@@ -213,7 +154,7 @@ impl Nodes {
             // If the node has moved, another one may send its new address meanwhile.
             tokio::select! {
                 biased;
-                dialed = self.dialer.dial(node, &addresses, deadline) => {
+                dialed = self.dialer.dial(node, &addresses, deadline, early_open) => {
                     let wire = dialed?;
                     self.add_addresses(wire.welcome().from, &wire.welcome().addresses);
                     return Ok(wire);
@@ -238,7 +179,7 @@ impl Nodes {
     fn add_addresses(&self, from: Slot, received: &BTreeMap<NodeId, String>) {
         let mut known = self.known.lock();
         for (node, address) in received {
-            known.addresses.entry(*node).or_insert_with(|| address.clone());
+            known.entry(*node).or_insert_with(|| address.clone());
         }
         self.received.send_if_modified(|(last_from, last)| {
             let is_new = from >= *last_from && last != received;
@@ -251,15 +192,14 @@ impl Nodes {
 
     /// Stores the current leader.
     pub(crate) fn set_leader(&self, leader: Option<NodeId>) {
-        let mut known = self.known.lock();
-        if leader.is_some() && known.leader != leader {
-            known.leader = leader;
+        if let Some(leader) = leader {
+            self.pool.lock().set_leader(leader);
         }
     }
 
     /// The leader that a node reported last.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.known.lock().leader
+        self.pool.lock().leader()
     }
 
     /// Applies the latest addresses that a node has sent. Nodes that are not in the list were
@@ -270,137 +210,62 @@ impl Nodes {
             let Some(addresses) = latest.1.take() else { return };
             (latest.0, addresses)
         };
-        self.known.lock().addresses.retain(|node, _| addresses.contains_key(node));
+        self.known.lock().retain(|node, _| addresses.contains_key(node));
+        self.dialer.delays.retain(|node| addresses.contains_key(node));
         self.add_addresses(from, &addresses);
     }
 
     /// Avoids a node that could not serve a call.
     pub(crate) fn avoid(&self, node: NodeId) {
-        let mut known = self.known.lock();
-        if known.leader == Some(node) {
-            known.leader = None;
-        }
-        known.avoided.insert(node, Instant::now());
+        self.pool.lock().avoid(node, self.round_trip());
     }
 
-    /// Stops using the connections to a node for new calls.
-    pub(crate) fn leave(&self, node: NodeId) {
-        for connection in &self.connections {
-            // If it is locked, another call is replacing it.
-            if let Ok(mut connection) = connection.try_lock() {
-                connection.take_if(|wire| wire.welcome().node == node);
-            }
-        }
+    /// Takes the sessions that were opened with a hello, and that no call has claimed.
+    pub(crate) fn take_unused_sessions(&self) -> Vec<SessionId> {
+        self.pool.lock().wires().filter_map(|wire| wire.take_unused_session()).collect()
     }
 
     /// Drops the connections. Each closes when its last call has ended.
-    pub(crate) async fn close(&self) {
-        for connection in &self.connections {
-            *connection.lock().await = None;
-        }
-        *self.standby.lock().await = None;
+    pub(crate) fn close(&self) {
+        self.pool.lock().clear();
     }
 
-    /// The node of an open connection.
-    fn connected(&self) -> Option<NodeId> {
-        self.connections.iter().find_map(|connection| {
-            let connection = connection.try_lock().ok()?;
-            connection.as_ref().filter(|wire| wire.is_open()).map(|wire| wire.welcome().node)
-        })
+    fn choose(self: &Arc<Self>, demand: &Demand, early_open: Option<Duration>) -> Choice {
+        let nodes = self.rotated();
+        let mut pool = self.pool.lock();
+        let early_open = early_open.filter(|_| pool.is_new());
+        pool.choose(nodes, demand, |node| self.start_dial(node, early_open))
     }
 
-    /// The node to switch to from this one, if another one is preferable.
-    fn preferred_to(&self, node: NodeId) -> Option<NodeId> {
-        if self.via.is_some() {
-            return None;
-        }
-        let known = self.known.lock();
-        let usable = |other: &NodeId| *other != node && !known.avoids(*other);
-        let leader = known.leader.filter(|leader| known.addresses.contains_key(leader));
-        match leader.filter(usable) {
-            None if known.avoids(node) => {
-                let others: Vec<_> = known.addresses.keys().copied().filter(usable).collect();
-                others.get(self.random() % others.len().max(1)).copied()
-            }
-            leader => leader,
-        }
+    fn start_dial(self: &Arc<Self>, node: NodeId, early_open: Option<Duration>) -> AbortHandle {
+        let nodes = self.clone();
+        let task = tokio::spawn(async move {
+            let result = nodes.dial(node, None, early_open).await;
+            nodes.pool.lock().dialed(node, result, nodes.dialer.random());
+            nodes.dialer.changed.notify_waiters();
+        });
+        task.abort_handle()
     }
 
-    /// Dials all nodes, starting one after the other, until one answers.
-    async fn dial_any(self: &Arc<Self>, deadline: Instant) -> Result<Wire, ClientError> {
-        let reasons = Mutex::new(BTreeMap::new());
-        let rounds = async {
-            let mut delay = ROUND_DELAY;
-            loop {
-                match self.dial_round(self.order(), deadline, &reasons).await {
-                    Some(wire) => return Ok(wire),
-                    None if is_permanent(&reasons) => return Err(()),
-                    None => {
-                        let random = self.random() as u32 % 1000;
-                        sleep(delay / 2 + delay / 2000 * random).await;
-                        delay = (delay * 2).min(ROUND_DELAY_MAX);
-                    }
-                }
-            }
+    fn rotated(&self) -> Vec<NodeId> {
+        let mut nodes = self.callable();
+        let first = self.rotation % nodes.len().max(1);
+        nodes.rotate_left(first);
+        nodes
+    }
+
+    /// The error for a node that has not answered a dial.
+    pub(crate) fn silence_of(&self, node: NodeId) -> DialError {
+        let address = self.known.lock().get(&node).cloned();
+        address.map_or(DialError::Unknown(node.0), |address| DialError::Silent { address })
+    }
+
+    fn unreachable(&self) -> ClientError {
+        let reason = |node| {
+            let failure = self.pool.lock().failure(node);
+            (node, failure.unwrap_or_else(|| self.silence_of(node)))
         };
-        if let Ok(Ok(wire)) = timeout_at(deadline, rounds).await {
-            self.set_leader(wire.welcome().leader);
-            return Ok(wire);
-        }
-        let reasons = reasons.into_inner();
-        Err(self.unreachable(reasons))
-    }
-
-    /// Dials these nodes once, in their order.
-    async fn dial_round(
-        self: &Arc<Self>,
-        order: Vec<NodeId>,
-        deadline: Instant,
-        reasons: &Mutex<BTreeMap<NodeId, DialError>>,
-    ) -> Option<Wire> {
-        let mut order = order.into_iter();
-        let mut dials = JoinSet::new();
-        loop {
-            if let Some(node) = order.next() {
-                let nodes = self.clone();
-                dials.spawn(async move { (node, nodes.dial(node, deadline).await) });
-            }
-            tokio::select! {
-                biased;
-                joined = dials.join_next() => match joined {
-                    None => return None,
-                    Some(Ok((_, Ok(wire)))) => return Some(wire),
-                    Some(Ok((node, Err(error)))) => {
-                        reasons.lock().insert(node, error);
-                    }
-                    Some(Err(_)) => {}
-                },
-                () = sleep(DIAL_STAGGER), if order.len() > 0 => {}
-            }
-        }
-    }
-
-    /// The order of dialing: the leader first, then the others from a random one on, and avoided
-    /// nodes last.
-    fn order(&self) -> Vec<NodeId> {
-        if let Some(via) = self.via {
-            return vec![via];
-        }
-        let known = self.known.lock();
-        let mut order: Vec<_> = known.addresses.keys().copied().collect();
-        let count = order.len().max(1);
-        order.rotate_left(self.random() % count);
-        order.sort_by_key(|node| (known.avoids(*node), known.leader != Some(*node)));
-        order
-    }
-
-    /// Distributes clients over the nodes. Without randomness, all clients begin with the first
-    /// node.
-    fn random(&self) -> usize {
-        self.dialer.network.entropy.draw().map_or(0, |random| random as usize)
-    }
-
-    fn unreachable(&self, reasons: BTreeMap<NodeId, DialError>) -> ClientError {
+        let reasons: Vec<_> = self.callable().into_iter().map(reason).collect();
         let refused = reasons.iter().find_map(|(node, error)| match error {
             DialError::Certificate(reason) => {
                 Some(ClientError::Certificate(format!("node {}: {reason}", node.0)))
@@ -413,7 +278,7 @@ impl Nodes {
         match refused {
             Some(error) => error,
             None => ClientError::Unreachable {
-                total: if self.via.is_some() { 1 } else { self.known.lock().addresses.len() },
+                total: reasons.len(),
                 reasons: reasons
                     .into_iter()
                     .map(|(node, error)| (node, error.to_string()))
@@ -423,24 +288,14 @@ impl Nodes {
     }
 }
 
-/// Whether every node refused a certificate or runs another service, so that a retry cannot
-/// succeed.
-fn is_permanent(reasons: &Mutex<BTreeMap<NodeId, DialError>>) -> bool {
-    let reasons = reasons.lock();
-    let is_permanent =
-        |error| matches!(error, &DialError::Certificate(_) | &DialError::OtherService { .. });
-    !reasons.is_empty() && reasons.values().all(is_permanent)
-}
-
 /// Keeps a standby connection open while the client is connected. Programs that end within a second
 /// need none.
 async fn keep_standby(nodes: Weak<Nodes>) {
     loop {
-        let random = nodes.upgrade().map_or(0, |nodes| nodes.random() as u32 % 1000);
+        let random = nodes.upgrade().map_or(0, |nodes| nodes.dialer.random() % 1000);
         sleep(STANDBY_INTERVAL + STANDBY_INTERVAL / 1000 * random).await;
         let Some(nodes) = nodes.upgrade() else { return };
-        if let Some(node) = nodes.connected() {
-            nodes.standby(node).await;
-        }
+        let (all, round_trip) = (nodes.rotated(), nodes.round_trip());
+        nodes.pool.lock().keep_standby(all, round_trip, |node| nodes.start_dial(node, None));
     }
 }

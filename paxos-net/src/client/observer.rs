@@ -6,16 +6,17 @@ use std::time::Duration;
 use paxos_core::{Ballot, NodeId};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::calls::ask_over;
+use super::calls::{ALL_NODES_TIMEOUT, ask_over, unreachable};
 use super::cluster_status::{ClusterStatus, ObservedChange};
 use super::error::ClientError;
 use super::wire::Wire;
 use super::{Client, unexpected};
 use crate::wire::protocol::{Call, ChangeRecord, NodeReport, Response};
 
-/// Time limit for the answer of a node.
+/// Time limit for the answer of a node, or four round trips if that is longer. An observation also
+/// waits this long for a node that was down.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The number of leader changes in an [`Observation`].
@@ -25,6 +26,8 @@ const CHANGES_SHOWN: usize = 40;
 pub struct ClusterObserver {
     client: Client,
     nodes: BTreeMap<NodeId, ObservedNode>,
+    /// How long the first observation of a node waits for its connection.
+    first_wait: Duration,
 }
 
 /// The state of a cluster at one moment.
@@ -42,6 +45,8 @@ pub struct Observation {
 #[derive(Default)]
 struct ObservedNode {
     wire: Option<Wire>,
+    /// The dial in progress. It continues between observations, since the node may be distant.
+    dial: JoinSet<Result<Wire, ClientError>>,
     /// The leader that the node reported when it was asked for its leader changes.
     leader: Option<Ballot>,
     changes: Vec<ChangeRecord>,
@@ -50,19 +55,28 @@ struct ObservedNode {
 impl ClusterObserver {
     /// An observer that uses this client.
     pub fn new(client: Client) -> Self {
-        ClusterObserver { client, nodes: BTreeMap::new() }
+        ClusterObserver { client, nodes: BTreeMap::new(), first_wait: ALL_NODES_TIMEOUT }
     }
 
-    /// Asks every node for its status. A node that does not answer within 500 ms is shown as down.
+    /// Sets the slowest round trip to a node, if it is known. The first observation then waits for
+    /// connections for 500 ms or four round trips, instead of 2 s.
+    #[must_use]
+    pub fn with_round_trip(self, round_trip: Duration) -> Self {
+        ClusterObserver { first_wait: NODE_TIMEOUT.max(round_trip.saturating_mul(4)), ..self }
+    }
+
+    /// Asks every node for its status. A node is shown as down if it has no connection, or if it
+    /// does not answer within 500 ms or four round trips.
     pub async fn observe(&mut self) -> Observation {
         let addresses = self.client.inner.nodes.addresses();
         let mut asked = JoinSet::new();
         for number in addresses.keys().copied() {
             let client = self.client.clone();
             let node = self.nodes.remove(&number);
+            let wait = if node.is_none() { self.first_wait } else { NODE_TIMEOUT };
             asked.spawn(async move {
                 let mut node = node.unwrap_or_default();
-                let report = node.ask(&client, number).await;
+                let report = node.ask(&client, number, wait).await;
                 (number, node, report)
             });
         }
@@ -91,24 +105,49 @@ impl ClusterObserver {
 }
 
 impl ObservedNode {
-    async fn ask(&mut self, client: &Client, number: NodeId) -> Result<NodeReport, ClientError> {
-        let deadline = Instant::now() + NODE_TIMEOUT;
+    async fn ask(
+        &mut self,
+        client: &Client,
+        number: NodeId,
+        wait: Duration,
+    ) -> Result<NodeReport, ClientError> {
         let wire = match self.wire.take().filter(Wire::is_open) {
             Some(wire) => wire,
-            None => client.dial(number, deadline).await?,
+            None => self.connect(client, number, wait).await?,
         };
-        let Response::Status(report) = ask_over(&wire, Call::Status, deadline).await? else {
+        let deadline = || Instant::now() + NODE_TIMEOUT.max(4 * wire.round_trip());
+        let Response::Status(report) = ask_over(&wire, Call::Status, deadline()).await? else {
             return Err(unexpected());
         };
         if report.status.leader != self.leader || self.changes.is_empty() {
-            let Response::Changes(changes) = ask_over(&wire, Call::Changes, deadline).await? else {
-                return Err(unexpected());
-            };
+            let response = ask_over(&wire, Call::Changes, deadline()).await?;
+            let Response::Changes(changes) = response else { return Err(unexpected()) };
             self.leader = report.status.leader;
             self.add(changes);
         }
         self.wire = Some(wire);
         Ok(*report)
+    }
+
+    async fn connect(
+        &mut self,
+        client: &Client,
+        number: NodeId,
+        wait: Duration,
+    ) -> Result<Wire, ClientError> {
+        // A failure since the last observation may be out of date.
+        if let Some(Ok(Ok(wire))) = self.dial.try_join_next() {
+            return Ok(wire);
+        }
+        if self.dial.is_empty() {
+            let client = client.clone();
+            let deadline = Instant::now() + wait.max(ALL_NODES_TIMEOUT);
+            self.dial.spawn(async move { client.dial(number, deadline).await });
+        }
+        match timeout(wait, self.dial.join_next()).await {
+            Ok(Some(Ok(dialed))) => dialed,
+            _ => Err(unreachable(number, client.inner.nodes.silence_of(number).to_string())),
+        }
     }
 
     /// Adds new records. The records from before a restart of the node stay.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, Message, NodeId, ReadLevel, Slot, Synced};
+use paxos_core::{ClusterId, Message, NodeId, Synced};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::call_deadlines;
+use super::calls::attempt_deadline;
 use super::wire::Dialer;
 use crate::endpoint::state::service::{Caller, Service};
 use crate::endpoint::{Endpoint, EndpointConfig};
@@ -96,16 +96,19 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
         patience: super::ClientConfig::PATIENCE,
         network,
         latest_addresses,
+        delays: Arc::default(),
+        changed: Arc::default(),
     };
     let address = endpoint.local_addr().unwrap().to_string();
     let deadline = Instant::now() + Duration::from_secs(30);
-    let wire = Arc::new(dialer.dial(NodeId(1), &[address], deadline).await.unwrap());
+    let wire = Arc::new(dialer.dial(NodeId(1), &[address], deadline, None).await.unwrap());
     assert_eq!(wire.welcome().requests, 256);
 
     let mut calls = JoinSet::new();
     for _ in 0..1000 {
         let wire = wire.clone();
-        calls.spawn(async move { wire.call(Call::Status, 30_000, false).await.unwrap().response });
+        let timeout = Duration::from_secs(30);
+        calls.spawn(async move { wire.call(Call::Status, timeout).await.unwrap().response });
     }
     for _ in 0..1000 - 256 {
         let response = calls.join_next().await.unwrap().unwrap();
@@ -127,12 +130,9 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
 }
 
 #[test]
-fn a_query_stays_with_its_node_until_the_deadline() {
-    let now = Instant::now();
-    let deadline = now + Duration::from_secs(10);
-    let query =
-        Call::Query { query: Default::default(), level: ReadLevel::Linearizable, next: Slot(0) };
-    assert_eq!(call_deadlines(&query, now, deadline).1, deadline);
+fn a_node_leaves_time_for_another_one_unless_the_round_trips_need_it() {
+    let deadline = Instant::now() + Duration::from_secs(10);
     let command = Call::Operate(paxos_core::Operation::Open);
-    assert!(call_deadlines(&command, now, deadline).1 < deadline, "another node may answer sooner");
+    assert!(attempt_deadline(&command, deadline, Duration::ZERO) < deadline);
+    assert_eq!(attempt_deadline(&command, deadline, Duration::from_secs(2)), deadline);
 }

@@ -6,20 +6,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{ClusterId, FrameworkVersion, NodeId, Slot, VersionEnvelope};
+use paxos_core::{
+    ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId, Slot, VersionEnvelope,
+};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
+use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
-use crate::wire::extension::{ExtendedCall, ExtendedFrame, ExtendedResponse};
+use crate::wire::extension::{EARLY_OPEN_ID, ExtendedCall, ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{
     self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox,
 };
@@ -31,12 +35,13 @@ use crate::wire::protocol::{
 /// Maximum number of bytes of requests that wait to be sent.
 const QUEUE_BYTES: usize = 16 << 20;
 
-/// How many times per [`Dialer::patience`] a connection with pending calls checks that packets
-/// arrive. If there were none, it sends a ping. Connections on which only watches are pending check
-/// less often, by the same factor.
+/// How many times per [`Dialer::patience`] or round trip a connection with pending calls checks
+/// that packets arrive. If there were none, it sends a ping. Connections on which only watches are
+/// pending check less often, by the same factor.
 const CHECKS: u32 = 3;
 
-/// If no packet arrives for this many times [`Dialer::patience`], the connection is closed.
+/// If no packet arrives for this many times [`Dialer::patience`] or round trips, the connection is
+/// closed.
 const LOST_AFTER: u32 = 5;
 
 /// Time to handle packets that arrived while this program did not run.
@@ -52,9 +57,10 @@ pub(crate) struct Wire {
     welcome: ClientWelcome,
     /// One permit for each request that the node accepts at the same time.
     requests: Semaphore,
-    /// One permit for each 64 KiB of large requests. Smaller ones need none, so that they do not
-    /// wait for the large ones.
-    large: Semaphore,
+    dialed: Instant,
+    opened: Instant,
+    /// The request for a session that was sent with the hello, until a call claims it.
+    early_open: Mutex<Option<SentCall>>,
 }
 
 /// How the node is reached.
@@ -70,6 +76,11 @@ struct QuicConnection {
     codec: Codec,
     patience: Duration,
     outbox: Outbox,
+    node: NodeId,
+    /// The last [`LinkMeasurement::timeout`].
+    round_trip: SharedDuration,
+    delays: Arc<Delays>,
+    changed: Arc<Notify>,
 }
 
 /// The calls of a connection.
@@ -79,11 +90,17 @@ struct Calls {
     latest_addresses: LatestAddresses,
 }
 
-/// The unit in which large requests are counted, in bytes.
-const LARGE_UNIT: usize = 64 << 10;
-/// Maximum size of all large requests in flight on a connection: 2 MiB. More would not increase the
-/// throughput, and the node would refuse them as busy after they were sent.
-const LARGE_MAX: usize = (2 << 20) / LARGE_UNIT;
+/// A call that waits for its response. It is given up when it is dropped.
+pub(crate) struct SentCall {
+    pending: PendingCall,
+    receiver: oneshot::Receiver<Delivery>,
+}
+
+enum Delivery {
+    Response(ClientResponse),
+    /// The node has fallen silent. If it recovers, the response arrives at this receiver.
+    Silence(oneshot::Receiver<Delivery>),
+}
 
 #[derive(Default)]
 struct Waiting {
@@ -95,7 +112,7 @@ struct Waiting {
 }
 
 struct WaitingCall {
-    response: oneshot::Sender<ClientResponse>,
+    response: oneshot::Sender<Delivery>,
     /// Whether the call moves to another node if this one falls silent.
     can_move: bool,
     /// Whether the call waits for events, so that no answer is expected soon.
@@ -118,6 +135,9 @@ pub(crate) struct Dialer {
     pub(crate) local: Option<LocalNode>,
     /// The latest addresses that a node has sent without a request.
     pub(crate) latest_addresses: LatestAddresses,
+    pub(crate) delays: Arc<Delays>,
+    /// Notified when a dial, a silence or a connection ends.
+    pub(crate) changed: Arc<Notify>,
 }
 
 /// The latest addresses of the nodes, and the slot from which their membership governs; `None` once
@@ -125,13 +145,18 @@ pub(crate) struct Dialer {
 pub(crate) type LatestAddresses = Arc<Mutex<(Slot, Option<BTreeMap<NodeId, String>>)>>;
 
 impl Dialer {
-    /// Connects to a node and waits until it has accepted the client.
+    /// Connects to a node and waits until it has accepted the client. A distant node that
+    /// completes the handshake by the deadline gets more time for the hello.
+    ///
+    /// With `early_open`, the node also opens a session within that time if it leads.
     pub(crate) async fn dial(
         &self,
         node: NodeId,
         addresses: &[String],
         deadline: Instant,
+        early_open: Option<Duration>,
     ) -> Result<Wire, DialError> {
+        let dialed = Instant::now();
         let calls = Arc::new(Calls {
             next_id: AtomicU64::new(1),
             waiting: Mutex::default(),
@@ -145,7 +170,7 @@ impl Dialer {
                     responses.into_iter().for_each(|response| calls.complete(response));
                 }
             });
-            return Ok(Wire::new(calls, Transport::Local(connection), welcome));
+            return Ok(Wire::new(calls, Transport::Local(connection), welcome, dialed, None));
         }
         let config = self.config.lock().clone();
         let sockets = &self.network.sockets;
@@ -154,7 +179,9 @@ impl Dialer {
                 .await?;
         let address = connection.remote_address().to_string();
         let silent = || DialError::Silent { address: address.clone() };
-        let handshake = handshake(&connection, self.codec, &address);
+        self.delays.record_link(node, congestion::measure(&connection).timeout());
+        let deadline = dial::hello_deadline(&connection, deadline);
+        let handshake = handshake(&connection, self.codec, &address, early_open);
         let (send, reader, welcome) =
             timeout_at(deadline, handshake).await.map_err(|_| silent())??;
         if !self.service.is_empty() && welcome.service != self.service {
@@ -167,9 +194,20 @@ impl Dialer {
             codec: self.codec,
             patience: self.patience,
             outbox: Outbox::new(QUEUE_BYTES),
+            node,
+            round_trip: SharedDuration::default(),
+            delays: self.delays.clone(),
+            changed: self.changed.clone(),
         });
+        quic.measure();
+        let early_open = early_open.and_then(|_| calls.register(EARLY_OPEN_ID, true, false).ok());
         tokio::spawn(quic.clone().run(send, reader));
-        Ok(Wire::new(calls, Transport::Quic(quic), welcome))
+        Ok(Wire::new(calls, Transport::Quic(quic), welcome, dialed, early_open))
+    }
+
+    /// A number that spreads the actions of many clients.
+    pub(crate) fn random(&self) -> u32 {
+        self.network.entropy.draw().map_or(0, |random| random as u32)
     }
 }
 
@@ -177,13 +215,20 @@ async fn handshake(
     connection: &Connection,
     codec: Codec,
     address: &str,
+    early_open: Option<Duration>,
 ) -> Result<(SendStream, FrameReader, ClientWelcome), DialError> {
     let lost = |error| DialError::from_connection(&error, address);
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
     let mut bytes = Vec::new();
-    frame::append(&mut bytes, codec, &ClientHello { version: VERSION }, CLIENT_FRAME_MAX)
-        .map_err(|error: FrameTooLarge| DialError::Failed(error.to_string()))?;
+    let failed = |error: FrameTooLarge| DialError::Failed(error.to_string());
+    let hello = ClientHello { version: VERSION };
+    frame::append(&mut bytes, codec, &hello, CLIENT_FRAME_MAX).map_err(failed)?;
+    if let Some(timeout) = early_open {
+        let timeout_ms = timeout.as_millis() as u64;
+        let request = ClientRequest { id: EARLY_OPEN_ID, timeout_ms, call: Call::Ping };
+        frame::append(&mut bytes, codec, &request, CLIENT_FRAME_MAX).map_err(failed)?;
+    }
     if send.write_all(&bytes).await.is_err() {
         return Err(DialError::from_stream(connection, Ended::Lost, address).await);
     }
@@ -204,9 +249,16 @@ fn decode_welcome(codec: Codec, frame: &[u8]) -> Result<ClientWelcome, DialError
 }
 
 impl Wire {
-    fn new(calls: Arc<Calls>, transport: Transport, welcome: ClientWelcome) -> Self {
+    fn new(
+        calls: Arc<Calls>,
+        transport: Transport,
+        welcome: ClientWelcome,
+        dialed: Instant,
+        early_open: Option<SentCall>,
+    ) -> Self {
         let requests = Semaphore::new(welcome.requests.clamp(1, 1 << 20) as usize);
-        Wire { calls, transport, welcome, requests, large: Semaphore::new(LARGE_MAX) }
+        let early_open = Mutex::new(early_open);
+        Wire { calls, transport, welcome, requests, dialed, opened: Instant::now(), early_open }
     }
 
     /// The first message of the node.
@@ -227,47 +279,71 @@ impl Wire {
         self.calls.waiting.lock().silent
     }
 
-    /// Returns when packets arrive again, or when the connection is closed.
-    pub(crate) async fn end_of_silence(&self) {
-        while let Transport::Quic(quic) = &self.transport
-            && self.is_silent()
-            && self.is_open()
-        {
-            sleep(quic.patience / CHECKS).await;
+    /// Whether the connection is open and not silent.
+    pub(crate) fn is_responsive(&self) -> bool {
+        self.is_open() && !self.is_silent()
+    }
+
+    /// When the dial began.
+    pub(crate) fn dialed(&self) -> Instant {
+        self.dialed
+    }
+
+    /// When the node accepted the client.
+    pub(crate) fn opened(&self) -> Instant {
+        self.opened
+    }
+
+    /// The round trip to the node, with a margin for its variation.
+    pub(crate) fn round_trip(&self) -> Duration {
+        match &self.transport {
+            Transport::Quic(quic) => quic.round_trip.load(),
+            Transport::Local(_) => Duration::ZERO,
         }
     }
 
     /// Waits until the node can take another request on this connection.
-    pub(crate) async fn reserve(&self, call: &Call) -> Option<[SemaphorePermit<'_>; 2]> {
-        let size = match call {
-            // It waits for events, and must not delay other requests meanwhile.
-            Call::Watch { .. } => 0,
-            _ => (call.payload_size() / LARGE_UNIT).min(LARGE_MAX),
-        };
-        let large = self.large.acquire_many(size as u32).await.ok()?;
-        Some([large, self.requests.acquire().await.ok()?])
+    pub(crate) async fn reserve(&self) -> Option<SemaphorePermit<'_>> {
+        self.requests.acquire().await.ok()
     }
 
-    /// Sends a call and waits for the response. If the node falls silent, a call that can move to
-    /// another node is given up at once.
-    pub(crate) async fn call(
+    /// Sends a call. If it `can_move` to another node, it learns when this one falls silent.
+    pub(crate) fn send(
         &self,
         call: Call,
-        timeout_ms: u64,
+        timeout: Duration,
         can_move: bool,
-    ) -> Result<ClientResponse, NoResponse> {
-        let calls = &self.calls;
-        let id = calls.next_id.fetch_add(1, Ordering::Relaxed);
-        let (response, receiver) = oneshot::channel();
-        let is_watch = matches!(call, Call::Watch { .. });
-        calls.open()?.calls.insert(id, WaitingCall { response, can_move, is_watch });
-        let _pending = PendingCall { calls, id };
-        let request = ClientRequest { id, timeout_ms, call };
+    ) -> Result<SentCall, NoResponse> {
+        let id = self.calls.next_id.fetch_add(1, Ordering::Relaxed);
+        let sent = self.calls.register(id, can_move, matches!(call, Call::Watch { .. }))?;
+        let request = ClientRequest { id, timeout_ms: timeout.as_millis() as u64, call };
         match &self.transport {
             Transport::Quic(quic) => quic.send(request)?,
             Transport::Local(local) => local.send(request)?,
         }
-        receiver.await.map_err(|_| calls.lost())
+        Ok(sent)
+    }
+
+    /// Sends a call and waits for the response.
+    pub(crate) async fn call(
+        &self,
+        call: Call,
+        timeout: Duration,
+    ) -> Result<ClientResponse, NoResponse> {
+        self.send(call, timeout, false)?.response().await
+    }
+
+    /// Claims the request for a session that was sent with the hello.
+    pub(crate) fn take_early_open(&self) -> Option<SentCall> {
+        self.early_open.lock().take()
+    }
+
+    /// The session that this request has opened, if no call has claimed it.
+    pub(crate) fn take_unused_session(&self) -> Option<SessionId> {
+        let delivery = self.take_early_open()?.receiver.try_recv();
+        let Ok(Delivery::Response(answer)) = delivery else { return None };
+        let Response::Done(Outcome::Opened(session)) = answer.response else { return None };
+        Some(session)
     }
 
     /// Sends an extended call and waits for the response. A node that is too old for the call does
@@ -287,7 +363,7 @@ impl Wire {
         let id = calls.next_id.fetch_add(1, Ordering::Relaxed);
         let (response, receiver) = oneshot::channel();
         calls.open()?.extended.insert(id, response);
-        let _pending = PendingCall { calls, id };
+        let _pending = PendingCall { calls: calls.clone(), id };
         quic.send(ExtendedFrame::wrap(id, &call))?;
         let frame = receiver.await.map_err(|_| calls.lost())?;
         frame.content().ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
@@ -302,13 +378,38 @@ impl Drop for Wire {
     }
 }
 
+impl SentCall {
+    /// Waits for the response. Cancel safe.
+    pub(crate) async fn response(&mut self) -> Result<ClientResponse, NoResponse> {
+        loop {
+            if let Some(response) = self.response_unless_silent().await {
+                return response;
+            }
+        }
+    }
+
+    /// Like [`Self::response`], but returns `None` each time that the node falls silent.
+    pub(crate) async fn response_unless_silent(
+        &mut self,
+    ) -> Option<Result<ClientResponse, NoResponse>> {
+        match (&mut self.receiver).await {
+            Ok(Delivery::Response(response)) => Some(Ok(response)),
+            Ok(Delivery::Silence(receiver)) => {
+                self.receiver = receiver;
+                None
+            }
+            Err(_) => Some(Err(self.pending.calls.lost())),
+        }
+    }
+}
+
 /// Removes a call from the pending ones when its future is dropped.
-struct PendingCall<'a> {
-    calls: &'a Calls,
+struct PendingCall {
+    calls: Arc<Calls>,
     id: u64,
 }
 
-impl Drop for PendingCall<'_> {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         let mut waiting = self.calls.waiting.lock();
         waiting.calls.remove(&self.id);
@@ -362,6 +463,15 @@ impl QuicConnection {
         waiting.closed = Some(reason);
         waiting.calls.clear();
         waiting.extended.clear();
+        self.changed.notify_waiters();
+    }
+
+    /// Measures the link, and publishes its round trip.
+    fn measure(&self) -> LinkMeasurement {
+        let link = congestion::measure(&self.connection);
+        self.round_trip.store(link.timeout());
+        self.delays.record_link(self.node, link.timeout());
+        link
     }
 
     /// Returns when the node has sent no packets for some time although calls are pending. This
@@ -371,31 +481,37 @@ impl QuicConnection {
         let mut before = received();
         let mut since = Instant::now();
         let mut pinged = None;
+        let mut link = self.measure();
         loop {
-            let (expects_packets, interval) = self.next_check();
+            let (expects_packets, interval) = self.next_check(link.distance());
             let start = Instant::now();
             sleep(interval).await;
             // While this program was suspended, it could not receive packets.
             let was_suspended = start.elapsed() > interval + self.patience;
             let now = received();
+            if now != before {
+                link = self.measure();
+            }
             if now != before || !expects_packets || was_suspended {
                 before = now;
                 since = Instant::now();
                 pinged = None;
-                self.calls.waiting.lock().silent = false;
+                if std::mem::take(&mut self.calls.waiting.lock().silent) {
+                    self.changed.notify_waiters();
+                }
                 continue;
             }
             let silence = since.elapsed();
-            let round_trip = self.connection.rtt();
             let unanswered = pinged.get_or_insert_with(Instant::now).elapsed();
-            if unanswered >= self.patience && silence >= LOST_AFTER * self.patience.max(round_trip)
-            {
+            let lost_after = LOST_AFTER * self.patience.max(link.timeout());
+            if unanswered >= self.patience && silence >= lost_after {
                 return format!("no packets from the node for {} ms", silence.as_millis());
             }
-            if unanswered >= self.patience / 2 && silence >= self.patience.max(3 * round_trip) {
+            let silent_after = self.patience.max(2 * link.round_trip + link.timeout());
+            if unanswered >= self.patience / 2 && silence >= silent_after {
                 sleep(LATE_PACKETS_TIME).await;
                 if received() == before {
-                    self.leave_node();
+                    self.report_silence();
                 }
             }
             let ping = ClientRequest { id: PING_ID, timeout_ms: 0, call: Call::Ping };
@@ -405,27 +521,42 @@ impl QuicConnection {
     }
 
     /// Whether packets should arrive, and when to check it.
-    fn next_check(&self) -> (bool, Duration) {
+    fn next_check(&self, distance: Duration) -> (bool, Duration) {
         let waiting = self.calls.waiting.lock();
         if waiting.silent || waiting.calls.values().any(|call| !call.is_watch) {
-            (true, self.patience / CHECKS)
+            (true, self.patience.max(distance) / CHECKS)
         } else if waiting.calls.is_empty() {
             (false, self.patience)
         } else {
-            (true, self.patience * CHECKS)
+            (true, distance.max(self.patience * CHECKS))
         }
     }
 
-    /// Gives up the calls that can move to another node, once for each silence.
-    fn leave_node(&self) {
+    /// Informs the calls that can move to another node, once for each silence.
+    fn report_silence(&self) {
         let mut waiting = self.calls.waiting.lock();
         if !std::mem::replace(&mut waiting.silent, true) {
-            waiting.calls.retain(|_, call| !call.can_move);
+            for call in waiting.calls.values_mut().filter(|call| call.can_move) {
+                let (later, receiver) = oneshot::channel();
+                std::mem::replace(&mut call.response, later).send(Delivery::Silence(receiver)).ok();
+            }
         }
     }
 }
 
 impl Calls {
+    /// Registers a call for its response.
+    fn register(
+        self: &Arc<Self>,
+        id: u64,
+        can_move: bool,
+        is_watch: bool,
+    ) -> Result<SentCall, NoResponse> {
+        let (response, receiver) = oneshot::channel();
+        self.open()?.calls.insert(id, WaitingCall { response, can_move, is_watch });
+        Ok(SentCall { pending: PendingCall { calls: self.clone(), id }, receiver })
+    }
+
     /// Passes a response to its call.
     fn complete(&self, response: ClientResponse) {
         if let Response::AddressesChanged { from, addresses } = response.response {
@@ -437,7 +568,7 @@ impl Calls {
         }
         // The call may have been dropped.
         if let Some(call) = self.waiting.lock().calls.remove(&response.id) {
-            call.response.send(response).ok();
+            call.response.send(Delivery::Response(response)).ok();
         }
     }
 
@@ -456,9 +587,9 @@ impl Calls {
         }
     }
 
-    /// The error for a call that was sent and given up.
+    /// The error for a call that was sent on a connection that has ended.
     fn lost(&self) -> NoResponse {
         let closed = self.waiting.lock().closed.clone();
-        NoResponse::Lost(closed.unwrap_or_else(|| "the node sends no packets".to_owned()))
+        NoResponse::Lost(closed.unwrap_or_default())
     }
 }

@@ -15,6 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::protocol::Refused;
 
+/// A leader treats a ping with this id as a request to open a session. Other nodes answer the ping,
+/// as do all nodes of [`FrameworkVersion::V1`]. So a client can send it with its hello to every
+/// node, before it knows their versions and the leader. That saves a round trip.
+pub(crate) const EARLY_OPEN_ID: u64 = u64::MAX;
+
 /// A call that the called node answers itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

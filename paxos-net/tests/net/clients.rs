@@ -143,6 +143,13 @@ async fn the_client_moves_to_the_leader_and_away_from_a_node_without_quorum() {
     }
     let client = world.client(&all(&endpoints));
     client.execute_as::<Sum>(&1).await.unwrap();
+    // Commands go to another node until the connection to the leader is open.
+    let moved = async {
+        while stubs[1].asked.load(Ordering::Relaxed) < 2 {
+            client.execute_as::<Sum>(&0).await.unwrap();
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), moved).await.unwrap();
     let before = stubs[1].asked.load(Ordering::Relaxed);
     client.execute_as::<Sum>(&1).await.unwrap();
     assert!(stubs[1].asked.load(Ordering::Relaxed) > before, "the leader receives the command");

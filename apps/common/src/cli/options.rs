@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
-use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use paxos_actors::http::WithSource;
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
@@ -121,9 +122,39 @@ pub struct Common {
     #[arg(long, value_name = "DIR")]
     pub identity: Option<PathBuf>,
 
-    /// Time limit in seconds or as a duration such as 250ms; applies to each call of a command
+    // Invariant: this field comes before `timeout`, which takes the option out of the matches.
+    #[command(flatten)]
+    timeout_source: TimeoutSource,
+
+    /// Time limit in seconds or as a duration such as 250ms; applies to each call of a command. The
+    /// default grows on a slow network
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "5s")]
     pub timeout: Duration,
+}
+
+/// Where the value of `--timeout` comes from. It adds no option.
+#[derive(Clone, Debug)]
+struct TimeoutSource(Option<ValueSource>);
+
+impl FromArgMatches for TimeoutSource {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(TimeoutSource(matches.value_source("timeout")))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for TimeoutSource {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
 }
 
 /// Parses a duration with a unit, or a number of seconds.
@@ -193,7 +224,22 @@ impl Common {
     /// # Errors
     /// The errors of [`Common::client_config`], or an invalid client configuration.
     pub fn client(&self) -> anyhow::Result<Client> {
-        Ok(Client::new(self.checked_config()?)?)
+        Ok(self.client_of(self.checked_config()?)?)
+    }
+
+    /// Like [`Common::client`], with another configuration. Its timeout follows the network unless
+    /// `--timeout` is given.
+    ///
+    /// # Errors
+    /// If the configuration is invalid.
+    pub fn client_of(&self, config: ClientConfig) -> Result<Client, ClientError> {
+        Ok(Client::new(config)?.with_adaptive_timeout(self.timeout_round_trips()))
+    }
+
+    fn timeout_round_trips(&self) -> u32 {
+        let is_default = self.timeout_source.0 == Some(ValueSource::DefaultValue)
+            && self.timeout == ClientConfig::TIMEOUT;
+        if is_default { ClientConfig::TIMEOUT_ROUND_TRIPS } else { 0 }
     }
 
     /// Runs a command with a client on the current thread, and then closes the client.
@@ -204,6 +250,9 @@ impl Common {
         &self,
         command: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        let command = async |client: &Client| {
+            command(&client.clone().with_adaptive_timeout(self.timeout_round_trips())).await
+        };
         with_client(self.checked_config()?, command).map_err(|error| self.with_advice(error))
     }
 
@@ -369,6 +418,13 @@ mod tests {
         for wrong in ["0", "0ms", "soon"] {
             assert!(Line::try_parse_from(["x", "--timeout", wrong]).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn only_the_default_timeout_follows_the_network() {
+        let common = |line: &[&str]| Line::try_parse_from(line).unwrap().common;
+        assert_eq!(common(&["x"]).timeout_round_trips(), ClientConfig::TIMEOUT_ROUND_TRIPS);
+        assert_eq!(common(&["x", "--timeout", "5s"]).timeout_round_trips(), 0);
     }
 
     #[test]

@@ -48,7 +48,8 @@ pub use crate::compat::in_client::*;
 /// Pause before the next attempt after a temporary failure.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long to wait for the answer to the last request after the wait for the lock is over.
+/// How long to wait for the answer to the last request after the wait for the lock is over. At
+/// least eight round trips: an earlier request may still be under way.
 const LAST_ANSWER: Duration = Duration::from_secs(3);
 
 /// How many answers may arrive with less than the grace period left before a lock counts as not
@@ -170,7 +171,8 @@ impl LockClient {
             }
             Wait::For(time) => {
                 let request = self.request(open, name, options, Some(now.after(time)));
-                let answered = timeout(time.saturating_add(LAST_ANSWER), request).await;
+                let last_answer = LAST_ANSWER.max(8 * self.client.round_trip());
+                let answered = timeout(time.saturating_add(last_answer), request).await;
                 answered.unwrap_or_else(|_| Err(AcquireError::Unanswered(name.to_owned())))
             }
         };

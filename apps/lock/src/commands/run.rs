@@ -197,7 +197,7 @@ impl RunOptions {
                 self.finish(guard, (end, period.is_some()), locks, output).await
             }
             Err(error) => {
-                close_briefly(guard).await;
+                close_briefly(locks, guard).await;
                 stderr::write(format!("lock: the command cannot be started: {error}\n"));
                 Ok(ExitCode::from(NOT_EXECUTABLE))
             }
@@ -229,7 +229,7 @@ impl RunOptions {
             let granted = tokio::select! {
                 granted = locks.acquire_in(&open, name, options) => granted,
                 signal = ending_signal(signals, &mut suspended) => {
-                    timeout(RELEASE_TIMEOUT, open.close()).await.ok();
+                    timeout(release_timeout(locks), open.close()).await.ok();
                     return Ok(Err(exit_of(signal)));
                 }
                 never = show_holder_later(locks, name, output) => match never {},
@@ -238,7 +238,7 @@ impl RunOptions {
                 Ok((token, sent)) => return Ok(Ok(Guard::keep(open, name, token, sent))),
                 Err(error) => error,
             };
-            timeout(RELEASE_TIMEOUT, open.close()).await.ok();
+            timeout(release_timeout(locks), open.close()).await.ok();
             match (error, period) {
                 // The session has expired while this process was suspended.
                 (AcquireError::Late(_), _) if suspended => {}
@@ -274,7 +274,7 @@ impl RunOptions {
                 let exit = match is_periodic && was_killed {
                     // `lock once --retry-killed` starts the command again.
                     true => {
-                        close_briefly(guard).await;
+                        close_briefly(locks, guard).await;
                         Ok(ExitCode::from(code))
                     }
                     false => self.release(guard, output, code).await,
@@ -289,13 +289,13 @@ impl RunOptions {
             }
             Ok(CommandEnd { loss: Some(loss), .. }) => {
                 // The service may still count the lock as held. Others need not wait then.
-                close_briefly(guard).await;
+                close_briefly(locks, guard).await;
                 let name = &self.lock.name;
                 output.message(format_args!("lock: {name}: {loss}; the command has ended"));
                 Ok(Exit::LockLost.into())
             }
             Err(error) => {
-                close_briefly(guard).await;
+                close_briefly(locks, guard).await;
                 let message = format!("the exit status of the command is unknown: {error}");
                 Err(Fault::new(Exit::Internal, message).into())
             }
@@ -390,8 +390,13 @@ fn this_program() -> io::Result<PathBuf> {
 
 /// Closes the session of a lock after the command has stopped. If the service does not answer, the
 /// lock becomes free when its session expires.
-async fn close_briefly(guard: Guard) {
-    timeout(RELEASE_TIMEOUT, guard.close()).await.ok();
+async fn close_briefly(locks: &LockClient, guard: Guard) {
+    timeout(release_timeout(locks), guard.close()).await.ok();
+}
+
+/// A cancelled call has used up its session, so the release may need two commands.
+fn release_timeout(locks: &LockClient) -> Duration {
+    RELEASE_TIMEOUT.max(6 * locks.client().round_trip())
 }
 
 fn exit_of(signal: Signal) -> ExitCode {

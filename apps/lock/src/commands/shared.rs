@@ -25,6 +25,9 @@ pub const HELD: &str = "PAXOS_LOCKS_HELD";
 /// After this time, a user at a terminal sees the holder of the lock.
 const HOLDER_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 
+/// Time limit for reading the holder, or four round trips if that is longer.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Parses the name of a lock.
 ///
 /// # Errors
@@ -82,9 +85,10 @@ pub async fn show_holder_later(locks: &LockClient, name: &str, output: &Output) 
     pending().await
 }
 
-/// Describes the first holder of a lock, if there is one and the cluster answers within a second.
+/// Describes the first holder of a lock, if there is one and the cluster answers soon.
 pub async fn describe_holder(locks: &LockClient, name: &str) -> Option<String> {
-    let shown = timeout(Duration::from_secs(1), locks.show(name, ReadLevel::Lease)).await;
+    let limit = HOLDER_TIMEOUT.max(4 * locks.client().round_trip());
+    let shown = timeout(limit, locks.show(name, ReadLevel::Lease)).await;
     let LockView { holders, holding, .. } = shown.ok()?.ok()?.answer;
     let HolderView { identity, client, held_ms, .. } = holders.first()?;
     let others = others(holding - 1);

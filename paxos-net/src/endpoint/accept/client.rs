@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{FrameworkVersion, VersionEnvelope};
-use quinn::{Connection, SendStream};
+use paxos_core::{FrameworkVersion, Operation, VersionEnvelope};
+use quinn::{Connection, ConnectionError, SendStream};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -16,14 +16,19 @@ use crate::endpoint::state::Shared;
 use crate::endpoint::state::client_connection::ClientConnection;
 use crate::endpoint::state::service::Caller;
 use crate::pki::identity::IdentityRole;
+use crate::transport::congestion;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
-use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
+use crate::wire::extension::{EARLY_OPEN_ID, ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, Ended, FrameReader, Outbox};
 use crate::wire::protocol::{Call, ClientHello, ClientRequest, ClientResponse, Refused, Response};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::clients";
+
+/// The rest of a request gets at least this number of round trips. A new connection needs about
+/// half of them to reach the rate of its link.
+const REQUEST_ROUND_TRIPS: u32 = 16;
 
 /// Serves a client connection from its hello to its end.
 pub(crate) async fn serve(
@@ -43,13 +48,20 @@ pub(crate) async fn serve(
     let client = Arc::new(ClientConnection::new(codec, outbox));
     let hello_result = timeout_at(deadline, exchange_hello(&shared, &connection, &client)).await;
     drop(half_open);
-    let (send, reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
+    let (send, mut reader) = match hello_result.unwrap_or(Err(Close::NO_HELLO)) {
         Ok(streams) => streams,
+        // A client dials several nodes, and may be done before all of them have answered.
+        Err(_) if has_left(&connection) => {
+            return debug!(target: LOG_TARGET, identity, "client left before its hello");
+        }
         Err(reason) => {
             shared.counts.handshakes_refused.warn(&identity, &reason);
             return reason.apply(&connection);
         }
     };
+    let round_trips = REQUEST_ROUND_TRIPS * congestion::measure(&connection).timeout();
+    let request_time = shared.limits.request_deadline.max(round_trips);
+    reader.limit_incomplete(request_time, &shared.clients.incomplete_requests);
     shared.clients.register(&client);
     // The addresses may have changed since the welcome message.
     shared.clients.send_addresses(&client);
@@ -66,6 +78,10 @@ pub(crate) async fn serve(
     client.outbox.clear();
     reason.apply(&connection);
     drop(permit);
+}
+
+fn has_left(connection: &Connection) -> bool {
+    matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(_)))
 }
 
 async fn exchange_hello(
@@ -91,7 +107,6 @@ async fn serve_requests(
     mut send: SendStream,
     mut reader: FrameReader,
 ) -> Close {
-    reader.limit_incomplete(shared.limits.request_deadline, &shared.clients.incomplete_requests);
     let reading = async {
         loop {
             match reader.batch().await {
@@ -146,7 +161,7 @@ fn accept_requests(
     let mut accepted = Vec::with_capacity(frames.len());
     let mut answered = Vec::new();
     for frame in frames {
-        let request: ClientRequest = match client.codec.decode(frame) {
+        let mut request: ClientRequest = match client.codec.decode(frame) {
             Ok(request) => request,
             Err(_) if answer_other_call(shared, client, caller, frame) => continue,
             Err(error) => {
@@ -154,6 +169,12 @@ fn accept_requests(
                 return Err(Close::UNDECODABLE);
             }
         };
+        if request.id == EARLY_OPEN_ID
+            && request.call == Call::Ping
+            && shared.service.leader() == Some(shared.hello.node)
+        {
+            request.call = Call::Operate(Operation::Open);
+        }
         if request.call == Call::Ping {
             answered.push(ClientResponse {
                 id: request.id,

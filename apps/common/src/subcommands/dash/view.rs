@@ -67,6 +67,9 @@ impl Picture<'_> {
 
     /// The leader, and why it leads.
     fn title(&self) -> Line<'static> {
+        if self.observation.status.nodes.is_empty() {
+            return Line::from("connecting to the nodes");
+        }
         let Some(leader) = self.observation.status.leader else {
             return Line::from("there is no leader").fg(Color::Red).bold();
         };

@@ -1,0 +1,74 @@
+//! The round trips that a client has measured. Its timers follow them.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use paxos_core::{LinkMeasurement, NodeId};
+use tokio::time::{Instant, timeout_at};
+
+/// The delays between a client and the nodes, and within the cluster.
+#[derive(Default)]
+pub(crate) struct Delays {
+    /// The last [`LinkMeasurement::timeout`] of the link to each node.
+    links: Mutex<BTreeMap<NodeId, Duration>>,
+    /// The longest of them.
+    slowest_link: SharedDuration,
+    /// The time that the cluster needs to choose a small command.
+    commit: SharedDuration,
+}
+
+impl Delays {
+    /// The slowest round trip that a call may need; zero before the first handshake.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.slowest_link.load().max(self.commit.load())
+    }
+
+    pub(crate) fn record_link(&self, node: NodeId, timeout: Duration) {
+        let mut links = self.links.lock();
+        links.insert(node, timeout);
+        self.slowest_link.store(links.values().copied().fold(timeout, Duration::max));
+    }
+
+    /// Forgets the links to removed nodes.
+    pub(crate) fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+        self.links.lock().retain(|node, _| is_member(node));
+    }
+
+    /// The estimate falls at once and rises slowly, because an election also delays commands.
+    pub(crate) fn record_commit(&self, took: Duration) {
+        let took = took.min(LinkMeasurement::TIMEOUT_MAX);
+        self.commit.store(took.min((3 * self.commit.load() + took) / 4));
+    }
+}
+
+/// Waits for a future until a deadline that can move to a later time. `None`: it has passed.
+pub(super) async fn within_moving<T>(
+    deadline: impl Fn() -> Instant,
+    future: impl Future<Output = T>,
+) -> Option<T> {
+    let mut future = pin!(future);
+    loop {
+        match timeout_at(deadline(), &mut future).await {
+            Ok(output) => return Some(output),
+            Err(_) if deadline() <= Instant::now() => return None,
+            Err(_) => {}
+        }
+    }
+}
+
+/// A duration that every call can read without a lock.
+#[derive(Default)]
+pub(super) struct SharedDuration(AtomicU64);
+
+impl SharedDuration {
+    pub(super) fn load(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn store(&self, duration: Duration) {
+        self.0.store(duration.as_micros() as u64, Ordering::Relaxed);
+    }
+}

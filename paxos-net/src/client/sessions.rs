@@ -1,0 +1,59 @@
+//! The sessions of a client.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use paxos_core::SessionId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+/// The sessions of a client. Each session has at most one command outstanding, so the number of
+/// sessions limits the number of commands in flight.
+pub(crate) struct SessionPool {
+    idle: Mutex<Vec<Session>>,
+    permits: Arc<Semaphore>,
+}
+
+/// A session and the sequence number of its next command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Session {
+    pub(crate) id: SessionId,
+    pub(crate) next: u64,
+}
+
+/// Permission to have one command in flight.
+pub(crate) struct SessionPermit {
+    sessions: Arc<SessionPool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl SessionPool {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        let permits = Arc::new(Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS)));
+        Arc::new(SessionPool { idle: Mutex::default(), permits })
+    }
+
+    /// Waits for a permit. Returns `None` if there is none before the deadline.
+    pub(crate) async fn reserve(self: &Arc<Self>, deadline: Instant) -> Option<SessionPermit> {
+        let permit = timeout_at(deadline, self.permits.clone().acquire_owned()).await.ok()?.ok()?;
+        Some(SessionPermit { sessions: self.clone(), _permit: permit })
+    }
+
+    /// Takes all idle sessions out of the pool, to close them.
+    pub(crate) fn drain(&self) -> Vec<Session> {
+        std::mem::take(&mut *self.idle.lock())
+    }
+}
+
+impl SessionPermit {
+    /// Takes an idle session out of the pool. If the future of a command is dropped, its session
+    /// does not return, because the next sequence number is unknown.
+    pub(crate) fn take(&self) -> Option<Session> {
+        self.sessions.idle.lock().pop()
+    }
+
+    /// Returns a session to the pool after its last command has a known outcome.
+    pub(crate) fn put_back(&self, session: Session) {
+        self.sessions.idle.lock().push(session);
+    }
+}
