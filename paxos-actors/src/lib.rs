@@ -86,8 +86,8 @@ pub use node::bootstrap;
 pub use runtime::{clock, messages};
 
 pub use bootstrap::{
-    CLUSTER_FILE, InitError, InitOptions, LEASE_LIMITS, Preset, create_node_folder, init,
-    init_from, node_folder,
+    CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
+    create_node_folder, init, init_from, init_from_with, init_with, node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use config::settings::{NodeSettings, TimerMode};

@@ -13,7 +13,7 @@
 //! | | [`exit`] | exit codes, and the mapping from errors to them |
 //! | | [`signals`] | shutdown by a signal or by the end of stdin |
 //! | `local_cluster/` | [`children`], [`ports`] | a cluster of child processes |
-//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
+//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
 //! | | [`versions`] | the text of `--version` |
 //! | | [`dash`] | a live picture of a cluster in the terminal |
 //! | `demo/` | [`demo`] | the steps that all demos share, and a demo that its user controls |
@@ -28,8 +28,8 @@ mod subcommands;
 pub use cli::{app, exit, logging, options, output, policy, signals, stderr, timeline, timestamp};
 pub use local_cluster::{children, ports};
 pub use subcommands::{
-    backup, certs, commands, dash, doctor, init, leader, log, members, migrate, serve, snapshot,
-    status, versions,
+    backup, certs, commands, dash, doctor, init, leader, lease, log, members, migrate, serve,
+    snapshot, status, versions,
 };
 
 #[doc(hidden)]

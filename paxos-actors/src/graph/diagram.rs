@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use paxos_core::{HostedRoles, Membership, NodeId, format_duration};
 use paxos_net::Codec;
@@ -77,13 +78,14 @@ pub fn draw(
     text
 }
 
-/// Whether reads can be served by a leader lease, and what that relies on.
+/// The lease with which the cluster was created, and what leases rely on.
 fn leases(membership: &Membership) -> String {
-    if membership.lease.is_zero() {
-        return "none: a quorum confirms every read that is not stale".to_owned();
-    }
+    let initial = match membership.lease {
+        Duration::ZERO => "none".to_owned(),
+        length => format_duration(length),
+    };
     let drift = membership.drift_ppm as f64 / 10_000.0;
-    format!("{}, safe while clocks drift by up to {drift} %", format_duration(membership.lease))
+    format!("initially {initial} (see `lease show`), safe while clocks drift by up to {drift} %")
 }
 
 const ALL: &str = "\

@@ -11,7 +11,8 @@ use paxos_core::membership::MembershipError;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     ClusterId, Configurations, ElectionOptions, FrameworkVersion, Member, MemberRole, Membership,
-    NodeId, Record, Replica, RestoreError, SessionLimits, Slot, StateMachine, format_duration,
+    NodeId, Quorums, Record, Replica, RestoreError, SessionLimits, Slot, StateMachine,
+    format_duration,
 };
 use paxos_net::certs::CertsError;
 use paxos_net::{Authority, Identity, IdentityRole};
@@ -20,6 +21,7 @@ use thiserror::Error;
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::config::gateway_options::GatewayOptions;
 pub use crate::config::setting_ranges::LEASE_LIMITS;
+use crate::config::settings::NodeSettings;
 use crate::legacy;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,
@@ -55,6 +57,24 @@ pub struct InitOptions {
     pub preset: Preset,
 }
 
+/// Further options of a new cluster, for [`init_with`] and [`init_from_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExtendedInitOptions {
+    /// The [`NodeSettings::priority`] of voters and learners. Default: 0.
+    pub priorities: BTreeMap<NodeId, u8>,
+    /// The number of votes of voters and witnesses. Default: 1.
+    pub weights: BTreeMap<NodeId, u32>,
+    /// The votes that elect a leader. Default: the fewest that intersect with `phase2`, or a
+    /// majority if that is not set either.
+    pub phase1: Option<u64>,
+    /// The votes that choose a value. The default follows from `phase1` in the same way.
+    pub phase2: Option<u64>,
+    /// Whether [`Preset::lease`] applies even to a state from a cluster without leases. By default
+    /// leases stay disabled, because they may be unsafe on the machines of that cluster.
+    pub overrides_lease: bool,
+}
+
 /// The defaults of a service for new clusters. [`init`] writes them into the cluster file and into
 /// the first membership. Options that the operator sets take precedence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,8 +89,8 @@ pub struct Preset {
     pub gateway: GatewayOptions,
     /// Maximum number of slots that are proposed and not chosen yet. `None` selects the default.
     pub window: Option<u64>,
-    /// Length of a leader lease. It cannot be changed later. Zero disables leases, `None` selects
-    /// the default. See [`LEASE_LIMITS`] for the permitted values.
+    /// Initial length of a leader lease; a slow network raises it. Zero disables leases, `None`
+    /// selects the default. See [`LEASE_LIMITS`] for the permitted values.
     pub lease: Option<Duration>,
     /// How many client sessions are kept, and for how long.
     pub sessions: SessionLimits,
@@ -104,6 +124,29 @@ impl InitOptions {
             return Err(InitError::NoCandidate);
         }
         self.preset.membership(self.members())
+    }
+}
+
+impl ExtendedInitOptions {
+    /// Checks these options against a membership, and gives it the selected quorums.
+    fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
+        let can_lead = |node: NodeId| membership.candidates().any(|it| it == node);
+        if let Some(&node) = self.priorities.keys().find(|node| !can_lead(**node)) {
+            return Err(InitError::Priority { node });
+        }
+        if let Some(&node) = self.weights.keys().find(|node| !membership.quorums.contains(**node)) {
+            return Err(InitError::Weight { node });
+        }
+        let weight = |node| (node, self.weights.get(&node).copied().map_or(1, u64::from));
+        let weights: BTreeMap<_, _> = membership.quorums.acceptors().map(weight).collect();
+        let total: u64 = weights.values().sum();
+        // The result is valid even if `other` is not, so that an error names the given number.
+        let complement = |other: u64| total.saturating_sub(other.max(1)) + 1;
+        let majority = total / 2 + 1;
+        let phase1 = self.phase1.or(self.phase2.map(complement)).unwrap_or(majority);
+        let phase2 = self.phase2.or(self.phase1.map(complement)).unwrap_or(majority);
+        let quorums = Quorums::weighted(weights, phase1, phase2).map_err(MembershipError::from)?;
+        Ok(Membership { quorums, ..membership })
     }
 }
 
@@ -226,6 +269,18 @@ pub enum InitError {
          takes its first token from it: set the clock, and try again"
     )]
     Clock,
+    /// A priority names a node that cannot lead.
+    #[error("node {} is no voter or learner of this cluster: remove its priority", node.0)]
+    Priority {
+        /// The node.
+        node: NodeId,
+    },
+    /// A weight names a node that does not vote.
+    #[error("node {} is no voter or witness of this cluster: remove its weight", node.0)]
+    Weight {
+        /// The node.
+        node: NodeId,
+    },
 }
 
 impl InitError {
@@ -242,6 +297,8 @@ impl InitError {
             InitError::Random(_) => 70,
             InitError::NoCandidate
             | InitError::Lease { .. }
+            | InitError::Priority { .. }
+            | InitError::Weight { .. }
             | InitError::Addresses(_)
             | InitError::Membership(_) => 64,
             _ => 78,
@@ -256,13 +313,25 @@ impl InitError {
 /// # Errors
 /// See [`InitError`].
 pub fn init<S: StateMachine>(options: &InitOptions) -> Result<ClusterFile, InitError> {
-    create(options, plan(options, S::NAME, S::VERSION)?, |_, _| Ok(()))
+    init_with::<S>(options, &ExtendedInitOptions::default()).map(|(file, _)| file)
+}
+
+/// Like [`init`], with further options. Also returns the first membership.
+///
+/// # Errors
+/// See [`InitError`].
+pub fn init_with<S: StateMachine>(
+    options: &InitOptions,
+    extended: &ExtendedInitOptions,
+) -> Result<(ClusterFile, Membership), InitError> {
+    create(options, plan(options, extended, S::NAME, S::VERSION)?, |_, _| Ok(()))
 }
 
 /// Creates a cluster that starts with the state of another cluster's snapshot. `state` is the
 /// result of [`Snapshots::state_of`]. The new cluster has a new id and new certificates, so its
 /// nodes and those of the old cluster reject each other. Its slots and sessions continue above
-/// all that the old cluster may have used: see [`StateMachine::on_restore`].
+/// all that the old cluster may have used: see [`StateMachine::on_restore`]. If the old cluster had
+/// no leases, the new one has none either, unless [`Preset::lease`] is set.
 ///
 /// # Errors
 /// See [`InitError`].
@@ -270,6 +339,20 @@ pub fn init_from<S: StateMachine>(
     options: &InitOptions,
     state: &[u8],
 ) -> Result<ClusterFile, InitError> {
+    let overrides_lease = options.preset.lease.is_some();
+    let extended = ExtendedInitOptions { overrides_lease, ..ExtendedInitOptions::default() };
+    init_from_with::<S>(options, &extended, state).map(|(file, _)| file)
+}
+
+/// Like [`init_from`], with further options. Also returns the first membership.
+///
+/// # Errors
+/// See [`InitError`].
+pub fn init_from_with<S: StateMachine>(
+    options: &InitOptions,
+    extended: &ExtendedInitOptions,
+    state: &[u8],
+) -> Result<(ClusterFile, Membership), InitError> {
     let state = &*legacy::current_state::<S>(state)?;
     // The cluster begins with the version in which the state is encoded.
     let (runs, version) = service_of_snapshot(state)?;
@@ -283,7 +366,11 @@ pub fn init_from<S: StateMachine>(
     if let Some(conflict) = replica.type_conflict() {
         return Err(RestoreError(conflict).into());
     }
-    let plan = plan(options, S::NAME, version)?;
+    let mut plan = plan(options, extended, S::NAME, version)?;
+    let old_lease = replica.lease().length.unwrap_or(replica.configurations().newest().1.lease);
+    if old_lease.is_zero() && !extended.overrides_lease {
+        plan.genesis.lease = Duration::ZERO;
+    }
     let genesis = Configurations::genesis(plan.genesis.clone());
     replica.begin_cluster(genesis, first_number(Clock::Machine.date(), replica.next())?);
     replica.verify_encoding()?;
@@ -316,9 +403,15 @@ struct Plan {
     file: ClusterFile,
     text: String,
     genesis: Membership,
+    priorities: BTreeMap<NodeId, u8>,
 }
 
-fn plan(options: &InitOptions, service: &str, version: u32) -> Result<Plan, InitError> {
+fn plan(
+    options: &InitOptions,
+    extended: &ExtendedInitOptions,
+    service: &str,
+    version: u32,
+) -> Result<Plan, InitError> {
     let cluster = ClusterId(u128::from_le_bytes(random()?));
     let members = options.members();
     let nodes = members.iter().map(|(node, member)| (*node, member.address.clone())).collect();
@@ -327,15 +420,15 @@ fn plan(options: &InitOptions, service: &str, version: u32) -> Result<Plan, Init
     let text = ClusterFile { service_version: version, election, log, snapshots, gateway, ..file }
         .to_toml();
     let file = ClusterFile::parse(&text, CLUSTER_FILE)?;
-    let genesis = options.membership()?.with_service(service, version);
-    Ok(Plan { file, text, genesis })
+    let genesis = extended.apply(options.membership()?)?.with_service(service, version);
+    Ok(Plan { file, text, genesis, priorities: extended.priorities.clone() })
 }
 
 fn create(
     options: &InitOptions,
-    Plan { file, text, genesis }: Plan,
+    Plan { file, text, genesis, priorities }: Plan,
     fill: impl Fn(&DataIdentity, &Path) -> Result<(), InitError>,
-) -> Result<ClusterFile, InitError> {
+) -> Result<(ClusterFile, Membership), InitError> {
     let folder = &options.folder;
     let cluster = file.cluster;
     let path = folder.join(CLUSTER_FILE);
@@ -358,10 +451,17 @@ fn create(
         // A new cluster has no members of an earlier release, so it need not wait for any.
         log::set_format(&mut Directory::new(home.join(DATA)), &identity, FrameworkVersion::LATEST)?;
         fill(&identity, &home.join(DATA))?;
+        if let Some(priority) = priorities.get(&node) {
+            write(home.join(NodeSettings::FILE), &format!("priority = {priority}\n"))?;
+        }
     }
     // The cluster file is written last, so a folder that contains one is complete.
-    fs::write(&path, text).map_err(|source| InitError::Write { path, source })?;
-    Ok(file)
+    write(path, &text)?;
+    Ok((file, genesis))
+}
+
+fn write(path: PathBuf, text: &str) -> Result<(), InitError> {
+    fs::write(&path, text).map_err(|source| InitError::Write { path, source })
 }
 
 /// Creates the folder of a node that joins a cluster: its certificate, and a data directory that is

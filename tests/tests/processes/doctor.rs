@@ -10,6 +10,7 @@ use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, Machine, until};
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 /// Waits until `doctor` prints all these texts.
@@ -45,6 +46,23 @@ fn doctor_names_settings_with_which_no_node_leads() {
         cluster.start(node);
     }
     await_problems(&cluster, &["no node can lead", "settings.toml"]);
+}
+
+#[test]
+fn doctor_names_frequent_elections_and_different_settings() {
+    let mut cluster = Cluster::init();
+    fs::write(cluster.node_folder(3).join("settings.toml"), "timers = \"fixed\"").unwrap();
+    cluster.start_all();
+    let found = until("doctor names the elections", || {
+        let leader = cluster.leader();
+        cluster.node(leader).signal(Signal::STOP);
+        cluster.get_via("hits", leader % 3 + 1);
+        cluster.node(leader).signal(Signal::CONT);
+        let found = cluster.run(&["doctor"]).stdout;
+        found.contains("although the leaders kept running").then_some(found)
+    });
+    assert!(found.contains("set `suspect_after = "), "{found}");
+    await_problems(&cluster, &["node 3: it runs with timers = \"fixed\", unlike nodes 1, 2"]);
 }
 
 #[test]

@@ -22,7 +22,8 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::subcommands::init::{CreatedFiles, LeaseOption};
-use crate::subcommands::snapshot::{decode_state, save};
+use crate::subcommands::quorums::{QuorumOptions, tolerance};
+use crate::subcommands::snapshot::{decode_state, failure_of, save};
 
 #[doc(hidden)]
 pub use crate::compat::in_backup::*;
@@ -37,7 +38,7 @@ const MANIFEST: &str = "backup.json";
 const VERSION: u32 = 1;
 
 /// Once the leader is up to date, `backup` waits this long for a follower before it copies from the
-/// leader.
+/// leader. If the leader itself took longer to answer, that time applies.
 const FOLLOWER_GRACE: Duration = Duration::from_millis(500);
 
 type StateDecoder = fn(&[u8]) -> Result<(), RestoreError>;
@@ -82,6 +83,9 @@ pub struct RestoreCommand {
 
     #[command(flatten)]
     lease: LeaseOption,
+
+    #[command(flatten)]
+    quorums: QuorumOptions,
 }
 
 /// The description of a backup.
@@ -178,7 +182,7 @@ impl BackupCommand {
                 Ok(bytes) => return Ok((needed, bytes)),
                 // Every other node would reject the certificate too.
                 Err(error) if Exit::of(&error) == Exit::Certificate => return Err(error),
-                Err(error) => drop(failed.insert(node, format!("{error:#}"))),
+                Err(error) => drop(failed.insert(node, failure_of(node, &error))),
             }
         }
     }
@@ -239,8 +243,9 @@ async fn up_to_date(
     failed: &BTreeMap<NodeId, String>,
     timeout: Duration,
 ) -> anyhow::Result<NodeId> {
-    let mut deadline = Instant::now() + timeout;
     let members = client.members_at(next).await?.membership;
+    let began = Instant::now();
+    let mut deadline = began + timeout;
     let mut waiting = JoinSet::new();
     for node in members.replicas().filter(|node| !failed.contains_key(node)) {
         let client = client.clone();
@@ -256,19 +261,17 @@ async fn up_to_date(
             Ok((node, Some(false))) => return Ok(node),
             Ok((node, Some(true))) => {
                 leader = Some(node);
-                deadline = deadline.min(Instant::now() + FOLLOWER_GRACE);
+                deadline = deadline.min(Instant::now() + FOLLOWER_GRACE.max(began.elapsed()));
             }
             Ok((_, None)) | Err(_) => {}
         }
     }
     leader.ok_or_else(|| {
-        let reasons: Vec<_> =
-            failed.iter().map(|(node, why)| format!("; node {}: {why}", node.0)).collect();
-        let text = format!(
-            "no node sent a snapshot of every slot below {} in time: use a longer --timeout{}",
-            next.0,
-            reasons.concat()
-        );
+        let reasons = match failed.is_empty() {
+            true => " use a longer --timeout".to_owned(),
+            false => failed.values().flat_map(|why| ["\n", why.as_str()]).collect(),
+        };
+        let text = format!("no node sent a snapshot of every slot below {}:{reasons}", next.0);
         Fault::new(Exit::TryAgain, text).into()
     })
 }
@@ -327,16 +330,21 @@ impl RestoreCommand {
     /// If the backup is damaged, if a process answers at one of the addresses, or if the folder
     /// already contains a cluster. See also [`paxos_actors::InitError`].
     pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
+        let mut extended = self.quorums.extended()?;
+        extended.overrides_lease = self.lease.is_given();
         let (manifest, state) = read(&self.backup)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let preset = self.lease.apply(preset);
         let options =
             InitOptions { preset, ..InitOptions::new(self.dir.clone(), self.nodes.clone()) };
-        let cluster = paxos_actors::init_from::<S>(&options, &state)?;
+        let (cluster, membership) = paxos_actors::init_from_with::<S>(&options, &extended, &state)?;
+        tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
         if let Some(warning) = manifest.warning() {
             output.message(format_args!("warning: {warning}"));
         }
-        if let Some(warning) = LeaseOption::warning(&options.preset) {
+        if membership.lease.is_zero() && options.preset.lease != Some(Duration::ZERO) {
+            output.message("leases stay disabled, as in the old cluster; --lease overrides that");
+        } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
         output.message(format_args!(

@@ -16,6 +16,7 @@ use crate::subcommands::dash::DashCommand;
 use crate::subcommands::doctor::DoctorCommand;
 use crate::subcommands::init::InitCommand;
 use crate::subcommands::leader::LeaderCommand;
+use crate::subcommands::lease::LeaseCommand;
 use crate::subcommands::log::LogCommand;
 use crate::subcommands::members::MembersCommand;
 use crate::subcommands::migrate::MigrateCommand;
@@ -27,7 +28,7 @@ const INIT_EXAMPLES: &str = "\
 Examples:
   {app} init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D
   {app} init --nodes h1:7400,h2:7400,h3:7400
-  {app} init --nodes h1:7400,h2:7400,h3:7400,h4:7400,h5:7400 --dir five";
+  {app} init --nodes h1:7400,h2:7400,h3:7400,h4:7400,h5:7400 --priorities 1=2,2=1 --phase2 2";
 
 const SERVE_EXAMPLES: &str = "\
 Examples:
@@ -70,6 +71,12 @@ Examples:
   {app} leader show
   {app} leader transfer --identity D/admin --cluster D/cluster.toml
   {app} leader transfer 2 --identity admin";
+
+const LEASE_EXAMPLES: &str = "\
+Examples:
+  {app} lease show
+  {app} lease set 500ms --identity D/admin --cluster D/cluster.toml
+  {app} lease set auto --identity admin";
 
 const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
@@ -130,9 +137,10 @@ pub enum ClusterCommand {
     Dash(DashCommand),
     /// Look for known problems, and say what to do about them
     ///
-    /// Checks the connections between nodes, their clocks, disks, certificates, programs and
-    /// addresses, and the data directories beside the cluster file. Exits with 1 if there is a
-    /// problem. Run it on the host of a node to check the data directory of that node.
+    /// Checks the connections between nodes, their clocks, disks, certificates, programs, addresses
+    /// and settings, recent elections, the place of the leader, and the data directories beside the
+    /// cluster file. Exits with 1 if there is a problem. Run it on the host of a node to check the
+    /// data directory of that node.
     #[command(after_help = DOCTOR_EXAMPLES)]
     Doctor(DoctorCommand),
     /// Show or change the members of the cluster
@@ -224,6 +232,9 @@ pub enum ExtendedCommand {
     /// releases needs no migration.
     #[command(after_help = MIGRATE_EXAMPLES)]
     Migrate(MigrateCommand),
+    /// Show or change the length of leader leases
+    #[command(after_help = LEASE_EXAMPLES)]
+    Lease(LeaseCommand),
 }
 
 impl ExtendedCommand {
@@ -234,6 +245,7 @@ impl ExtendedCommand {
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         match self {
             ExtendedCommand::Migrate(migrate) => migrate.run::<S>(output),
+            ExtendedCommand::Lease(lease) => lease.run(output),
         }
     }
 }

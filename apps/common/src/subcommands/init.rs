@@ -6,11 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use paxos_actors::{CLUSTER_FILE, ClusterFile};
 use paxos_actors::{InitOptions, Preset};
-use paxos_core::{Membership, StateMachine, format_duration, parse_duration};
+use paxos_core::{Membership, StateMachine};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
 use crate::cli::output::Output;
+use crate::subcommands::lease::{failover_warning, parse_lease};
+use crate::subcommands::quorums::{QuorumOptions, tolerance};
 
 #[doc(hidden)]
 pub use crate::compat::in_init::*;
@@ -49,28 +51,23 @@ pub struct InitCommand {
 
     #[command(flatten)]
     lease: LeaseOption,
+
+    #[command(flatten)]
+    quorums: QuorumOptions,
 }
 
 /// The length of leader leases in a new cluster.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct LeaseOption {
-    /// Length of leader leases, or none; cannot be changed later [default: 100ms]
+    /// Shortest length of leader leases, or none [default: 100ms]
     ///
     /// Only reads with --read lease rely on a lease. Such a read can be stale if a clock drifts by
     /// more than 5 %, or if the leader runs in a virtual machine that is paused or migrated
     /// together with its clock. Choose none in that case: a quorum then confirms --read lease too.
-    /// After a leader fails, no other node can be elected until its lease expires. Choose at least
-    /// four round trips between the nodes: otherwise leases expire before they are renewed.
+    /// After a leader fails, no other node can be elected until its lease expires. On a slow
+    /// network, the length grows by itself. `lease set` changes it in a running cluster.
     #[arg(long = "lease", value_name = "DURATION", value_parser = parse_lease)]
     length: Option<Duration>,
-}
-
-/// Parses the length of a lease. Zero means that there are no leases.
-fn parse_lease(text: &str) -> Result<Duration, String> {
-    match text {
-        "none" | "0" => Ok(Duration::ZERO),
-        text => parse_duration(text).map_err(|error| format!("{error}, or none")),
-    }
 }
 
 impl LeaseOption {
@@ -81,14 +78,11 @@ impl LeaseOption {
 
     /// A warning if leases are longer than the silence after which a leader is suspected.
     pub fn warning(preset: &Preset) -> Option<String> {
-        let suspect_after = preset.election.suspect_after;
-        let lease = preset.lease.filter(|lease| *lease > suspect_after)?;
-        Some(format!(
-            "warning: leases of {} make failover slower: a leader is suspected after {}, but no \
-             other node can be elected until its lease expires",
-            format_duration(lease),
-            format_duration(suspect_after)
-        ))
+        failover_warning(preset.lease?, &preset.election)
+    }
+
+    pub(super) fn is_given(self) -> bool {
+        self.length.is_some()
     }
 }
 
@@ -121,10 +115,12 @@ impl InitCommand {
             read_replicas: self.read_replicas.clone(),
             ..InitOptions::new(&self.dir, self.nodes.clone())
         };
-        let cluster = paxos_actors::init::<S>(&options)?;
+        let (cluster, membership) =
+            paxos_actors::init_with::<S>(&options, &self.quorums.extended()?)?;
         let created = CreatedFiles::of(&self.dir, &cluster);
         output.result(created.text(), &created)?;
-        if let Some(warning) = replica_warning(&options.membership()?) {
+        tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
+        if let Some(warning) = replica_warning(&membership) {
             output.message(warning);
         }
         if let Some(warning) = LeaseOption::warning(&options.preset) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use paxos_core::NodeId;
-use paxos_net::client::{ClientError, ObservedChange};
+use paxos_core::{Membership, NodeId};
+use paxos_net::client::{Client, ClientError, ObservedChange};
 use paxos_net::protocol::ChangeRecord;
 use serde::Serialize;
 
@@ -12,6 +12,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::timestamp::rfc3339;
+use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
 pub use crate::compat::in_leader::*;
@@ -64,7 +65,9 @@ enum Action {
     ///
     /// The leader pauses new commands, and waits up to about a second until its proposals are
     /// chosen and the successor knows all of them. Commands are delayed, but none fails. If the
-    /// successor does not catch up in time, the leader keeps leading, and the exit code is 75.
+    /// successor does not catch up in time, the leader keeps leading, and the exit code is 75. On a
+    /// slow network it waits for several round trips. If another node has a higher priority than
+    /// the successor, the leadership returns to that node.
     #[command(after_help = TRANSFER_EXAMPLES)]
     Transfer {
         /// The number of the successor [default: the first voter that has caught up]
@@ -109,22 +112,42 @@ fn transfer(common: &Common, to: Option<NodeId>, output: &Output) -> anyhow::Res
     if let Some(to) = to.filter(|to| !nodes.contains_key(to)) {
         return Err(Fault::usage(format!("the cluster file names no node {}", to.0)).into());
     }
-    let (from, leader) = common.with_client(async |client| {
-        let members = client.members().await?.membership.members;
-        let member = to.and_then(|to| members.get(&to));
-        if let Some(member) = member.filter(|member| !member.role.leads()) {
-            return Err(Fault::usage(format!("a {} cannot lead", member.role)).into());
-        }
-        let from = client.leader().await?;
-        Ok((from, client.transfer(from, to).await?))
+    let ((membership, from, leader), details) = common.with_client(async |client| {
+        let details = async { Ok(ClusterVersions::ask(client).await) };
+        tokio::try_join!(request_transfer(client, to), details)
     })?;
-    let transferred = BTreeMap::from([("from", from.0), ("leader", leader.0)]);
+    let mut transferred = BTreeMap::from([("from", from.0), ("leader", leader.0)]);
+    let best = membership.candidates().max_by_key(|node| details.priority(*node));
+    // The program of an earlier release reports no priority, and keeps the leadership.
+    let own = details.priority(leader);
+    let preferred = best.filter(|best| own.is_some() && details.priority(*best) > own);
+    transferred.extend(preferred.map(|node| ("returns_to", node.0)));
     output.result(format_args!("node {} leads", leader.0), &transferred)?;
+    if let Some(NodeId(preferred)) = preferred {
+        output.message(format_args!(
+            "warning: the leadership will return to node {preferred}, which has a higher \
+             `priority` in its settings.toml"
+        ));
+    }
     match to.map_or(leader != from, |to| to == leader) {
         true => Ok(Exit::Done),
         // A third node leads, because of a failure or another transfer at the same time.
         false => Ok(Exit::TryAgain),
     }
+}
+
+/// Returns the membership, the old leader and the new one.
+async fn request_transfer(
+    client: &Client,
+    to: Option<NodeId>,
+) -> anyhow::Result<(Membership, NodeId, NodeId)> {
+    let membership = client.members().await?.membership;
+    let member = to.and_then(|to| membership.members.get(&to));
+    if let Some(member) = member.filter(|member| !member.role.leads()) {
+        return Err(Fault::usage(format!("a {} cannot lead", member.role)).into());
+    }
+    let from = client.leader().await?;
+    Ok((membership, from, client.transfer(from, to).await?))
 }
 
 /// Asks every node for its records and prints them.

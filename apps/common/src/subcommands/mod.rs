@@ -1,5 +1,5 @@
 //! The subcommands with which every app operates a cluster, one in each module. [`commands`] joins
-//! them into a group, and [`versions`] describes the versions that several of them print.
+//! them into a group. Several of them use [`versions`], `quorums` and `time_limit`.
 
 pub mod backup;
 pub mod certs;
@@ -8,10 +8,13 @@ pub mod dash;
 pub mod doctor;
 pub mod init;
 pub mod leader;
+pub mod lease;
 pub mod log;
 pub mod members;
 pub mod migrate;
+mod quorums;
 pub mod serve;
 pub mod snapshot;
 pub mod status;
+mod time_limit;
 pub mod versions;

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, NodeOptions};
 use crate::cli::output::Output;
+use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
@@ -137,7 +138,7 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
                     if only.is_none()
                         && matches!(Exit::of(&error), Exit::NoQuorum | Exit::TryAgain) =>
                 {
-                    missed.push(format!("node {}: {error}", node.0));
+                    missed.push(failure_of(node, &error));
                 }
                 Err(error) => return Err(error),
             }
@@ -186,6 +187,7 @@ pub async fn save(
         if !requested && (is_witness || report.next >= end) {
             client.take_snapshot(node).await?;
             requested = true;
+            deadline = Instant::now() + timeout;
         }
         if requested && saved >= end {
             return Ok(saved);
@@ -201,14 +203,24 @@ pub async fn save(
         }
         last_check = now;
         if now >= deadline {
-            let advice = match report.status.alarms {
+            let alarms = ClusterVersions::ask(client).await.alarms(node).join("; ");
+            let why = match report.status.alarms {
+                _ if !alarms.is_empty() => &alarms,
                 0 => "use a longer --timeout",
-                _ => "it has raised an alarm, see `status`",
+                _ => "it has raised an alarm, see its log",
             };
-            let text = format!("node {} saved no snapshot in time: {advice}", node.0);
+            let text = format!("node {} saved no snapshot in time: {why}", node.0);
             return Err(Fault::new(Exit::TryAgain, text).into());
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// An error of [`save`] as text that names the node once.
+pub(super) fn failure_of(node: NodeId, error: &anyhow::Error) -> String {
+    match error.downcast_ref::<ClientError>() {
+        Some(error) => format!("node {}: {}", node.0, error.reason()),
+        None => error.to_string(),
     }
 }
 

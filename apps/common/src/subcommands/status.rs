@@ -41,7 +41,8 @@ impl StatusCommand {
         })?;
         let status = ClusterStatus::new(&reports, &addresses);
         let result = StatusResult::new(&status, &versions);
-        let lines = [vec![table(&status)], versions.lines(), result.problems()];
+        let lines =
+            [vec![table(&status)], versions.lines(), result.priorities(), result.problems()];
         output.result(lines.concat().join("\n"), &result)?;
         for line in status.nodes.iter().filter(|line| !line.up) {
             let why = line.why.as_deref().unwrap_or("no answer");
@@ -77,7 +78,8 @@ struct NodeResult<'a> {
     versions: Option<&'a Versions>,
     holds_upgrade: bool,
     refused_by: BTreeMap<NodeId, String>,
-    alarm_texts: &'a [String],
+    alarm_texts: Vec<String>,
+    priority: Option<u8>,
 }
 
 impl<'a> StatusResult<'a> {
@@ -90,9 +92,19 @@ impl<'a> StatusResult<'a> {
                 holds_upgrade: versions.holds_upgrade(node),
                 refused_by: versions.refusals(node),
                 alarm_texts: versions.alarms(node),
+                priority: versions.priority(node),
             }
         });
         StatusResult { leader: status.leader, nodes: nodes.collect() }
+    }
+
+    /// A line for each node with a priority above 0.
+    fn priorities(&self) -> Vec<String> {
+        let line = |node: &NodeResult<'_>| {
+            let priority = node.priority.filter(|priority| *priority > 0)?;
+            Some(format!("node {} has priority {priority}", node.status.node))
+        };
+        self.nodes.iter().filter_map(line).collect()
     }
 
     /// A line for each node that runs and cannot take part, and for each alarm.
@@ -151,9 +163,9 @@ pub fn table(status: &ClusterStatus) -> String {
         ));
     }
     for node in status.nodes.iter().filter(|node| node.alarms > 0) {
-        let alarms = node.alarms;
+        let alarms = alarm_count(node.alarms);
         let node = node.node;
-        text.push_str(&format!("\nnode {node} has raised {alarms} alarms: see its log"));
+        text.push_str(&format!("\nnode {node} has raised {alarms}: see its log"));
     }
     for node in &status.nodes {
         if let Some(warning) = node.certificate_days.and_then(expiry_warning) {
@@ -162,6 +174,11 @@ pub fn table(status: &ClusterStatus) -> String {
         }
     }
     text
+}
+
+/// `1 alarm`, or `2 alarms`.
+pub(super) fn alarm_count(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "alarm" } else { "alarms" })
 }
 
 #[cfg(test)]

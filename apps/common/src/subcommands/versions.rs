@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use paxos_core::encoding::marks::printable;
 use paxos_core::{NodeId, StateMachine};
-use paxos_net::{Client, NodeDetails, Versions};
+use paxos_net::{Client, NetworkDetails, NodeDetails, Versions};
+
+use crate::subcommands::quorums::node_list;
 
 /// The text for clap's `long_version`: the version of the app, then those of the framework and the
 /// service `S`. clap needs a static text, so each call leaks it.
@@ -30,23 +33,28 @@ impl ClusterVersions {
     }
 
     /// The alarms of a node about its replica.
-    pub(crate) fn alarms(&self, node: NodeId) -> &[String] {
-        self.0.get(&node).map_or(&[], |details| &details.alarms)
+    pub(crate) fn alarms(&self, node: NodeId) -> Vec<String> {
+        self.0.get(&node).iter().flat_map(|details| &details.alarms).map(printable).collect()
+    }
+
+    /// The measurements and settings of a node, if its program reports them.
+    pub(crate) fn network(&self, node: NodeId) -> Option<&NetworkDetails> {
+        self.0.get(&node)?.network.as_deref()
+    }
+
+    pub(crate) fn priority(&self, node: NodeId) -> Option<u8> {
+        self.network(node).map(|network| network.priority)
     }
 
     /// One line for each group of nodes with equal versions.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let mut groups = BTreeMap::<String, Vec<String>>::new();
+        let mut groups = BTreeMap::<String, Vec<NodeId>>::new();
         for (node, details) in &self.0 {
             let hold = if details.holds_upgrade { ", holds the upgrade" } else { "" };
             let versions = format!("{}{hold}", details.versions);
-            groups.entry(versions).or_default().push(node.0.to_string());
+            groups.entry(versions).or_default().push(*node);
         }
-        let line = |(versions, nodes): (String, Vec<String>)| {
-            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-            format!("{noun} {}: {versions}", nodes.join(", "))
-        };
-        groups.into_iter().map(line).collect()
+        groups.iter().map(|(versions, nodes)| format!("{}: {versions}", node_list(nodes))).collect()
     }
 
     /// The running peers that refuse a node, with their reasons.

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
+use paxos_core::encoding::marks::printable;
 use paxos_core::{Membership, NodeId, RoleKind};
 use paxos_net::client::ClientError;
 use paxos_net::protocol::{NodeReport, Unavailable};
 use serde::Serialize;
+
+use crate::subcommands::status::alarm_count;
 
 /// Clocks may differ by this many milliseconds.
 const CLOCK_DIFFERENCE_MAX: i64 = 1000;
@@ -24,9 +27,15 @@ pub(super) enum Check {
     Clock,
     Data,
     Disk,
+    Elections,
+    Lease,
+    Loss,
     Network,
+    Placement,
     Quorum,
     Service,
+    Settings,
+    Timers,
     Version,
 }
 
@@ -48,8 +57,8 @@ pub(super) struct Answer {
 }
 
 impl Problem {
-    pub(super) fn new(check: Check, node: Option<NodeId>, text: impl ToString) -> Self {
-        Problem { check, node: node.map(|node| node.0), text: text.to_string() }
+    pub(super) fn new(check: Check, node: Option<NodeId>, text: impl fmt::Display) -> Self {
+        Problem { check, node: node.map(|node| node.0), text: printable(text) }
     }
 }
 
@@ -82,7 +91,7 @@ pub(super) fn problems_of_cluster(
     membership: Option<&Membership>,
 ) -> Vec<Problem> {
     let answered = || answers.values().filter_map(|answer| answer.report.as_ref().ok());
-    let mut problems = Vec::from_iter(missing_quorum(answered()));
+    let mut problems = Vec::from_iter(missing_quorum(answered(), membership));
     problems.extend(membership.and_then(|membership| no_candidate(answers, membership)));
     problems.extend(wrong_clocks(answers));
     problems.extend(old_programs(answered()));
@@ -102,10 +111,23 @@ pub(super) fn problems_of_cluster(
 }
 
 /// The problem that no answering node reaches a quorum.
-fn missing_quorum<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<Problem> {
+fn missing_quorum<'a>(
+    reports: impl Iterator<Item = &'a NodeReport>,
+    membership: Option<&Membership>,
+) -> Option<Problem> {
     let status = reports.map(|report| &report.status).max_by_key(|it| it.reached_weight)?;
     let reach = Unavailable::of(status);
-    (reach.reached < reach.needed).then(|| Problem::new(Check::Quorum, None, reach))
+    if reach.reached < reach.needed {
+        return Some(Problem::new(Check::Quorum, None, reach));
+    }
+    let phase1 = membership?.quorums.phase1();
+    let text = format!(
+        "the leader works, but no other could be elected: that needs {phase1} votes, and the nodes \
+         reach {}. Start the missing nodes",
+        reach.reached
+    );
+    let lacks_phase1 = status.leader.is_some() && reach.reached < phase1;
+    lacks_phase1.then(|| Problem::new(Check::Quorum, None, text))
 }
 
 /// The problem that the settings keep every voter and learner from leading.
@@ -188,7 +210,7 @@ fn problems_of_node(report: &NodeReport, membership: Option<&Membership>) -> Vec
         add(Check::Disk, text);
     }
     if report.status.alarms > 0 {
-        let text = format!("it has raised {} alarms: see its log", report.status.alarms);
+        let text = format!("it has raised {}: see its log", alarm_count(report.status.alarms));
         add(Check::Data, text);
     }
     let member = membership.and_then(|membership| membership.members.get(&report.node));

@@ -1,7 +1,13 @@
 //! `doctor`: looks for known problems of a cluster, and says what to do about each of them.
 
+mod elections;
 mod findings;
+mod links;
 mod network;
+mod settings;
+mod survey;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,9 +15,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use paxos_actors::log::LockError;
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
-use paxos_core::{Membership, NodeId, StateMachine};
+use paxos_core::{FrameworkVersion, Membership, NodeId, StateMachine};
 use paxos_net::Credentials;
 use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::protocol::ChangeRecord;
 use tokio::task::JoinSet;
 
 use crate::cli::exit::Exit;
@@ -19,9 +26,13 @@ use crate::cli::options::{Common, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::versions::ClusterVersions;
 use findings::{Answer, Check, Problem, problems_of_cluster};
+use survey::{ClusterSurvey, SurveyedNode};
 
-/// How long a node has to answer.
+/// A node has at least this long to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// On a slow network it has this many round trips.
+const ANSWER_ROUND_TRIPS: u32 = 8;
 
 /// The arguments of `doctor`.
 #[derive(Args, Debug)]
@@ -37,6 +48,9 @@ struct Answers {
     /// The newest membership, if a node has sent it.
     membership: Option<Membership>,
     versions: ClusterVersions,
+    changes: BTreeMap<NodeId, Result<Vec<ChangeRecord>, ClientError>>,
+    /// The longest round trip, if a node has answered.
+    round_trip: Option<Duration>,
 }
 
 impl DoctorCommand {
@@ -71,20 +85,21 @@ impl DoctorCommand {
             problems.push(Problem::new(Check::Certificate, None, text));
             Answers::default()
         });
-        let Answers { by_node, membership, versions } = &answers;
+        let Answers { by_node, membership, versions, round_trip, .. } = &answers;
         versions.lines().into_iter().for_each(|line| output.message(line));
         for (node, text) in versions.outdated() {
             problems.push(Problem::new(Check::Version, Some(node), text));
         }
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
+        problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
         for (node, answer) in by_node {
-            let alarms = versions.alarms(*node).iter();
+            let alarms = versions.alarms(*node).into_iter();
             problems.extend(alarms.map(|alarm| Problem::new(Check::Data, Some(*node), alarm)));
             if let Err(error) = &answer.report {
                 let member = membership.as_ref().and_then(|it| it.members.get(node));
                 let known = [cluster.address(*node), member.map(|it| it.address.as_str())];
                 let answers_at = by_node.values().find_map(|other| other.address_of(*node));
-                problems.push(network::explain(*node, known, answers_at, error));
+                problems.push(network::explain(*node, known, answers_at, error, *round_trip));
             }
         }
         // A node that answers has accepted its files.
@@ -118,18 +133,62 @@ impl DoctorCommand {
             let text = format!("the certificate of this client {warning}: renew it");
             problems.push(Problem::new(Check::Certificate, None, text));
         }
-        let config = ClientConfig { timeout: config.timeout.min(ANSWER_TIMEOUT), ..config };
+        let round_trip =
+            with_client(config.clone(), async |client| Ok(client.measure_round_trip().await))?;
+        let limit = ANSWER_TIMEOUT.max(ANSWER_ROUND_TRIPS * round_trip.unwrap_or_default());
+        let config = ClientConfig { timeout: config.timeout.min(limit), ..config };
         let mut nodes: Vec<_> = config.nodes.keys().copied().collect();
         with_client(config, async |client| {
-            let membership = client.members().await.ok().map(|report| report.membership);
+            let membership = match round_trip {
+                Some(_) => client.members().await.ok().map(|report| report.membership),
+                None => None,
+            };
             if let Some(membership) = &membership {
                 nodes = membership.members.keys().copied().collect();
             }
-            let (by_node, versions) =
-                tokio::join!(ask_all(client, nodes), ClusterVersions::ask(client));
-            Ok(Answers { by_node, membership, versions })
+            let (by_node, versions, changes) = tokio::join!(
+                ask_all(client, nodes),
+                ClusterVersions::ask(client),
+                client.changes()
+            );
+            Ok(Answers { by_node, membership, versions, changes, round_trip })
         })
     }
+}
+
+impl Answers {
+    fn survey(&self, cluster: &ClusterFile) -> Option<ClusterSurvey> {
+        let membership = self.membership.clone()?;
+        let mut nodes = BTreeMap::new();
+        for report in self.by_node.values().filter_map(|answer| answer.report.as_ref().ok()) {
+            let mut node = match self.versions.network(report.node) {
+                Some(network) => SurveyedNode::new(report, network.clone()),
+                None if self.versions.of(report.node).is_some() => {
+                    SurveyedNode::of_old_program(report, &cluster.election, membership.lease)
+                }
+                None => continue,
+            };
+            if let Some(Ok(changes)) = self.changes.get(&report.node) {
+                node.changes.clone_from(changes);
+            }
+            nodes.insert(report.node, node);
+        }
+        let versions = nodes.keys().filter_map(|node| self.versions.of(*node));
+        let has_switched =
+            versions.map(|it| it.cluster_framework).any(|it| it >= FrameworkVersion::V2);
+        Some(ClusterSurvey { nodes, membership, has_switched })
+    }
+}
+
+/// The problems with elections, links and settings.
+fn problems_of_survey(survey: &ClusterSurvey) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(elections::frequent_elections(survey));
+    problems.extend(links::lossy_links(survey));
+    problems.extend(links::badly_placed_leader(survey));
+    problems.extend(settings::tight_timers(survey));
+    problems.extend(settings::short_lease(survey));
+    problems.extend(settings::differences(survey));
+    problems
 }
 
 /// Asks every node for its status, and notes the time before and after.

@@ -12,8 +12,11 @@ use tokio::time::timeout;
 use crate::cli::app::block_on;
 use crate::subcommands::doctor::findings::{Check, Problem};
 
-/// How long the host has to answer a packet.
+/// The host has at least this long to answer a packet.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Its time if no node has answered, so that the round trip is unknown.
+const UNMEASURED_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a host answers to packets for the port of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,7 @@ pub(super) fn explain(
     known: [Option<&str>; 2],
     answers_at: Option<&str>,
     error: &ClientError,
+    round_trip: Option<Duration>,
 ) -> Problem {
     let check = match error {
         ClientError::Certificate(_) => Check::Certificate,
@@ -45,7 +49,8 @@ pub(super) fn explain(
     let (Some(target), ClientError::Unreachable { .. }) = (target, error) else {
         return Problem::new(check, Some(node), error.reason());
     };
-    let text = match probe(target) {
+    let limit = round_trip.map_or(UNMEASURED_PROBE_TIMEOUT, |it| PROBE_TIMEOUT.max(2 * it));
+    let text = match probe(target, limit) {
         Host::PortClosed => format!("no program listens on UDP port {target}: start the node"),
         _ if answers_at.is_some() && !targets.contains(&target) => format!(
             "it has moved to {target}: change its address in the cluster file, and run `members \
@@ -73,12 +78,12 @@ fn resolve(address: &str) -> Option<SocketAddr> {
 }
 
 /// Sends packets to the port of a node that does not answer.
-fn probe(target: SocketAddr) -> Host {
-    let closed = block_on(async { Ok(timeout(PROBE_TIMEOUT, Udp.closed_port(target)).await?) });
+fn probe(target: SocketAddr, limit: Duration) -> Host {
+    let closed = block_on(async { Ok(timeout(limit, Udp.closed_port(target)).await?) });
     if closed.is_ok() {
         return Host::PortClosed;
     }
-    match TcpStream::connect_timeout(&target, PROBE_TIMEOUT) {
+    match TcpStream::connect_timeout(&target, limit) {
         Ok(_) => Host::OnlyUdpSilent,
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => Host::OnlyUdpSilent,
         Err(_) => Host::Silent,
@@ -95,8 +100,8 @@ mod tests {
     fn a_silent_port_differs_from_a_closed_one() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let target = socket.local_addr().unwrap();
-        assert_eq!(probe(target), Host::OnlyUdpSilent);
+        assert_eq!(probe(target, PROBE_TIMEOUT), Host::OnlyUdpSilent);
         drop(socket);
-        assert_eq!(probe(target), Host::PortClosed);
+        assert_eq!(probe(target, PROBE_TIMEOUT), Host::PortClosed);
     }
 }

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use paxos_core::{Member, MemberRole, NodeId};
+use paxos_net::Client;
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
-use tokio::time::timeout;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::Common;
 use crate::cli::output::Output;
+use crate::subcommands::quorums::tolerance;
+use crate::subcommands::time_limit::within;
 
-/// Time to wait for a quorum before an unconfirmed membership is shown.
+/// Minimum time to wait for a quorum before an unconfirmed membership is shown.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
@@ -22,7 +24,7 @@ struct Listed {
     phase1: u64,
     phase2: u64,
     members: Vec<ListedMember>,
-    /// Length of a leader lease in milliseconds; 0 if there are no leases.
+    /// Current length of a leader lease in milliseconds; 0 if there are no leases.
     lease_ms: u64,
     /// Whether a quorum confirmed that this is the newest membership.
     confirmed: bool,
@@ -38,25 +40,41 @@ struct ListedMember {
 
 /// Shows the newest membership.
 pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
-    let listed = common.with_client(async |client| {
-        let confirmed = timeout(CONFIRM_TIMEOUT, async {
+    let (listed, quorums) = common.with_client(async |client| {
+        let confirm = async {
             let index = client.read_index().await?;
             client.members_at(index).await
-        });
-        match confirmed.await {
-            Ok(Ok(report)) => Ok(Listed::of(&report, true)),
-            _ => Ok(Listed::of(&client.members().await?, false)),
-        }
+        };
+        let (confirmed, lease) = tokio::join!(
+            within(client, CONFIRM_TIMEOUT, confirm),
+            within(client, CONFIRM_TIMEOUT, client.lease())
+        );
+        let (report, confirmed) = match confirmed {
+            Some(Ok(report)) => (report, true),
+            _ => (client.members().await?, false),
+        };
+        let lease = match lease {
+            Some(Ok(lease)) => lease.length,
+            _ => unconfirmed_lease(client).await.unwrap_or(report.membership.lease),
+        };
+        Ok((Listed::of(&report, lease, confirmed), report.membership.quorums))
     })?;
     output.result(listed.table(), &listed)?;
+    tolerance(&quorums).iter().for_each(|line| output.message(line));
     if !listed.confirmed {
         output.message("warning: not confirmed by a quorum: a newer membership may be in effect");
     }
     Ok(Exit::Done)
 }
 
+/// The lease of the node that has applied the most slots.
+async fn unconfirmed_lease(client: &Client) -> Option<Duration> {
+    let networks = client.details().await.into_values().filter_map(|details| details.ok()?.network);
+    networks.max_by_key(|network| network.lease_next)?.lease
+}
+
 impl Listed {
-    fn of(report: &MembersReport, confirmed: bool) -> Self {
+    fn of(report: &MembersReport, lease: Duration, confirmed: bool) -> Self {
         let quorums = &report.membership.quorums;
         let member = |(node, member): (&NodeId, &Member)| ListedMember {
             node: node.0,
@@ -71,7 +89,7 @@ impl Listed {
             phase1: quorums.phase1(),
             phase2: quorums.phase2(),
             members: report.membership.members.iter().map(member).collect(),
-            lease_ms: report.membership.lease.as_millis() as u64,
+            lease_ms: lease.as_millis() as u64,
             confirmed,
         }
     }
@@ -115,7 +133,8 @@ mod tests {
 
     #[test]
     fn json_has_the_documented_fields() {
-        let text = crate::cli::output::json(&Listed::of(&report(true), true)).unwrap();
+        let text =
+            crate::cli::output::json(&Listed::of(&report(true), Membership::LEASE, true)).unwrap();
         let start = concat!(
             r#"{"v":1,"from":7,"in_force":true,"settled":true,"phase1":2,"phase2":2,"#,
             r#""members":[{"node":1,"role":"voter","addr":"h1:7400","votes":1},"#
@@ -125,7 +144,7 @@ mod tests {
 
     #[test]
     fn table_shows_whether_removed_nodes_are_still_needed() {
-        let table = |settled| Listed::of(&report(settled), true).table();
+        let table = |settled| Listed::of(&report(settled), Membership::LEASE, true).table();
         assert!(table(false).starts_with("from slot 7: in effect; removed nodes are still needed"));
         assert!(table(true).starts_with("from slot 7: in effect; votes needed: 2 to elect"));
         assert!(table(true).ends_with("   3  h3:7400  voter        1"), "{}", table(true));

@@ -10,7 +10,7 @@ use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use paxos_actors::log::DataIdentity;
 use paxos_actors::{ClusterFile, ClusterFileError};
-use paxos_core::{MemberRole, Membership, NodeId, Slot};
+use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
@@ -20,6 +20,8 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, one_of, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::certs::load_authority;
+use crate::subcommands::quorums::tolerance;
+use crate::subcommands::time_limit::within;
 
 #[doc(hidden)]
 pub use crate::compat::in_members::*;
@@ -196,6 +198,8 @@ struct Changed {
     /// The folder of the added node.
     #[serde(skip_serializing_if = "Option::is_none")]
     folder: Option<PathBuf>,
+    #[serde(skip)]
+    quorums: Quorums,
 }
 
 impl MembersCommand {
@@ -328,7 +332,14 @@ impl Replace {
         let plan = |known: &MembersReport| {
             let remaining = known.membership.without(id)?;
             let role = known.membership.members.get(&id).map(|member| member.role);
-            Ok(remaining.added(role.unwrap_or(MemberRole::Learner), self.address.clone())?)
+            let next =
+                remaining.added(role.unwrap_or(MemberRole::Learner), self.address.clone())?;
+            // A removal and an addition would lose the weight, and could change the thresholds.
+            let old = &known.membership.quorums;
+            let successor = |node| if node == id { remaining.next_id } else { node };
+            let weights = old.acceptors().map(|node| (successor(node), old.weight([&node])));
+            let quorums = Quorums::weighted(weights.collect(), old.phase1(), old.phase2())?;
+            Ok(Membership { quorums, ..next })
         };
         let changed = change_with_new_node(common, &self.address, plan)?;
         remove_from_cluster_file(common, *node, output);
@@ -338,6 +349,7 @@ impl Replace {
 
 fn show_change(output: &Output, changed: &Changed, text: &str) -> anyhow::Result<Exit> {
     output.result(text, changed)?;
+    tolerance(&changed.quorums).iter().for_each(|line| output.message(line));
     Ok(Exit::Done)
 }
 
@@ -349,7 +361,8 @@ fn show_removal(output: &Output, changed: &Changed, node: u64, next: &str) -> an
         let text = format!("node {node} is removed: its folder can be deleted{successor}{next}");
         return show_change(output, changed, &text);
     }
-    output.result(format!("node {node} is a member until slot {}{next}", changed.from), changed)?;
+    let text = format!("node {node} is a member until slot {}{next}", changed.from);
+    show_change(output, changed, &text)?;
     let text = format!(
         "the membership is changed, but node {node} is still needed: keep its disk until \
          `members list` no longer reports that removed nodes are needed"
@@ -387,7 +400,7 @@ fn change(
         let next = plan(&known)?;
         check_replica_count(&known.membership, &next)?;
         let from = reconfigure(client, &known, &next).await?;
-        Ok(wait_until_settled(client, from, common.timeout).await)
+        Ok(wait_until_settled(client, from, next, common.timeout).await)
     })
 }
 
@@ -440,7 +453,7 @@ fn change_with_new_node(
         }
         match reconfigure(client, &known, &next).await {
             Ok(from) => {
-                let changed = wait_until_settled(client, from, common.timeout).await;
+                let changed = wait_until_settled(client, from, next, common.timeout).await;
                 Ok(Changed { node: Some(node.0), folder: Some(folder), ..changed })
             }
             Err(error @ ClientError::ChangeOutcomeUnknown(_)) => {
@@ -481,11 +494,16 @@ async fn reconfigure(
 }
 
 /// Waits until the membership in effect from slot `from` has settled, or the timeout has passed.
-async fn wait_until_settled(client: &Client, from: Slot, timeout: Duration) -> Changed {
+async fn wait_until_settled(
+    client: &Client,
+    from: Slot,
+    next: Membership,
+    timeout: Duration,
+) -> Changed {
     let settled = async || {
         let now = client.members().await.ok()?;
         (now.from >= from && now.settled).then_some(())
     };
-    let settled = poll(timeout, settled).await.is_some();
-    Changed { from: from.0, settled, node: None, folder: None }
+    let settled = within(client, timeout, poll(Duration::MAX, settled)).await.is_some();
+    Changed { from: from.0, settled, node: None, folder: None, quorums: next.quorums }
 }

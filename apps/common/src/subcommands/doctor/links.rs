@@ -1,0 +1,99 @@
+//! Finds links that lose packets, and a leader that is far from its quorum.
+
+use std::time::Duration;
+
+use paxos_core::NodeId;
+use paxos_net::CongestionControl;
+
+use super::findings::{Check, Problem};
+use super::survey::ClusterSurvey;
+
+/// A higher share of lost packets is a problem, in parts per million.
+const LOSS_PPM_MAX: u32 = 5000;
+
+/// A leader may be twice as far from a quorum as another candidate, plus this much.
+const PLACEMENT_MARGIN: Duration = Duration::from_millis(20);
+
+/// One problem for each node that loses packets to its peers.
+pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (id, node) in &survey.nodes {
+        let share = |peer: &NodeId| {
+            let percent = f64::from(loss_ppm(survey, *id, *peer)?) / 10_000.0;
+            Some(format!("{percent:.1} % to node {}", peer.0))
+        };
+        let shares: Vec<_> = survey.nodes.keys().filter_map(share).collect();
+        if shares.is_empty() {
+            continue;
+        }
+        let mut text = format!(
+            "it loses packets, {}: look for a faulty or overloaded link",
+            shares.join(" and ")
+        );
+        let tolerant = format!("\"{}\"", CongestionControl::default());
+        if node.network.settings.get("congestion_control").is_some_and(|it| *it != tolerant) {
+            text += &format!(", and set `congestion_control = {tolerant}` in its settings.toml");
+        }
+        if survey.leader().is_some_and(|(leader, _)| leader == *id)
+            && let Some(better) = survey.candidates().find(|it| !has_loss(survey, *it))
+        {
+            text += &format!(". For a leader without loss, {}", move_leader(survey, better));
+        }
+        problems.push(Problem::new(Check::Loss, Some(*id), text));
+    }
+    problems
+}
+
+pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {
+    let (leader, _) = survey.leader()?;
+    let priority = |node: NodeId| survey.nodes[&node].network.priority;
+    // The picture is about to change while a voter is away or a hand-back is due.
+    let is_away = |node| node != leader && survey.distance(leader, node).is_zero();
+    if survey.membership.quorums.acceptors().any(is_away)
+        || survey.candidates().any(|node| priority(node) > priority(leader))
+    {
+        return None;
+    }
+    // A lower priority is the choice of the operator, who knows where the clients are.
+    let equals = survey.candidates().filter(|node| priority(*node) == priority(leader));
+    let (nearest, better) =
+        equals.filter_map(|node| Some((survey.quorum_distance(node)?, node))).min()?;
+    let present = survey.quorum_distance(leader)?;
+    if present <= 2 * nearest + PLACEMENT_MARGIN {
+        return None;
+    }
+    let text = format!(
+        "it leads with a round trip of {} ms to a quorum, and node {} would have {} ms: {}",
+        present.as_millis(),
+        better.0,
+        nearest.as_millis(),
+        move_leader(survey, better)
+    );
+    Some(Problem::new(Check::Placement, Some(leader), text))
+}
+
+/// The loss in one direction, if it is a problem. Within a host, a busy processor causes it.
+fn loss_ppm(survey: &ClusterSurvey, from: NodeId, to: NodeId) -> Option<u32> {
+    let link = survey.link(from, to);
+    let is_local = survey.nodes[&from].local_peers.contains(&to) && !link.is_far();
+    (link.loss_ppm > LOSS_PPM_MAX && !is_local).then_some(link.loss_ppm)
+}
+
+fn has_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
+    let loss = |peer: NodeId| loss_ppm(survey, node, peer).or(loss_ppm(survey, peer, node));
+    survey.nodes.keys().any(|peer| loss(*peer).is_some())
+}
+
+/// The advice that makes a node the leader.
+fn move_leader(survey: &ClusterSurvey, NodeId(to): NodeId) -> String {
+    if survey.nodes.values().any(|node| node.has_old_program) {
+        return format!("run `leader transfer {to}`");
+    }
+    let highest = survey.nodes.values().map(|node| node.network.priority).max().unwrap_or(0);
+    match highest.checked_add(1) {
+        Some(next) => {
+            format!("set `priority = {next}` in settings.toml of node {to}, and restart it")
+        }
+        None => format!("let only node {to} have `priority = {highest}` in its settings.toml"),
+    }
+}

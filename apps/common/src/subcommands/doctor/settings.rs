@@ -1,0 +1,117 @@
+//! Finds settings that are too tight for the round trips, or that differ between nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxos_core::{ElectionPolicy, LeaseTuner, LinkMeasurement, NodeId, format_duration};
+use paxos_net::NetworkDetails;
+
+use super::findings::{Check, Problem};
+use super::survey::ClusterSurvey;
+use crate::subcommands::quorums::node_list;
+
+/// The nodes whose fixed timers can expire between two heartbeats of a far peer.
+pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (id, node) in survey.nodes.iter().filter(|(_, node)| node.network.has_fixed_timers) {
+        let election = &node.network.election;
+        let link = LinkMeasurement::of_round_trip(survey.election_distance(*id));
+        if !link.is_far()
+            || link.heartbeat_gap(election.heartbeat_interval) <= election.suspect_after
+        {
+            continue;
+        }
+        let adapt = match node.has_old_program {
+            true => "upgrade its program",
+            false => "set `timers = \"adaptive\"` in its settings.toml",
+        };
+        let text = format!(
+            "its timers are fixed, and {} is too short for a round trip of {} ms: {adapt}, or set \
+             `suspect_after = {}` in [election] of the cluster file on every node",
+            format_duration(election.suspect_after),
+            link.base.as_millis(),
+            quoted(survey.suitable_suspect_after())
+        );
+        problems.push(Problem::new(Check::Timers, Some(*id), text));
+    }
+    problems
+}
+
+/// The problem that leases expire about when they are renewed, and will not grow by themselves.
+pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
+    let (leader, node) = survey.leader()?;
+    let distance = survey.quorum_distance(leader)?;
+    let lease = node.network.lease.filter(|lease| !lease.is_zero() && *lease < 2 * distance)?;
+    let suitable = format_duration(LeaseTuner::length_for(distance).max(2 * distance));
+    let advice = if !survey.has_switched {
+        "upgrade all nodes without `hold_upgrade`; the lease then follows the network".to_owned()
+    } else if !node.network.has_fixed_timers && !node.network.has_fixed_lease {
+        return None;
+    } else if node.network.has_fixed_timers || survey.membership.lease.is_zero() {
+        format!("run `lease set {suitable}`")
+    } else {
+        format!("run `lease set auto` or `lease set {suitable}`")
+    };
+    let text = format!(
+        "leases of {} are too short for the leader's round trip of {} ms, so lease reads can wait \
+         for a quorum: {advice}",
+        format_duration(lease),
+        distance.as_millis()
+    );
+    Some(Problem::new(Check::Lease, None, text))
+}
+
+/// The nodes whose value of a setting differs from the most common one.
+pub(super) fn differences(survey: &ClusterSurvey) -> Vec<Problem> {
+    let mut by_key = BTreeMap::<String, BTreeMap<String, Vec<NodeId>>>::new();
+    for (id, node) in survey.nodes.iter().filter(|(_, node)| !node.has_old_program) {
+        for (key, value) in compared(&node.network) {
+            by_key.entry(key).or_default().entry(value).or_default().push(*id);
+        }
+    }
+    let mut problems = Vec::new();
+    for (key, by_value) in &by_key {
+        let most = by_value.iter().max_by_key(|(_, nodes)| (nodes.len(), Reverse(nodes[0])));
+        let Some((common, others)) = most else { continue };
+        let (name, file) = match key.rsplit_once('.') {
+            Some((section, name)) => (name, format!("[{section}] of its cluster file")),
+            None => (key.as_str(), "its settings.toml".to_owned()),
+        };
+        for (value, nodes) in by_value.iter().filter(|(value, _)| *value != common) {
+            let text = format!(
+                "it runs with {name} = {value}, unlike {}: set `{name} = {common}` in {file}, and \
+                 restart it",
+                node_list(others)
+            );
+            problems.extend(nodes.iter().map(|id| Problem::new(Check::Settings, Some(*id), &text)));
+        }
+    }
+    problems
+}
+
+/// The settings that should be equal on all nodes, with their values as in TOML.
+fn compared(network: &NetworkDetails) -> BTreeMap<String, String> {
+    let mut settings = network.settings.clone();
+    let mut add = |key: &str, value| settings.insert(key.to_owned(), value);
+    let election = &network.election;
+    let timers = if network.has_fixed_timers { "fixed" } else { "adaptive" };
+    add("timers", format!("\"{timers}\""));
+    add("election.policy", format!("\"{}\"", election.policy));
+    add("election.heartbeat_interval", quoted(election.heartbeat_interval));
+    add("election.suspect_after", quoted(election.suspect_after));
+    add("election.spread", quoted(election.spread));
+    add("election.transfer_timeout", quoted(election.transfer_timeout));
+    if election.policy == ElectionPolicy::Phi {
+        let phi = &election.phi;
+        let deviation = phi.min_deviation.unwrap_or(election.heartbeat_interval / 2);
+        add("election.phi.threshold", (f64::from(phi.threshold_milli) / 1000.0).to_string());
+        add("election.phi.window", phi.window.to_string());
+        add("election.phi.min_deviation", quoted(deviation));
+    }
+    settings
+}
+
+fn quoted(duration: Duration) -> String {
+    format!("\"{}\"", format_duration(duration))
+}
