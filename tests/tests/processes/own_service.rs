@@ -98,6 +98,22 @@ fn a_panic_on_the_snapshot_thread_stops_the_node_and_ends_snapshot_now() {
 }
 
 #[test]
+fn backup_shows_the_alarm_of_a_state_without_a_snapshot() {
+    let cluster = Cluster::started_app(JOB_QUEUE);
+    run(&cluster, r#"{"Add":false}"#);
+    let admin = cluster.folder().join("admin");
+    let backup = cluster.folder().join("backup");
+    let line = ["backup", path_text(&backup), "--identity", path_text(&admin), "--timeout", "1s"];
+    let error = until("backup shows the alarm of each node", || {
+        Some(cluster.run(&line).stderr).filter(|text| text.matches("a job is false").count() == 3)
+    });
+    assert!(!error.contains("--timeout") && !error.contains("node 1: node 1"), "{error}");
+    until("status counts the alarm", || {
+        cluster.run(&["status"]).stdout.contains("has raised 1 alarm:").then_some(())
+    });
+}
+
+#[test]
 fn verify_backup_restore_and_serve_refuse_a_state_with_an_unknown_field() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
     run(&cluster, ADD);
@@ -125,7 +141,9 @@ fn verify_backup_restore_and_serve_refuse_a_state_with_an_unknown_field() {
     run_app(JOB_QUEUE, line).assert_ok();
 
     newer.kill();
-    cluster.serve(3, &[]).wait().assert_error(74, &field);
+    let refused = cluster.serve(3, &[]).wait();
+    refused.assert_error(74, &field);
+    assert_eq!(refused.stderr.matches(field[0]).count(), 1, "{}", refused.stderr);
 }
 
 #[test]

@@ -50,12 +50,23 @@ pub fn run_with<C: Parser + CommandFactory, E: Into<ExitCode>>(
         let exit = Exit::of(&error);
         // The reader closed the pipe on purpose, as `head` does. That is not worth a message.
         if exit != Exit::ClosedPipe {
-            stderr::write(format!("{}: {error:#}\n", C::command().get_name()));
+            stderr::write(format!("{}: {}\n", C::command().get_name(), describe(&error)));
         }
         exit.into()
     });
     stderr::flush();
     code
+}
+
+/// An error and its causes. Many errors quote their cause, which is then not repeated.
+fn describe(error: &anyhow::Error) -> String {
+    let mut text = error.to_string();
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Parses the command line. Options of a subcommand may also stand before it.

@@ -67,11 +67,14 @@ impl StateMachine for Queue {
 
     fn query(&self, (): ()) {}
 
-    /// Asserts a rule that `apply` does not enforce. The snapshot thread calls this.
+    /// Checks two rules that `apply` does not enforce. The snapshot thread calls this.
     fn restore(snapshot: &[u8], _: u32) -> Result<Self, RestoreError> {
         let queue: Self =
             Encoding::decode(snapshot).map_err(|why| RestoreError(why.to_string()))?;
         assert!(!queue.jobs.contains(&Value::Null), "a job is null");
+        if queue.jobs.contains(&Value::Bool(false)) {
+            return Err(RestoreError("a job is false".to_owned()));
+        }
         Ok(queue)
     }
 }
