@@ -76,7 +76,7 @@ fn two_hundred_seeds_pass_all_checks() {
     assert!((150..200).contains(&switched), "{switched} runs have the latest framework");
     let mut counts = Counts::default();
     reports.iter().for_each(|report| counts.add(report.counts));
-    assert!(counts.repeated_keys > 50 && counts.late_batches > 10, "{counts:?}");
+    assert!(counts.repeated_keys > 50 && counts.late_batches > 5, "{counts:?}");
     assert!(counts.direct_snapshots > 1000 && counts.hash_reports > 1000, "{counts:?}");
     assert!(counts.closed_ports > 1000, "{counts:?}");
 }

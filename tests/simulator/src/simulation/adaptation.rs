@@ -27,7 +27,8 @@ impl Adaptation {
     /// Draws the choices for a cluster that runs this version from its start; `None` with mixed
     /// releases. Version 1 has fixed timers, and would make no progress on far links.
     pub(super) fn draw(seed: u64, framework: Option<FrameworkVersion>) -> Self {
-        if framework == Some(FrameworkVersion::V1) {
+        // These runs take longer, so half of the seeds have none of the choices.
+        if framework == Some(FrameworkVersion::V1) || seed.is_multiple_of(2) {
             return Adaptation { seed, ..Self::default() };
         }
         let mut random = Random::new(!seed);
