@@ -16,6 +16,7 @@ const UNDERSTOOD: u64 = 1 << 63;
 /// of [`FrameworkVersion::V1`](crate::FrameworkVersion::V1) would return these bits unchanged, and
 /// grant the initial length. So only an answer with the highest bit set grants a named length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RoundId(pub u64);
 
 impl RoundId {
@@ -46,6 +47,12 @@ impl RoundId {
     /// Whether the sender of this answer knew which length was meant.
     pub fn is_understood(self) -> bool {
         self == self.answer()
+    }
+}
+
+impl From<u64> for RoundId {
+    fn from(round: u64) -> Self {
+        RoundId(round)
     }
 }
 

@@ -55,6 +55,6 @@ proptest! {
         let answer = request.answer();
         prop_assert_eq!((answer.number(), answer.lease()), (number, Some(millis * MS)));
         prop_assert!(answer.is_understood() && !request.is_understood());
-        prop_assert_eq!(RoundId::new(number, None).answer(), RoundId(number));
+        prop_assert_eq!(RoundId::new(number, None).answer(), RoundId::from(number));
     }
 }

@@ -134,7 +134,7 @@ fn grants_the_initial_length() -> Box<dyn PlantedBug> {
         else {
             return acceptor.handle(context.now, input, out);
         };
-        let request = RoundId(round);
+        let request = RoundId::from(round);
         let unnamed = AcceptorMessage::Confirm { ballot, round: request.number() };
         acceptor.handle(context.now, Input::Message(from, Message::Acceptor(unnamed)), out);
         if let Some(Effect::Send(answer)) = out.last_mut()

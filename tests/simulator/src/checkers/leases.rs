@@ -87,7 +87,7 @@ impl Leases {
         if requested.ballot != ballot {
             *requested = Requests { ballot, reads_from: chosen, rounds: BTreeMap::new() };
         }
-        let round = RoundId(round);
+        let round = RoundId::from(round);
         let request = || (clock.after(self.duration.of(round)), BTreeSet::new());
         requested.rounds.entry(round.number()).or_insert_with(request);
         if requested.rounds.len() > ROUNDS {
@@ -154,7 +154,7 @@ impl Leases {
             self.requested.get_mut(&ballot.node).filter(|requested| requested.ballot == ballot);
         let Some(requested) = requested.filter(|_| !has_ended) else { return Ok(()) };
         let reads_from = requested.reads_from;
-        let round = RoundId(round);
+        let round = RoundId::from(round);
         let request = requested.rounds.get_mut(&round.number()).filter(|_| round.is_understood());
         let Some((until, granted_by)) = request else { return Ok(()) };
         granted_by.insert(by);
@@ -239,7 +239,7 @@ mod tests {
             let round = RoundId::new(number, Some(Duration::from_millis(*millis)));
             leases.requested(ballot(1, 1), round.0, Time(0), Slot(1));
             for by in [1, 2].map(NodeId) {
-                let RoundId(round) = answer(round);
+                let round = answer(round).0;
                 leases.granted(by, ballot(1, 1), round, |_| Some(Time(9)), three).unwrap();
             }
         }

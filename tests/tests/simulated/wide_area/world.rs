@@ -167,7 +167,7 @@ impl Seen {
     fn on_sent(&mut self, now: Duration, message: &Message) {
         match message {
             Message::Acceptor(AcceptorMessage::Confirm { round, .. }) => {
-                self.lease = RoundId(*round).lease();
+                self.lease = RoundId::from(*round).lease();
                 self.confirms_sent.insert(*round, now);
             }
             Message::Acceptor(AcceptorMessage::Prepare { .. }) => {

@@ -108,7 +108,7 @@ impl ProposerNode {
         if let Message::Proposer(ProposerMessage::Confirmed { round, .. }) = &mut envelope.message
             && step.bug == Some(LengthBug::TrustsEcho)
         {
-            *round = RoundId(*round).answer().0;
+            *round = RoundId::from(*round).answer().0;
         }
         self.handle(Input::Message(envelope.from, envelope.message), step);
         if self.role.leads() {
@@ -160,8 +160,8 @@ impl AcceptorNode {
     pub(super) fn receive(&mut self, envelope: Envelope, step: &mut StepContext<'_>) {
         if let Message::Acceptor(AcceptorMessage::Confirm { ballot, round }) = envelope.message {
             return match self.is_old {
-                true => self.echo(ballot, RoundId(round), step),
-                false => self.confirm_with_bug(ballot, RoundId(round), step),
+                true => self.echo(ballot, RoundId::from(round), step),
+                false => self.confirm_with_bug(ballot, RoundId::from(round), step),
             };
         }
         let before = self.role.clone();
@@ -201,7 +201,7 @@ impl AcceptorNode {
 
     /// Version 1 grants the initial length, and returns the round unchanged.
     fn echo(&mut self, ballot: Ballot, request: RoundId, step: &mut StepContext<'_>) {
-        self.confirm(ballot, RoundId(request.number()), step);
+        self.confirm(ballot, RoundId::from(request.number()), step);
         for answer in &mut step.sent {
             if let Message::Proposer(ProposerMessage::Confirmed { round, granted, .. }) =
                 &mut answer.message
@@ -251,8 +251,8 @@ impl AcceptorNode {
         value
     }
 
-    fn confirm(&mut self, ballot: Ballot, RoundId(round): RoundId, step: &mut StepContext<'_>) {
-        let request = Message::Acceptor(AcceptorMessage::Confirm { ballot, round });
+    fn confirm(&mut self, ballot: Ballot, round: RoundId, step: &mut StepContext<'_>) {
+        let request = Message::Acceptor(AcceptorMessage::Confirm { ballot, round: round.0 });
         self.handle(Input::Message(ballot.node, request), step);
     }
 
