@@ -9,12 +9,14 @@ mod script;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs};
 
 use paxos_core::{
-    Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy, Input,
-    Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer, ProposerOptions, Quorums,
-    Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status, Time, parse_duration,
+    Acceptor, AcceptorOptions, Configurations, Election, ElectionOptions, ElectionPolicy,
+    ExtendedInput, Input, Learner, LearnerOptions, MemberRole, Membership, NodeId, Proposer,
+    ProposerOptions, Quorums, Recovered, Restored, Role, SnapshotSync, SnapshotSyncOptions, Status,
+    Time, parse_duration,
 };
 use script::Words;
 use serde::Serialize;
@@ -147,7 +149,8 @@ impl Runner {
         Runner { role, configurations, now, wakes, seen }
     }
 
-    /// Runs one input: `[at SECONDS] timeout` or `[at SECONDS] from NODE: MESSAGE`.
+    /// Runs one input: `timeout`, `from NODE: MESSAGE` or `lease MILLISECONDS`, each optionally
+    /// after `at SECONDS`.
     fn run(&mut self, input: &str, actual: &mut String) {
         let mut words = Words::of(input);
         if words.has("at") {
@@ -155,14 +158,20 @@ impl Runner {
             assert!(now >= self.now, "time runs backwards: {input}");
             self.now = now;
         }
-        let input = match words.word().as_str() {
-            "timeout" => Input::Timeout,
-            "from" => Input::Message(words.node(), words.message(&self.configurations)),
-            other => panic!("no input begins with {other}"),
-        };
-        assert!(words.ends(), "more than one input: {input}");
         let mut effects = Vec::new();
-        self.role.handle(self.now, input, &mut effects);
+        match words.word().as_str() {
+            "timeout" => self.role.handle(self.now, Input::Timeout, &mut effects),
+            "from" => {
+                let message = Input::Message(words.node(), words.message(&self.configurations));
+                self.role.handle(self.now, message, &mut effects);
+            }
+            "lease" => {
+                let lease = ExtendedInput::Lease(Duration::from_millis(words.number()));
+                self.role.handle_extended(self.now, &lease, &mut effects);
+            }
+            other => panic!("no input begins with {other}"),
+        }
+        assert!(words.ends(), "more than one input: {input}");
         for effect in effects {
             writeln!(actual, "{effect}").unwrap();
         }

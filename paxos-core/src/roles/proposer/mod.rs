@@ -570,12 +570,16 @@ impl Role for Proposer {
         }
     }
 
-    fn handle_extended(&mut self, _: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
         match input {
             ExtendedInput::Measured(measured) => self.on_measured(measured),
             ExtendedInput::Lease(length) => {
                 let initial = self.configurations.at(self.next).lease;
                 self.lease = (*length != initial).then_some(*length);
+                // Without leases, nothing reports a stopped clock.
+                if let Some(leadership) = self.leadership.as_mut().filter(|_| length.is_zero()) {
+                    leadership.rounds.drop_lease(now);
+                }
             }
             _ => {}
         }
