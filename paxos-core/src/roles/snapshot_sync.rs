@@ -178,7 +178,7 @@ impl SnapshotSync {
     fn chunk_bytes(&self, to: NodeId) -> u64 {
         let SnapshotSyncOptions { chunk_bytes, bytes_per_second, .. } = self.options;
         let link = self.measured.link(to);
-        if !link.is_far() {
+        if !link.takes_large_answers() {
             return chunk_bytes;
         }
         let limit = chunk_bytes.saturating_mul(FAR_CHUNK_FACTOR).min(bytes_per_second / 8);

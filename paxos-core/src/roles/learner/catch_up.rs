@@ -66,10 +66,9 @@ impl Learner {
     }
 
     pub(super) fn answer_fetch(&self, to: NodeId, first: Slot, out: &mut Vec<Effect>) {
-        // A learner of framework version 1 stores only the slots of its window.
         let window = 2 * self.configurations.alpha();
         let mut values_max = self.options.fill_values.min(window as usize);
-        if self.arrivals.link(to).is_far() {
+        if self.arrivals.link(to).takes_large_answers() {
             values_max *= FAR_FILL_FACTOR;
         }
         let (mut bytes, mut chosen) = (0, Vec::new());

@@ -154,10 +154,12 @@ impl LinkState {
 
     /// `read`: the bytes that have arrived from the peer.
     pub(super) fn measure(&self, read: LaneBytes) -> LinkMeasurement {
-        let (now, connection) = (Instant::now(), self.connection());
+        let now = Instant::now();
+        let (connection, version) = self.up.lock().clone().unzip();
         let relays = &mut self.ledgers.lock()[usize::from(RELAY)];
         let mut link = self.gauge.lock().measure(now, connection.as_ref(), read, relays.arrived);
         link.relay_lag = relays.lag(now);
+        link.has_old_peer = version == Some(FrameworkVersion::V1);
         link
     }
 
