@@ -72,6 +72,8 @@ enum Step {
     OutcomeUnknown(ClientError, String),
     /// It was not sent.
     NotSent,
+    /// The node did not open a session with the hello, and must be asked for one.
+    NotOpened,
 }
 
 /// What the attempts of one call share.
@@ -136,6 +138,7 @@ impl Client {
                     return Ok((response, doubt));
                 }
                 Step::Failed(error) => return Err(FailedCall { error, doubt }),
+                Step::NotOpened => continue,
                 Step::Refused(why) => {
                     if matches!(why, ClientError::Busy) {
                         pause = pause.max(busy_delay(call, attempts.took));
@@ -204,12 +207,18 @@ impl Client {
         }
     }
 
-    /// When a call ends. With an adaptive timeout, its time begins anew whenever the oldest call in
-    /// its window gets an answer: until then, it has waited for the link.
+    /// When a call ends.
     fn limit(&self, call: &Call, deadline: Instant) -> Instant {
-        let window = self.inner.windows.of(call).filter(|_| self.timeout_round_trips > 0);
-        let postponed = window.map(|window| window.advanced() + self.inner.timeout);
-        self.extended(postponed.map_or(deadline, |postponed| postponed.max(deadline)))
+        self.extended(self.postponed(self.inner.windows.of(call), deadline))
+    }
+
+    /// With an adaptive timeout, the time of a call begins anew whenever the oldest call in its
+    /// window gets an answer: until then, it has waited for the link.
+    pub(super) fn postponed(&self, window: Option<&Window>, deadline: Instant) -> Instant {
+        match window.filter(|_| self.timeout_round_trips > 0) {
+            Some(window) => deadline.max(window.advanced() + self.inner.timeout),
+            None => deadline,
+        }
     }
 
     async fn find_wire(&self, call: &Call, deadline: Instant) -> Result<Arc<Wire>, ClientError> {
@@ -272,8 +281,7 @@ impl Client {
             Response::Unknown { why } => {
                 Step::OutcomeUnknown(ClientError::Unavailable(why), why.to_string())
             }
-            // The node did not open a session with the hello.
-            Response::Pong => Step::NotSent,
+            Response::Pong => Step::NotOpened,
             response => Step::Answered(response),
         }
     }

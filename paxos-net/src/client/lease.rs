@@ -16,7 +16,7 @@ use crate::wire::protocol::Refused;
 /// The delay before a node is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 
-/// A leader gets at least this long for one attempt.
+/// A leader gets at least this long for one attempt, unless the timeout is shorter.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 /// On a slow network it gets the time of this many linearizable reads.
@@ -89,17 +89,16 @@ impl Client {
 impl LeaseCall<'_> {
     /// A proposal is lost if the leader changes, and a second one has no further effect.
     async fn repeat(&mut self) -> Result<LeaseStatus, ClientError> {
-        let mut retry_until = None;
+        let deadline = self.client.deadline();
         loop {
             let began = Instant::now();
             let next = self.client.read_index().await?;
-            let limit = (ATTEMPT_READS * began.elapsed()).min(self.client.timeout());
-            let error = match self.attempt(next, limit.max(ATTEMPT_MIN)).await {
+            let limit = ATTEMPT_MIN.max(ATTEMPT_READS * began.elapsed());
+            let error = match self.attempt(next, limit.min(self.client.timeout())).await {
                 Ok(status) => return Ok(status),
                 Err(error) => error,
             };
-            let is_late = Instant::now() >= *retry_until.get_or_insert(self.client.deadline());
-            if is_late || self.is_final(&error) {
+            if Instant::now() >= self.client.extended(deadline) || self.is_final(&error) {
                 return Err(error);
             }
             sleep(RETRY_DELAY).await;

@@ -306,10 +306,13 @@ impl Client {
     /// # Errors
     /// See [`ClientError`], and [`ClientError::certainly_not_applied`].
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
+        let window = self.inner.windows.of_size(command.len());
         let deadline = self.deadline();
-        let Some(permit) = self.inner.sessions.reserve(self.extended(deadline)).await else {
+        let limit = || self.extended(self.postponed(window, deadline));
+        let Some(permit) = self.inner.sessions.reserve(limit).await else {
             return Err(ClientError::Busy);
         };
+        let deadline = self.postponed(window, deadline);
         loop {
             let session = match permit.take() {
                 Some(session) => session,

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use paxos_core::SessionId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
+
+use crate::client::delays::within_moving;
 
 /// The sessions of a client. Each session has at most one command outstanding, so the number of
 /// sessions limits the number of commands in flight.
@@ -34,8 +36,11 @@ impl SessionPool {
     }
 
     /// Waits for a permit. Returns `None` if there is none before the deadline.
-    pub(crate) async fn reserve(self: &Arc<Self>, deadline: Instant) -> Option<SessionPermit> {
-        let permit = timeout_at(deadline, self.permits.clone().acquire_owned()).await.ok()?.ok()?;
+    pub(crate) async fn reserve(
+        self: &Arc<Self>,
+        deadline: impl Fn() -> Instant,
+    ) -> Option<SessionPermit> {
+        let permit = within_moving(deadline, self.permits.clone().acquire_owned()).await?.ok()?;
         Some(SessionPermit { sessions: self.clone(), _permit: permit })
     }
 

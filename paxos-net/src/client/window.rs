@@ -72,9 +72,13 @@ impl Windows {
 
     /// The window in which a call counts.
     pub(super) fn of(&self, call: &Call) -> Option<&Window> {
-        match call.payload_size() {
-            // It waits for events, and must not delay other requests meanwhile.
-            _ if matches!(call, Call::Watch { .. }) => None,
+        // A watch waits for events, and must not delay other requests meanwhile.
+        self.of_size(call.payload_size()).filter(|_| !matches!(call, Call::Watch { .. }))
+    }
+
+    /// The window for a command or query of this size.
+    pub(super) fn of_size(&self, bytes: usize) -> Option<&Window> {
+        match bytes {
             ..MEDIUM => None,
             MEDIUM..LARGE => Some(&self.medium),
             LARGE.. => Some(&self.large),

@@ -47,6 +47,9 @@ const LOST_AFTER: u32 = 5;
 /// Time to handle packets that arrived while this program did not run.
 const LATE_PACKETS_TIME: Duration = Duration::from_millis(5);
 
+/// A session that was opened with the hello is not handed out later than this: it could expire.
+const EARLY_OPEN_TIME: Duration = Duration::from_secs(5);
+
 /// The id of a ping. No call waits for the answer.
 const PING_ID: u64 = NOTIFICATION_ID;
 
@@ -335,12 +338,12 @@ impl Wire {
 
     /// Claims the request for a session that was sent with the hello.
     pub(crate) fn take_early_open(&self) -> Option<SentCall> {
-        self.early_open.lock().take()
+        self.early_open.lock().take_if(|_| self.opened.elapsed() < EARLY_OPEN_TIME)
     }
 
     /// The session that this request has opened, if no call has claimed it.
     pub(crate) fn take_unused_session(&self) -> Option<SessionId> {
-        let delivery = self.take_early_open()?.receiver.try_recv();
+        let delivery = self.early_open.lock().take()?.receiver.try_recv();
         let Ok(Delivery::Response(answer)) = delivery else { return None };
         let Response::Done(Outcome::Opened(session)) = answer.response else { return None };
         Some(session)

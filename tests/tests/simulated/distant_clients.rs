@@ -72,6 +72,14 @@ fn a_client_for_one_command_takes_five_round_trips_and_closes_its_only_session()
 }
 
 #[test]
+fn the_first_command_at_a_follower_needs_no_retry() {
+    three_nodes(2 * MS, async |cluster| {
+        let follower = cluster.nodes().into_iter().find(|node| *node != leader(cluster));
+        add(cluster.client_with_timeout(0, follower, 200 * MS).unwrap(), 0).await;
+    });
+}
+
+#[test]
 fn a_distant_client_sees_which_nodes_are_up() {
     three_nodes(2 * MS, async |cluster| {
         let client = client_at(cluster, 0, LinkProfile::of(700 * MS));
@@ -151,6 +159,18 @@ fn commands_cross_a_slow_link_once() {
         let slowest = calls.join_all().await.into_iter().max().unwrap();
         assert!(slowest < 8000 * MS, "{slowest:?}");
         assert!(sent_bytes(cluster) < 960_000, "{}", sent_bytes(cluster));
+    });
+}
+
+#[test]
+fn commands_wait_for_a_session_while_earlier_ones_cross_a_slow_link() {
+    three_nodes(2 * MS, async |cluster| {
+        let link = LinkProfile::of(20 * MS).limited(1_000_000, 20 * MS);
+        let client = client_at(cluster, 0, link);
+        let client = client.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
+        let calls: JoinSet<_> = (0..250).map(|_| add(client.clone(), 5000)).collect();
+        let slowest = calls.join_all().await.into_iter().max().unwrap();
+        assert!(slowest > 2 * ClientConfig::TIMEOUT, "{slowest:?}");
     });
 }
 

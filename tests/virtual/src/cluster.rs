@@ -281,7 +281,7 @@ impl Cluster {
     pub fn admin(&mut self) -> Result<Client, String> {
         let admin = match self.admin.take() {
             Some(admin) => admin,
-            None => self.client_of(ADMIN, credentials::of_admin(), None)?,
+            None => self.client_of(ADMIN, credentials::of_admin(), None, ClientConfig::TIMEOUT)?,
         };
         Ok(self.admin.insert(admin).clone())
     }
@@ -536,7 +536,20 @@ impl Cluster {
     /// # Errors
     /// If the client cannot be created.
     pub fn client(&mut self, number: u64, via: Option<NodeId>) -> Result<Client, String> {
-        self.client_of(number, credentials::of_client(number), via)
+        self.client_with_timeout(number, via, ClientConfig::TIMEOUT)
+    }
+
+    /// Like [`Self::client`], with this time limit for each call.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    pub fn client_with_timeout(
+        &mut self,
+        number: u64,
+        via: Option<NodeId>,
+        timeout: Duration,
+    ) -> Result<Client, String> {
+        self.client_of(number, credentials::of_client(number), via, timeout)
     }
 
     /// The client within the process of a node, if the node is running. It needs no network.
@@ -549,6 +562,7 @@ impl Cluster {
         number: u64,
         credentials: Credentials,
         via: Option<NodeId>,
+        timeout: Duration,
     ) -> Result<Client, String> {
         let network = Network {
             sockets: Arc::new(self.switch.host(address_of_client(number))),
@@ -557,6 +571,7 @@ impl Cluster {
         let config = ClientConfig {
             via: via.and_then(|node| self.file.address(node)).map(str::to_owned),
             patience: self.patience,
+            timeout,
             ..self.file.client(credentials)
         };
         Client::new_on(config, &network).map_err(|error| error.to_string())
