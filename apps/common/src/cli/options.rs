@@ -236,7 +236,8 @@ impl Common {
         Ok(Client::new(config)?.with_adaptive_timeout(self.timeout_round_trips()))
     }
 
-    fn timeout_round_trips(&self) -> u32 {
+    /// 0 if the user has chosen the timeout.
+    pub(crate) fn timeout_round_trips(&self) -> u32 {
         let is_default = self.timeout_source.0 == Some(ValueSource::DefaultValue)
             && self.timeout == ClientConfig::TIMEOUT;
         if is_default { ClientConfig::TIMEOUT_ROUND_TRIPS } else { 0 }

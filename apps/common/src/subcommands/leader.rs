@@ -1,12 +1,14 @@
 //! `leader`: shows the leader and past leader changes, and transfers leadership.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use paxos_core::{Membership, NodeId};
 use paxos_net::client::{Client, ClientError, ObservedChange};
 use paxos_net::protocol::ChangeRecord;
 use serde::Serialize;
+use tokio::time::timeout;
 
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
@@ -16,6 +18,9 @@ use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
 pub use crate::compat::in_leader::*;
+
+/// How long a finished transfer waits for the priorities of the nodes, which only a warning needs.
+const DETAILS_GRACE: Duration = Duration::from_millis(500);
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
@@ -113,8 +118,11 @@ fn transfer(common: &Common, to: Option<NodeId>, output: &Output) -> anyhow::Res
         return Err(Fault::usage(format!("the cluster file names no node {}", to.0)).into());
     }
     let ((membership, from, leader), details) = common.with_client(async |client| {
-        let details = async { Ok(ClusterVersions::ask(client).await) };
-        tokio::try_join!(request_transfer(client, to), details)
+        let asking = client.clone();
+        let details = tokio::spawn(async move { ClusterVersions::ask(&asking).await });
+        let transferred = request_transfer(client, to).await?;
+        let details = timeout(DETAILS_GRACE, details).await.ok().and_then(Result::ok);
+        Ok((transferred, details.unwrap_or_default()))
     })?;
     let mut transferred = BTreeMap::from([("from", from.0), ("leader", leader.0)]);
     let best = membership.candidates().max_by_key(|node| details.priority(*node));

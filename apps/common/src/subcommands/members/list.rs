@@ -40,7 +40,7 @@ struct ListedMember {
 
 /// Shows the newest membership.
 pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
-    let (listed, quorums) = common.with_client(async |client| {
+    let (listed, quorums, knows_lease) = common.with_client(async |client| {
         let confirm = async {
             let index = client.read_index().await?;
             client.members_at(index).await
@@ -54,15 +54,18 @@ pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
             _ => (client.members().await?, false),
         };
         let lease = match lease {
-            Some(Ok(lease)) => lease.length,
-            _ => unconfirmed_lease(client).await.unwrap_or(report.membership.lease),
+            Some(Ok(lease)) => Some(lease.length),
+            _ => unconfirmed_lease(client).await,
         };
-        Ok((Listed::of(&report, lease, confirmed), report.membership.quorums))
+        let listed = Listed::of(&report, lease.unwrap_or(report.membership.lease), confirmed);
+        Ok((listed, report.membership.quorums, lease.is_some()))
     })?;
     output.result(listed.table(), &listed)?;
     tolerance(&quorums).iter().for_each(|line| output.message(line));
     if !listed.confirmed {
         output.message("warning: not confirmed by a quorum: a newer membership may be in effect");
+    } else if !knows_lease {
+        output.message("warning: the lease is the initial one: a witness knows no other");
     }
     Ok(Exit::Done)
 }

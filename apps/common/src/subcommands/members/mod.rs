@@ -400,7 +400,7 @@ fn change(
         let next = plan(&known)?;
         check_replica_count(&known.membership, &next)?;
         let from = reconfigure(client, &known, &next).await?;
-        Ok(wait_until_settled(client, from, next, common.timeout).await)
+        Ok(wait_until_settled(client, from, next, common).await)
     })
 }
 
@@ -453,7 +453,7 @@ fn change_with_new_node(
         }
         match reconfigure(client, &known, &next).await {
             Ok(from) => {
-                let changed = wait_until_settled(client, from, next, common.timeout).await;
+                let changed = wait_until_settled(client, from, next, common).await;
                 Ok(Changed { node: Some(node.0), folder: Some(folder), ..changed })
             }
             Err(error @ ClientError::ChangeOutcomeUnknown(_)) => {
@@ -498,12 +498,15 @@ async fn wait_until_settled(
     client: &Client,
     from: Slot,
     next: Membership,
-    timeout: Duration,
+    common: &Common,
 ) -> Changed {
     let settled = async || {
         let now = client.members().await.ok()?;
         (now.from >= from && now.settled).then_some(())
     };
-    let settled = within(client, timeout, poll(Duration::MAX, settled)).await.is_some();
+    let settled = match common.timeout_round_trips() {
+        0 => poll(common.timeout, settled).await.is_some(),
+        _ => within(client, common.timeout, poll(Duration::MAX, settled)).await.is_some(),
+    };
     Changed { from: from.0, settled, node: None, folder: None, quorums: next.quorums }
 }
