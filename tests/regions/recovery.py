@@ -70,7 +70,7 @@ def isolated_leader(trial: Trial) -> Result:
     return Result(text, max(waits.values()) <= 0.15)
 
 
-def killed_leader(trial: Trial, limits_icmp: bool) -> Result:
+def killed_leader(trial: Trial, limits_icmp: bool, wait_max_ms: int) -> Result:
     """The longest wait of clients that have four connections on the host of each follower."""
     network = trial.network(Link(0.2))
     if not limits_icmp:
@@ -99,7 +99,7 @@ def killed_leader(trial: Trial, limits_icmp: bool) -> Result:
         service.start(leader)
         service.settle()
     text = f"median {median(waits):.0f} ms, {min(waits):.0f} to {max(waits):.0f} ms"
-    return Result(text, median(waits) <= 150)
+    return Result(text, median(waits) <= wait_max_ms)
 
 
 class TimedClient:
