@@ -104,6 +104,11 @@ class Network(Hosts):
         for node in set(self.nodes) - {host}:
             self.set_between([host, node], link)
 
+    def set_tcp_congestion_control(self, name: str) -> None:
+        for host in self.namespaces:
+            with self.inside(host):
+                configure(f"ip route replace {address(0)}/24 dev {DEVICE} congctl {name}")
+
     def close(self) -> None:
         self.forwarder.kill()
         self.forwarder.wait()

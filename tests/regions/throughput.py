@@ -4,8 +4,9 @@ import time
 from dataclasses import replace
 
 from network import NEAR, Link, SharedLink
+from nodes import require
 from paxos import allow_size
-from service import Workload
+from service import POLL_INTERVAL, Figures, Service, Workload
 from trial import Result, Trial
 
 LOSSY = Link(80, loss=0.01)
@@ -13,10 +14,16 @@ SHARED_MBIT = 100
 LARGE_BYTES = 500_000
 # A throughput counts as lower if it is below this share of another. Smaller differences are noise.
 SAME_SHARE = 0.95
+# After so many seconds without values on the link, all nodes have them.
+QUIET_SECONDS = 2
 
 
-def lossy(trial: Trial) -> Result:
-    service = trial.started(trial.network(LOSSY))
+def lossy(trial: Trial, tcp: str | None) -> Result:
+    """`tcp` is the congestion control for etcd; `None`: that of this machine."""
+    network = trial.network(LOSSY)
+    if tcp:
+        network.set_tcp_congestion_control(tcp)
+    service = trial.started(network)
     since = time.time()
     figures = service.measure(Workload(trial.scaled(15, 5), clients=512, size=256))
     text = f"{figures.per_second:,.0f}/s, {figures.failed} failed"
@@ -30,15 +37,31 @@ def shared_link(trial: Trial) -> Result:
     # A write crosses the link three times: to the leader, and to each follower.
     possible = SHARED_MBIT * 1e6 / 8 / (3 * LARGE_BYTES)
     workload = Workload(trial.scaled(15, 5), clients=4, size=LARGE_BYTES, timeout=20)
-    few = service.measure(workload)
-    many = service.measure(replace(workload, clients=16))
+    few, few_rate = measure_until_quiet(service, workload)
+    many, many_rate = measure_until_quiet(service, replace(workload, clients=16))
     writes = few.operations + many.operations
     copies = service.hosts.bytes_received(service.hosts.client) / (writes * LARGE_BYTES)
-    share, failed = few.per_second / possible, few.failed + many.failed
-    text = f"{few.per_second:.1f}/s, {share * 100:.0f} % of the link"
-    text += f"; 16 clients: {many.per_second:.1f}/s; {copies:.2f} copies, {failed} failed"
-    is_steady = many.per_second >= SAME_SHARE * few.per_second
-    return Result(text, share >= 0.8 and is_steady and failed == 0)
+    share, failed = few_rate / possible, few.failed + many.failed
+    text = f"{few_rate:.1f}/s, {share * 100:.0f} % of the link"
+    text += f"; 16 clients: {many_rate:.1f}/s; {copies:.2f} copies, {failed} failed"
+    return Result(text, share >= 0.8 and many_rate >= SAME_SHARE * few_rate and failed == 0)
+
+
+def measure_until_quiet(service: Service, workload: Workload) -> tuple[Figures, float]:
+    """Also returns the writes per second that reach every node. Clients wait only for a quorum, so
+    their own rate is higher while a follower falls behind."""
+    figures = service.measure(workload)
+    hosts, ended = service.hosts, time.monotonic()
+    busy_until, before = ended, hosts.bytes_received(hosts.client)
+    while time.monotonic() < busy_until + QUIET_SECONDS:
+        require(time.monotonic() < ended + 120, "the link does not become quiet")
+        time.sleep(POLL_INTERVAL)
+        received = hosts.bytes_received(hosts.client)
+        if received - before > LARGE_BYTES / 10:
+            busy_until = time.monotonic()
+        before = received
+    seconds = figures.operations / figures.per_second + busy_until - ended
+    return figures, figures.operations / seconds
 
 
 def snapshot(trial: Trial) -> Result:
