@@ -159,7 +159,7 @@ impl Client {
             // outcome more uncertain.
             let deadline = self.limit(call, deadline);
             let needed = if is_large(call) { attempts.took } else { attempts.round_trip };
-            if deadline.saturating_duration_since(Instant::now()) < RETRY_TIME_MIN.max(needed) {
+            if time_until(deadline) < RETRY_TIME_MIN.max(needed) {
                 break;
             }
             sleep_until(deadline.min(Instant::now() + pause)).await;
@@ -180,16 +180,17 @@ impl Client {
         };
         let node = wire.welcome().node;
         let limit = || self.limit(call, deadline);
-        let reserve_by = attempt_deadline(call, limit(), self.round_trip());
-        let Ok(_permit) = timeout_at(reserve_by, wire.reserve()).await else {
+        let patience = || attempt_time(call, time_until(limit()), self.round_trip());
+        let Some(_permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
         };
-        let sent = attempts.resume(&wire).map_or_else(|| self.send(&wire, call, limit()), Ok);
+        let began = Instant::now();
+        let left = limit().saturating_duration_since(began);
+        let sent = attempts.resume(&wire).map_or_else(|| self.send(&wire, call, left), Ok);
         let mut sent = match sent {
             Ok(sent) => sent,
             Err(error) => return without_response(node, call, error),
         };
-        let began = Instant::now();
         let answer = within_moving(limit, self.response_unless_silent(call, &mut sent)).await;
         attempts.took = began.elapsed();
         attempts.round_trip = wire.round_trip();
@@ -222,12 +223,12 @@ impl Client {
     }
 
     async fn find_wire(&self, call: &Call, deadline: Instant) -> Result<Arc<Wire>, ClientError> {
-        let start_by = attempt_deadline(call, deadline, self.round_trip());
-        let early_open = opens_session(call).then(|| node_timeout(start_by, Duration::ZERO));
+        let allowed = attempt_time(call, time_until(deadline), self.round_trip());
+        let early_open = opens_session(call).then(|| node_timeout(allowed, Duration::ZERO));
         self.inner.nodes.find_wire(|| self.limit(call, deadline), early_open).await
     }
 
-    fn send(&self, wire: &Wire, call: &Call, deadline: Instant) -> Result<SentCall, NoResponse> {
+    fn send(&self, wire: &Wire, call: &Call, left: Duration) -> Result<SentCall, NoResponse> {
         if opens_session(call)
             && let Some(sent) = wire.take_early_open()
         {
@@ -238,8 +239,8 @@ impl Client {
         if can_move && wire.is_silent() {
             return Err(NoResponse::NotSent("the node sends no packets".to_owned()));
         }
-        let start_by = attempt_deadline(call, deadline, self.round_trip());
-        wire.send(call.clone(), node_timeout(start_by, wire.round_trip()), can_move)
+        let allowed = attempt_time(call, left, self.round_trip());
+        wire.send(call.clone(), node_timeout(allowed, wire.round_trip()), can_move)
     }
 
     /// A full link causes silences too. So a call in a window stays at a silent node for as long as
@@ -430,7 +431,7 @@ pub(super) async fn ask_over(
     deadline: Instant,
 ) -> Result<Response, ClientError> {
     let node = wire.welcome().node;
-    let timeout = node_timeout(deadline, wire.round_trip());
+    let timeout = node_timeout(time_until(deadline), wire.round_trip());
     match timeout_at(deadline, wire.call(call, timeout)).await {
         Ok(Ok(answer)) => match answer.response {
             Response::Refused(refused) => Err(refused.into()),
@@ -484,21 +485,22 @@ fn busy_delay(call: &Call, took: Duration) -> Duration {
     by_link.max(BUSY_DELAY_PER_BYTE * call.payload_size() as u32).min(BUSY_DELAY_MAX)
 }
 
-/// When one node must give up a call: after half of the remaining time, so that another node can be
+/// How long one node has for a call: half of the time that is `left`, so that another node can be
 /// tried. A large call gets more, and a watch waits at its node on purpose.
-pub(super) fn attempt_deadline(call: &Call, deadline: Instant, round_trip: Duration) -> Instant {
-    let now = Instant::now();
-    let left = deadline.saturating_duration_since(now);
+pub(super) fn attempt_time(call: &Call, left: Duration, round_trip: Duration) -> Duration {
     let share = match call {
-        Call::Watch { .. } => return deadline,
+        Call::Watch { .. } => return left,
         _ if is_large(call) => left - left / 8,
         _ => left / 2,
     };
-    deadline.min(now + share.max(6 * round_trip).clamp(ATTEMPT_MIN, ATTEMPT_MAX))
+    left.min(share.max(6 * round_trip).clamp(ATTEMPT_MIN, ATTEMPT_MAX))
 }
 
-/// The timeout that is sent to the node.
-fn node_timeout(deadline: Instant, round_trip: Duration) -> Duration {
-    let left = deadline.saturating_duration_since(Instant::now());
-    left - ANSWER_MARGIN.max(2 * round_trip).min(left / 4)
+/// The timeout that is sent to a node, so that its answer arrives within `allowed`.
+fn node_timeout(allowed: Duration, round_trip: Duration) -> Duration {
+    allowed - ANSWER_MARGIN.max(2 * round_trip).min(allowed / 4)
+}
+
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
 }

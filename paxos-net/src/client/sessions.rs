@@ -40,7 +40,11 @@ impl SessionPool {
         self: &Arc<Self>,
         deadline: impl Fn() -> Instant,
     ) -> Option<SessionPermit> {
-        let permit = within_moving(deadline, self.permits.clone().acquire_owned()).await?.ok()?;
+        let permits = || self.permits.clone();
+        let permit = match permits().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => Box::pin(within_moving(deadline, permits().acquire_owned())).await?.ok()?,
+        };
         Some(SessionPermit { sessions: self.clone(), _permit: permit })
     }
 

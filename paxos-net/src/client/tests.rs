@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::calls::attempt_deadline;
+use super::calls::attempt_time;
 use super::wire::Dialer;
 use crate::endpoint::state::service::{Caller, Service};
 use crate::endpoint::{Endpoint, EndpointConfig};
@@ -131,8 +131,8 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
 
 #[test]
 fn a_node_leaves_time_for_another_one_unless_the_round_trips_need_it() {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let left = Duration::from_secs(10);
     let command = Call::Operate(paxos_core::Operation::Open);
-    assert!(attempt_deadline(&command, deadline, Duration::ZERO) < deadline);
-    assert_eq!(attempt_deadline(&command, deadline, Duration::from_secs(2)), deadline);
+    assert!(attempt_time(&command, left, Duration::ZERO) < left);
+    assert_eq!(attempt_time(&command, left, Duration::from_secs(2)), left);
 }

@@ -13,7 +13,7 @@ use quinn::{Connection, SendStream};
 use serde::Serialize;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
@@ -305,9 +305,16 @@ impl Wire {
         }
     }
 
-    /// Waits until the node can take another request on this connection.
-    pub(crate) async fn reserve(&self) -> Option<SemaphorePermit<'_>> {
-        self.requests.acquire().await.ok()
+    /// Waits until the node can take another request on this connection. Usually it can at once,
+    /// and `patience` is not needed.
+    pub(crate) async fn reserve(
+        &self,
+        patience: impl FnOnce() -> Duration,
+    ) -> Option<SemaphorePermit<'_>> {
+        match self.requests.try_acquire() {
+            Ok(permit) => Some(permit),
+            Err(_) => Box::pin(timeout(patience(), self.requests.acquire())).await.ok()?.ok(),
+        }
     }
 
     /// Sends a call. If it `can_move` to another node, it learns when this one falls silent.
