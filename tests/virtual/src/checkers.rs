@@ -1,12 +1,13 @@
 //! Feeds the events of all nodes to the checkers while a run is in progress.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use paxos_actors::NodeStep;
 use paxos_actors::clock::Clock;
 use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Envelope, LocalMessage, Membership, Message, NodeId,
-    ProposerMessage, Record, Recovered, Slot, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Envelope, LinkMeasurement, LocalMessage, Membership,
+    Message, NodeId, ProposerMessage, Record, Recovered, Slot, Time, Value,
 };
 use paxos_simulator::checkers::agreement::Agreement;
 use paxos_simulator::checkers::leadership::Leadership;
@@ -33,6 +34,7 @@ pub struct RunCheckers {
     leaders: BTreeSet<Ballot>,
     /// The leader that must stay, because there is no fault.
     stable: Option<Ballot>,
+    rival_prepares: u64,
     /// The number of membership changes.
     changes: usize,
     violation: Option<String>,
@@ -90,6 +92,7 @@ impl RunCheckers {
             nodes: BTreeMap::new(),
             leaders: BTreeSet::new(),
             stable: None,
+            rival_prepares: 0,
             changes: 0,
             violation: None,
         }
@@ -121,6 +124,18 @@ impl RunCheckers {
     /// may campaign against it.
     pub fn forbid_elections(&mut self) {
         self.stable = Some(self.leader().unwrap_or(Ballot::ZERO));
+    }
+
+    /// The number of `Prepare` messages so far with a higher ballot than that of the leader.
+    pub fn rival_prepares(&self) -> u64 {
+        self.rival_prepares
+    }
+
+    /// Links have round trips of up to this length. A leader waits for a quorum for four of their
+    /// timeouts, and a timeout is up to three round trips while they vary.
+    pub fn allow_round_trips(&mut self, round_trip: Duration, heartbeat_interval: Duration) {
+        let wait = 4 * (3 * round_trip).min(LinkMeasurement::TIMEOUT_MAX);
+        self.leadership.allow_further_heartbeats(wait.div_duration_f64(heartbeat_interval) as u64);
     }
 
     /// Faults may occur from now on.
@@ -193,7 +208,10 @@ impl RunCheckers {
         }
     }
 
-    fn check_stability(&self, sent: &Message) -> Result<(), String> {
+    fn check_stability(&mut self, sent: &Message) -> Result<(), String> {
+        if let Message::Acceptor(AcceptorMessage::Prepare { ballot, .. }) = sent {
+            self.rival_prepares += u64::from(Some(*ballot) > self.leader());
+        }
         let Some(leader) = self.stable else { return Ok(()) };
         match sent {
             Message::Acceptor(AcceptorMessage::Prepare { ballot, .. }) if *ballot > leader => {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::clock::{Clock, RuntimeClock};
 use paxos_actors::log::{
-    self, DataIdentity, DiskOperation, Faults, Log, LogError, LogOptions, MemoryDisk, SECTOR,
-    SnapshotError,
+    self, DataIdentity, DiskOperation, Faults, Log, LogError, LogOptions, MemoryDisk, OpenError,
+    SECTOR, SnapshotError,
 };
 use paxos_actors::{
     ClusterFile, Environment, Failure, NodeConfig, NodeSettings, NodeStep, Observer, StartError,
@@ -339,6 +339,14 @@ impl Cluster {
                 host.disconnect();
                 Ok(())
             }
+            // The last segment can be at its end. The operator then does what the error says.
+            Err(StartError::Open(OpenError::Log(LogError::NoSpace { .. })))
+                if machine.disk.lock().faults.no_space =>
+            {
+                host.disconnect();
+                self.fill_disk(node, false);
+                self.start(node)
+            }
             Err(error) => Err(error.to_string()),
         }
     }
@@ -612,8 +620,8 @@ impl Cluster {
         Ok(Some((node, fault)))
     }
 
-    /// Runs a new cluster until it has a leader and its longest links are up. Then forbids
-    /// elections: see [`RunCheckers::forbid_elections`].
+    /// Runs a new cluster until it has a leader without a rival, and its longest links are up. Then
+    /// forbids elections: see [`RunCheckers::forbid_elections`].
     ///
     /// # Errors
     /// The first violated guarantee, or if no leader is elected.
@@ -625,9 +633,16 @@ impl Cluster {
             }
             self.run_until(Instant::now() + Duration::from_millis(50)).await?;
         }
-        self.run_until(Instant::now() + Duration::from_secs(1) + 6 * round_trip).await?;
-        self.checkers().forbid_elections();
-        Ok(())
+        // A rival from the first election can still outvote the leader.
+        while since.elapsed() < FIRST_LEADER_TIMEOUT {
+            let before = self.checkers().rival_prepares();
+            self.run_until(Instant::now() + Duration::from_secs(1) + 6 * round_trip).await?;
+            if self.checkers().rival_prepares() == before {
+                self.checkers().forbid_elections();
+                return Ok(());
+            }
+        }
+        Err(format!("the first election is not over within {FIRST_LEADER_TIMEOUT:?}"))
     }
 
     /// Restarts a node after its roles have changed.
@@ -687,8 +702,9 @@ impl Cluster {
 
 /// Reads a copy of the disk, as a starting node would.
 fn read(node: NodeId, disk: &Mutex<MemoryDisk>) -> Result<Recovered, String> {
-    let copy = Box::new(disk.lock().clone().shared());
+    let mut copy = disk.lock().clone();
+    copy.faults.no_space = false;
     let options = LogOptions { segment_bytes: SEGMENT_BYTES, ..LogOptions::default() };
-    let opened = Log::open(copy, CLUSTER, node, options);
+    let opened = Log::open(Box::new(copy.shared()), CLUSTER, node, options);
     opened.map(|(_, recovered, _)| recovered).map_err(|error| format!("{node}: {error}"))
 }

@@ -162,6 +162,8 @@ async fn start_cluster(plan: &Plan, random: &mut Random, trace: &Trace) -> Resul
     let mut cluster = Cluster::of(&plan.setup, random.draw(), trace.clone())?;
     if let Some(geography) = &plan.geography {
         geography.apply(&cluster.switch, plan.clients);
+        let interval = plan.setup.election.heartbeat_interval;
+        cluster.checkers().allow_round_trips(geography.extent(), interval);
     }
     for node in cluster.nodes() {
         cluster.start(node)?;
