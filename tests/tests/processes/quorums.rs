@@ -31,6 +31,26 @@ fn init_explains_wrong_choices_and_the_tolerance_of_a_right_one() {
 }
 
 #[test]
+fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
+    let mut cluster = Cluster::init_with_options(&["--phase2", "1"]);
+    // A pause of the machine must not end this leadership, because no other can follow.
+    cluster.edit("suspect_after = \"250ms\"", "suspect_after = \"3s\"");
+    cluster.start_all();
+    cluster.await_caught_up();
+    let leader = cluster.leader();
+    let killed = leader % 3 + 1;
+    cluster.kill(killed);
+    // A transfer to the killed node cannot end the leadership before the leader has noticed.
+    until("the leader refuses", || {
+        let output = cluster.run_as_admin(&["leader", "transfer", &killed.to_string()]);
+        output.stderr.contains("an election needs 3 votes").then_some(())
+    });
+    let refused = cluster.run_as_admin(&["leader", "transfer"]);
+    refused.assert_error(75, &["an election needs 3 votes"]);
+    assert_eq!(cluster.incr("hits", 1), 1);
+}
+
+#[test]
 fn a_leader_with_only_a_phase_2_quorum_works_and_doctor_names_the_risk() {
     let mut cluster = Cluster::init_with_options(&["--phase2", "1"]);
     // A pause of the machine must not end this leadership, because no other can follow.

@@ -391,6 +391,10 @@ impl GatewayActor {
             let links = || actor.router.peers.get().map(|it| it.links.report()).unwrap_or_default();
             actor.quorum_log.update(actor.router.clock.now(), &reach, links);
             actor.request_table.set_reach(reach);
+            if let Some(peers) = actor.router.peers.get() {
+                let phase1 = peers.known().configurations.at(actor.next).quorums.phase1();
+                actor.request_table.set_phase1(phase1);
+            }
         }))
     }
 }

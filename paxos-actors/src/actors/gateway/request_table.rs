@@ -183,6 +183,11 @@ impl RequestTable {
         self.leader.set_reach(reach);
     }
 
+    /// Sets the votes that elect a leader.
+    pub(super) fn set_phase1(&mut self, phase1: u64) {
+        self.transfers.set_phase1(phase1);
+    }
+
     /// Handles requests of a client.
     pub fn requests(&mut self, now: Time, caller: Caller, requests: Vec<ClientRequest>) {
         let identity = caller.identity.clone();
@@ -448,7 +453,12 @@ impl RequestTable {
         for pending in requests {
             match pending.call {
                 Call::Transfer { to, .. } if !is_complete(&pending) => {
-                    self.actions.push(GatewayAction::Send(self.transfers.start(pending, to)));
+                    match self.transfers.refusal(self.leader.reach()) {
+                        Some(refused) => self.finish(pending, Response::Refused(refused)),
+                        None => self
+                            .actions
+                            .push(GatewayAction::Send(self.transfers.start(pending, to))),
+                    }
                 }
                 _ => self.finish(pending, Response::Leader { leader }),
             }
