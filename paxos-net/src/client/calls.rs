@@ -203,7 +203,7 @@ impl Client {
             }
             None => {
                 nodes.avoid(node);
-                no_answer(node, format!("no answer from node {} in time", node.0))
+                no_answer(node, no_answer_in_time(node))
             }
         }
     }
@@ -274,9 +274,11 @@ impl Client {
             }
             Response::Refused(refused) => match refused {
                 Refused::Busy | Refused::Unavailable(_) => Step::Refused(refused.into()),
-                Refused::NotLeader { .. } | Refused::NoState { .. } if !nodes.is_pinned() => {
-                    Step::Refused(refused.into())
+                // The caller sees this error only if there is no time for another attempt.
+                Refused::NotLeader { leader } if !nodes.is_pinned() => {
+                    Step::Refused(unreachable(leader, no_answer_in_time(leader)))
                 }
+                Refused::NoState { .. } if !nodes.is_pinned() => Step::Refused(refused.into()),
                 _ => Step::Failed(refused.into()),
             },
             Response::Unknown { why } => {
@@ -468,6 +470,10 @@ fn without_response(node: NodeId, call: &Call, error: NoResponse) -> Step {
         }
         NoResponse::Lost(reason) => no_answer(node, reason),
     }
+}
+
+pub(super) fn no_answer_in_time(node: NodeId) -> String {
+    format!("no answer from node {} in time; if it is far or busy, allow more time", node.0)
 }
 
 fn no_answer(node: NodeId, reason: String) -> Step {

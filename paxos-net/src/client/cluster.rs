@@ -8,7 +8,9 @@ use paxos_core::{FrameworkVersion, LinkMeasurement, Manifest, Membership, NodeId
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::calls::{ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over};
+use super::calls::{
+    ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over, no_answer_in_time,
+};
 use super::error::ClientError;
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
@@ -62,12 +64,14 @@ impl Client {
         let began = Instant::now();
         let mut deadline = began + self.timeout();
         let mut calls = JoinSet::new();
+        let mut reasons = BTreeMap::new();
         for node in self.inner.nodes.callable() {
+            reasons.insert(node, no_answer_in_time(node));
             let client = self.clone();
             calls.spawn(async move { client.members_of(node, deadline).await });
         }
         let mut newest = None::<MembersReport>;
-        let mut error = unexpected();
+        let mut refusal = None;
         while let Ok(Some(answered)) = timeout_at(deadline, calls.join_next()).await {
             match answered {
                 Ok(Ok((report, round_trip))) => {
@@ -78,11 +82,12 @@ impl Client {
                         newest = Some(report);
                     }
                 }
-                Ok(Err(why)) => error = why,
+                Ok(Err(ClientError::Unreachable { reasons: own, .. })) => reasons.extend(own),
+                Ok(Err(why)) => refusal = Some(why),
                 Err(_) => {}
             }
         }
-        newest.ok_or(error)
+        newest.ok_or(refusal.unwrap_or(ClientError::Unreachable { total: reasons.len(), reasons }))
     }
 
     /// The membership, as reported by a node that knows every slot below `next`. With the result of

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::{NodeId, Position, ReadLevel, SessionId, TopicFilter};
-use paxos_net::client::{ClusterObserver, Watched};
+use paxos_net::client::{ClientError, ClusterObserver, Watched};
 use paxos_net::{Client, ClientConfig};
 use paxos_virtual::{
     Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, address_of,
@@ -76,6 +76,16 @@ fn the_first_command_at_a_follower_needs_no_retry() {
     three_nodes(2 * MS, async |cluster| {
         let follower = cluster.nodes().into_iter().find(|node| *node != leader(cluster));
         add(cluster.client_with_timeout(0, follower, 200 * MS).unwrap(), 0).await;
+    });
+}
+
+#[test]
+fn a_timeout_that_is_too_short_for_the_distance_gives_a_temporary_error() {
+    three_nodes(2 * MS, async |cluster| {
+        client_at(cluster, 0, LinkProfile::of(300 * MS));
+        let client = cluster.client_with_timeout(0, None, 500 * MS).unwrap();
+        let error = client.members().await.unwrap_err();
+        assert!(matches!(error, ClientError::Unreachable { total: 3, .. }), "{error}");
     });
 }
 
