@@ -6,10 +6,13 @@ use paxos_core::NodeId;
 use paxos_net::CongestionControl;
 
 use super::findings::{Check, Problem};
-use super::survey::ClusterSurvey;
+use super::survey::{ClusterSurvey, SurveyedNode};
 
 /// A higher share of lost packets is a problem, in parts per million.
 const LOSS_PPM_MAX: u32 = 5000;
+
+/// The links of a node need this many milliseconds to show their loss.
+const PROOF_MS: u64 = 30_000;
 
 /// A leader may be twice as far from a quorum as another candidate, plus this much.
 const PLACEMENT_MARGIN: Duration = Duration::from_millis(20);
@@ -35,7 +38,7 @@ pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
             text += &format!(", and set `congestion_control = {tolerant}` in its settings.toml");
         }
         if survey.leader().is_some_and(|(leader, _)| leader == *id)
-            && let Some(better) = survey.candidates().find(|it| !has_loss(survey, *it))
+            && let Some(better) = survey.candidates().find(|it| is_proven_without_loss(survey, *it))
         {
             text += &format!(". For a leader without loss, {}", move_leader(survey, better));
         }
@@ -79,9 +82,12 @@ fn loss_ppm(survey: &ClusterSurvey, from: NodeId, to: NodeId) -> Option<u32> {
     (link.loss_ppm > LOSS_PPM_MAX && !is_local).then_some(link.loss_ppm)
 }
 
-fn has_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
+/// A node forgets its leader changes at a restart, so the first one shows for how long it has run.
+fn is_proven_without_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
+    let SurveyedNode { changes, clock_ms, .. } = &survey.nodes[&node];
+    let is_new = changes.first().is_some_and(|it| clock_ms.saturating_sub(it.at_ms) < PROOF_MS);
     let loss = |peer: NodeId| loss_ppm(survey, node, peer).or(loss_ppm(survey, peer, node));
-    survey.nodes.keys().any(|peer| loss(*peer).is_some())
+    !is_new && survey.nodes.keys().all(|peer| loss(*peer).is_none())
 }
 
 /// The advice that makes a node the leader.

@@ -87,6 +87,9 @@ impl DoctorCommand {
         });
         let Answers { by_node, membership, versions, round_trip, .. } = &answers;
         versions.lines().into_iter().for_each(|line| output.message(line));
+        if round_trip.is_none() && self.common.timeout < ClientConfig::TIMEOUT {
+            output.message("warning: no node has answered; distant nodes need a longer --timeout");
+        }
         for (node, text) in versions.outdated() {
             problems.push(Problem::new(Check::Version, Some(node), text));
         }

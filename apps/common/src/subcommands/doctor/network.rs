@@ -18,6 +18,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Its time if no node has answered, so that the round trip is unknown.
 const UNMEASURED_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Linux reports a closed port only once in this time if earlier packets have used up its burst.
+const ICMP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What a host answers to packets for the port of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Host {
@@ -79,7 +82,8 @@ fn resolve(address: &str) -> Option<SocketAddr> {
 
 /// Sends packets to the port of a node that does not answer.
 fn probe(target: SocketAddr, limit: Duration) -> Host {
-    let closed = block_on(async { Ok(timeout(limit, Udp.closed_port(target)).await?) });
+    let closed =
+        block_on(async { Ok(timeout(limit + ICMP_INTERVAL, Udp.closed_port(target)).await?) });
     if closed.is_ok() {
         return Host::PortClosed;
     }

@@ -135,6 +135,16 @@ fn loss_counts_only_between_hosts() {
 }
 
 #[test]
+fn a_node_that_has_just_started_is_not_advised_as_a_leader_without_loss() {
+    let mut survey = survey([1; 3]);
+    survey.change_link(1, 2, |link| link.loss_ppm = 12_000);
+    survey.record(3, 99, String::new(), None);
+    assert!(!problems_of_survey(&survey)[0].to_string().contains("priority"));
+    survey.node(3).clock_ms = 31_000;
+    survey.assert_problems(&["`priority = 1` in settings.toml of node 3"]);
+}
+
+#[test]
 fn the_advised_values_suit_fixed_timers() {
     let mut survey = survey([150; 3]);
     survey.nodes.values_mut().for_each(|node| node.network.has_fixed_timers = true);
