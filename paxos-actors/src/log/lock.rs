@@ -15,7 +15,7 @@ pub(super) const LOCK: &str = "lock";
 /// The right to use a data directory. It ends when the lock is dropped or the process ends.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    file: File,
 }
 
 impl DirectoryLock {
@@ -50,6 +50,14 @@ impl DirectoryLock {
     }
 }
 
+impl Drop for DirectoryLock {
+    /// Closing the file is not enough. If another thread starts a process at this moment, that
+    /// process shares the lock until it runs its program.
+    fn drop(&mut self) {
+        self.file.unlock().ok();
+    }
+}
+
 fn lock_file(directory: &Path) -> Result<PathBuf, LockError> {
     let path = directory.join(LOCK);
     match directory.metadata() {
@@ -79,7 +87,7 @@ fn lock_with(
     lock: impl FnOnce(&File) -> Result<(), TryLockError>,
 ) -> Result<DirectoryLock, LockError> {
     match lock(&file) {
-        Ok(()) => Ok(DirectoryLock { _file: file }),
+        Ok(()) => Ok(DirectoryLock { file }),
         Err(TryLockError::WouldBlock) => Err(LockError::Held { path }),
         Err(TryLockError::Error(source)) => Err(LockError::Io { path, source }),
     }
@@ -128,4 +136,19 @@ pub enum LockError {
         /// The error of the operating system.
         source: io::Error,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_child_process_has_its_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = DirectoryLock::acquire(&directory).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        assert!(matches!(DirectoryLock::acquire(&directory), Err(LockError::Held { .. })));
+        drop(lock);
+        DirectoryLock::acquire(&directory).unwrap();
+    }
 }
