@@ -33,7 +33,9 @@ fn the_checker_finds_an_election_at_600_ms_with_fixed_timers() {
     in_virtual_time(async {
         let link = LinkProfile::of(600 * MS);
         let mut world = World::starting(3, link, |it| it.settings.timers = TimerMode::Fixed);
-        world.cluster.settle(link.round_trip).await.unwrap();
+        let error = world.cluster.settle(link.round_trip).await.unwrap_err();
+        assert!(error.starts_with("the first election is not over"), "{error}");
+        world.cluster.checkers().forbid_elections();
         let violation = world.cluster.run_until(Instant::now() + 15 * SECOND).await.unwrap_err();
         assert!(violation.starts_with("stability: "), "{violation}");
     });
