@@ -76,7 +76,7 @@ ROWS = [
     ),
     Row("isolated", "leader reachable by clients but not by peers, RT 30 ms between all hosts",
         "an answer at most 0.15 s after the next leader is ready", recovery.isolated_leader),
-    Row("killed", "leader killed, clients on the followers' hosts", "350 ms, as after a failed host",
+    Row("killed", "leader killed, clients on the followers' hosts", "350 ms, by the detector",
         partial(recovery.killed_leader, limits_icmp=True, wait_max_ms=350), Demand.BUSY),
     Row("killed-icmp", "leader killed, with `net.ipv4.icmp_ratelimit = 0`", "150 ms",
         partial(recovery.killed_leader, limits_icmp=False, wait_max_ms=150), Demand.BUSY,
