@@ -213,7 +213,7 @@ impl Client {
         self.extended(self.postponed(self.inner.windows.of(call), deadline))
     }
 
-    /// With an adaptive timeout, the time of a call begins anew whenever the oldest call in its
+    /// With an adaptive timeout, the time of a call restarts whenever the oldest call in its
     /// window gets an answer: until then, it has waited for the link.
     pub(super) fn postponed(&self, window: Option<&Window>, deadline: Instant) -> Instant {
         match window.filter(|_| self.timeout_round_trips > 0) {

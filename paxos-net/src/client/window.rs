@@ -49,7 +49,7 @@ struct Usage {
     /// The calls in flight, numbered in the order of their entry.
     calls: BTreeSet<u64>,
     entered: u64,
-    /// When the oldest call in flight last got its answer. All others have waited behind it.
+    /// When the oldest call in flight last got its answer. All other calls are queued later.
     advanced: Instant,
     /// The time that the last answer took.
     answer_time: Duration,

@@ -57,7 +57,7 @@ pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {
     {
         return None;
     }
-    // A lower priority is the choice of the operator, who knows where the clients are.
+    // The operator may have chosen a lower priority because of where the clients are.
     let equals = survey.candidates().filter(|node| priority(*node) == priority(leader));
     let (nearest, better) =
         equals.filter_map(|node| Some((survey.quorum_distance(node)?, node))).min()?;

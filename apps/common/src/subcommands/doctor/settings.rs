@@ -11,7 +11,7 @@ use super::findings::{Check, Problem};
 use super::survey::ClusterSurvey;
 use crate::subcommands::quorums::node_list;
 
-/// The nodes whose fixed timers can expire between two heartbeats of a far peer.
+/// The nodes with fixed timers that can expire between two heartbeats of a far peer.
 pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (id, node) in survey.nodes.iter().filter(|(_, node)| node.network.has_fixed_timers) {
@@ -62,7 +62,7 @@ pub(super) fn short_lease(survey: &ClusterSurvey) -> Option<Problem> {
     Some(Problem::new(Check::Lease, None, text))
 }
 
-/// The nodes whose value of a setting differs from the most common one.
+/// One problem for each node and setting that differs from the most common value.
 pub(super) fn differences(survey: &ClusterSurvey) -> Vec<Problem> {
     let mut by_key = BTreeMap::<String, BTreeMap<String, Vec<NodeId>>>::new();
     for (id, node) in survey.nodes.iter().filter(|(_, node)| !node.has_old_program) {
