@@ -28,6 +28,15 @@ impl Random {
         ((u128::from(self.draw()) * u128::from(bound)) >> 64) as u64
     }
 
+    /// Returns one of these items, or `None` if there are none.
+    pub fn pick<I: IntoIterator<IntoIter: ExactSizeIterator>>(
+        &mut self,
+        items: I,
+    ) -> Option<I::Item> {
+        let mut items = items.into_iter();
+        items.nth(self.below(items.len() as u64) as usize)
+    }
+
     /// Returns a duration below `bound`, in whole microseconds.
     pub fn duration_below(&mut self, bound: Duration) -> Duration {
         Duration::from_micros(self.below(bound.as_micros() as u64))
@@ -50,5 +59,13 @@ mod tests {
         let mut random = Random::new(1);
         assert!((0..1000).all(|_| random.below(3) < 3));
         assert_eq!(random.below(0), 0);
+    }
+
+    #[test]
+    fn every_item_can_be_picked() {
+        let mut random = Random::new(1);
+        let picked: Vec<_> = (0..30).filter_map(|_| random.pick(['a', 'b', 'c'])).collect();
+        assert!(picked.len() == 30 && ['a', 'b', 'c'].iter().all(|item| picked.contains(item)));
+        assert_eq!(random.pick(0..0), None);
     }
 }

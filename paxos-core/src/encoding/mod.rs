@@ -20,6 +20,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::survey::ContentHash;
+
 /// The maximum nesting of a command or query. Each struct, enum, `Some`, sequence and map is one
 /// level. Decoders are recursive, so a deeper value could overflow the stack of every node.
 pub const DEPTH_MAX: usize = 256;

@@ -13,7 +13,7 @@ use super::{Encoding, EncodingError};
 
 /// Hashes of a value. Neither depends on the order of a map or of a `HashSet`, or on any name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct ContentHash {
+pub struct ContentHash {
     pub(crate) exact: u64,
     /// It does not depend on the order of other sequences either.
     pub(crate) unordered: u64,
@@ -56,6 +56,19 @@ impl Survey {
 }
 
 impl ContentHash {
+    /// The hashes of a value.
+    ///
+    /// # Errors
+    /// If the value cannot be serialized.
+    pub fn of_value<T: Serialize + ?Sized>(value: &T) -> Result<Self, EncodingError> {
+        Ok(Survey::with_hash(value, Encoding::SelfDescribing, usize::MAX)?.hash)
+    }
+
+    /// Whether the two values are equal, except perhaps for the order within sequences.
+    pub fn has_same_elements(self, other: Self) -> bool {
+        self.unordered == other.unordered
+    }
+
     #[inline]
     pub(crate) fn of(number: u64) -> Self {
         ContentHash { exact: number, unordered: number }

@@ -16,6 +16,7 @@ mod transfer;
 
 pub use options::{ElectionOptions, ElectionPolicy};
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,7 @@ use crate::message::ElectionMessage;
 use crate::random::Random;
 use crate::record::Synced;
 use crate::roles::election::detector::Detector;
+use crate::roles::election::detector::custom::CustomDetector;
 use crate::roles::election::options::ConfiguredDetector;
 use crate::roles::election::peers::PeerTable;
 use crate::roles::election::placement::Placement;
@@ -153,6 +155,17 @@ impl Election {
     #[must_use]
     pub fn with_service_version(mut self, version: u32) -> Self {
         self.service_version = version;
+        self
+    }
+
+    /// The same role with another failure detector. The policy still determines the order of
+    /// campaigns. Such a role cannot be serialized.
+    #[must_use]
+    pub fn with_detector<D>(mut self, detector: D) -> Self
+    where
+        D: Detector + Clone + Debug + Send + Sync + 'static,
+    {
+        self.detector = ConfiguredDetector::Custom(CustomDetector::new(detector));
         self
     }
 
@@ -335,7 +348,8 @@ impl Election {
 
     /// Whether an external detector suspects this node itself.
     fn is_suspected(&self) -> bool {
-        self.detector.suspicion(self.me, self.now) > 0.0
+        matches!(self.detector, ConfiguredDetector::External(_))
+            && self.detector.suspicion(self.me, self.now) > 0.0
     }
 
     fn on_elected(&mut self, now: Time, ballot: Ballot, out: &mut Vec<Effect>) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::detector::Detector;
+use super::detector::custom::CustomDetector;
 use super::detector::external::External;
 use super::detector::fixed::Fixed;
 use super::detector::phi::{Phi, PhiOptions};
@@ -171,6 +172,9 @@ pub enum ConfiguredDetector {
     Phi(Phi),
     /// Suspects the peers that an external program reports.
     External(External),
+    /// The detector of a user.
+    #[serde(skip)]
+    Custom(CustomDetector),
 }
 
 impl ConfiguredDetector {
@@ -186,6 +190,7 @@ impl ConfiguredDetector {
             ConfiguredDetector::Fixed(detector) => detector,
             ConfiguredDetector::Phi(detector) => detector,
             ConfiguredDetector::External(detector) => detector,
+            ConfiguredDetector::Custom(custom) => custom.detector(),
         }
     }
 
@@ -194,6 +199,7 @@ impl ConfiguredDetector {
             ConfiguredDetector::Fixed(detector) => detector,
             ConfiguredDetector::Phi(detector) => detector,
             ConfiguredDetector::External(detector) => detector,
+            ConfiguredDetector::Custom(custom) => custom.detector_mut(),
         }
     }
 }

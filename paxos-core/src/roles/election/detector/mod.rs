@@ -6,6 +6,7 @@
 //! multiplication and division, which give the same bits on every machine. Library functions such
 //! as logarithms do not, so [`normal`] computes them from these four operations.
 
+pub(super) mod custom;
 pub mod external;
 pub mod fixed;
 pub mod normal;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use crate::ids::{NodeId, Time};
 
 /// A failure detector of one node for all its peers.
+/// [`Election::with_detector`](crate::Election::with_detector) takes one of your own.
 pub trait Detector {
     /// A heartbeat has arrived that is newer than all earlier ones. `sequence` counts the
     /// heartbeats since the peer started, so a gap shows how many were lost. `sent` is the time of
@@ -29,7 +31,8 @@ pub trait Detector {
     fn suspicion(&self, peer: NodeId, now: Time) -> f64;
 
     /// When the peer becomes suspected if no further heartbeat arrives. `None`: time alone does not
-    /// change the result. The time is exact, not rounded to a polling interval.
+    /// change the result. The time is exact, not rounded to a polling interval. From then on,
+    /// [`Detector::suspects`] must return `true`.
     fn deadline(&self, peer: NodeId) -> Option<Time>;
 
     /// Whether the peer is suspected. A peer without any heartbeat is suspected.
