@@ -5,13 +5,15 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use paxos_core::{NodeId, Slot};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::Client;
 use super::error::NoResponse;
 use crate::endpoint::Endpoint;
-use crate::endpoint::state::Shared;
 use crate::endpoint::state::counts::EndpointReport;
 use crate::endpoint::state::service::{Caller, Replies};
+use crate::endpoint::state::{Shared, StopCallback};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
 use crate::wire::protocol::{ClientRequest, ClientResponse, ClientWelcome, VERSION};
@@ -27,7 +29,8 @@ const SESSIONS_MAX: usize = 1024;
 #[derive(Clone)]
 pub struct LocalNode {
     node: NodeId,
-    endpoint: Weak<Shared>,
+    /// `None` while the node restarts.
+    endpoint: watch::Sender<Option<Weak<Shared>>>,
     identity: Arc<str>,
 }
 
@@ -36,7 +39,7 @@ impl Endpoint {
     /// identity, so no certificate is needed.
     pub fn local_node(&self, identity: &str) -> LocalNode {
         let node = self.shared.hello.node;
-        let endpoint = Arc::downgrade(&self.shared);
+        let endpoint = watch::Sender::new(Some(Arc::downgrade(&self.shared)));
         LocalNode { node, endpoint, identity: identity.into() }
     }
 }
@@ -51,6 +54,21 @@ impl Client {
                 self.as_local(local, SESSIONS_MAX)
             }
             None => self.clone(),
+        }
+    }
+
+    /// The node in this process is about to restart. Calls wait until [`Client::attach`], or until
+    /// their deadline. This has no effect on other clients.
+    pub fn detach(&self) {
+        if let Some(local) = &self.inner.nodes.dialer().local {
+            local.endpoint.send_replace(None);
+        }
+    }
+
+    /// The node in this process has restarted with this endpoint.
+    pub fn attach(&self, endpoint: &Endpoint) {
+        if let Some(local) = &self.inner.nodes.dialer().local {
+            local.endpoint.send_replace(Some(Arc::downgrade(&endpoint.shared)));
         }
     }
 }
@@ -72,30 +90,36 @@ impl LocalNode {
     }
 
     fn endpoint(&self) -> Option<Arc<Shared>> {
-        self.endpoint.upgrade().filter(|endpoint| !endpoint.is_closing())
+        if_running(self.endpoint.borrow().as_ref()?)
     }
 
-    /// The first message of the node.
-    pub(super) fn welcome(&self) -> Result<ClientWelcome, DialError> {
-        let endpoint = self.endpoint().ok_or_else(|| DialError::Failed(STOPPED.to_owned()))?;
-        Ok(ClientWelcome { requests: REQUESTS_MAX, ..endpoint.welcome(VERSION) })
-    }
-
-    /// Connects to the node. It passes its responses to `deliver`.
-    pub(super) fn connect(
+    /// Connects to the node, and returns its first message. The node passes its responses to
+    /// `deliver`. When it stops, it calls `close` with the reason.
+    pub(super) async fn connect(
         &self,
+        deadline: Instant,
         deliver: impl Fn(Vec<ClientResponse>) + Send + Sync + 'static,
-    ) -> LocalConnection {
-        let counts = self.endpoint().map(|endpoint| endpoint.counts.clone()).unwrap_or_default();
+        close: impl Fn(String) + Send + Sync + 'static,
+    ) -> Result<(LocalConnection, ClientWelcome), DialError> {
+        timeout_at(deadline, self.endpoint.subscribe().wait_for(Option::is_some)).await.ok();
+        let endpoint = self.endpoint().ok_or_else(|| DialError::Failed(STOPPED.to_owned()))?;
+        let welcome = ClientWelcome { requests: REQUESTS_MAX, ..endpoint.welcome(VERSION) };
+        let counts = endpoint.counts.clone();
         let replies = Replies::to(move |responses| {
             counts.add_busy(&responses);
             deliver(responses);
         });
-        let connection = self.endpoint().map_or(0, |endpoint| endpoint.clients.next_connection());
-        let identity = self.identity.clone();
-        let caller = Caller { identity, connection, peer: false, replies };
-        LocalConnection { node: self.clone(), caller }
+        let connection = endpoint.clients.next_connection();
+        let caller = Caller { identity: self.identity.clone(), connection, peer: false, replies };
+        let on_stop: Arc<StopCallback> = Arc::new(move || close(STOPPED.to_owned()));
+        endpoint.on_stop(&on_stop);
+        let endpoint = Arc::downgrade(&endpoint);
+        Ok((LocalConnection { endpoint, caller, _on_stop: on_stop }, welcome))
     }
+}
+
+fn if_running(endpoint: &Weak<Shared>) -> Option<Arc<Shared>> {
+    endpoint.upgrade().filter(|endpoint| !endpoint.is_closing())
 }
 
 const STOPPED: &str = "the node has stopped";
@@ -106,16 +130,17 @@ impl fmt::Debug for LocalNode {
     }
 }
 
-/// A connection to a node in this process.
+/// A connection to one run of a node in this process.
 pub(super) struct LocalConnection {
-    node: LocalNode,
+    endpoint: Weak<Shared>,
     caller: Caller,
+    _on_stop: Arc<StopCallback>,
 }
 
 impl LocalConnection {
     /// Whether the node still works.
     pub(super) fn is_open(&self) -> bool {
-        self.node.endpoint().is_some()
+        if_running(&self.endpoint).is_some()
     }
 
     /// Passes a request to the node.
@@ -130,7 +155,7 @@ impl LocalConnection {
     }
 
     fn endpoint(&self) -> Result<Arc<Shared>, NoResponse> {
-        self.node.endpoint().ok_or_else(|| NoResponse::NotSent(STOPPED.to_owned()))
+        if_running(&self.endpoint).ok_or_else(|| NoResponse::NotSent(STOPPED.to_owned()))
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod calls;
 mod cluster;
+mod cluster_file;
 mod cluster_status;
 mod delays;
 mod error;
@@ -449,11 +450,16 @@ impl Client {
         let is_distant = self.round_trip() >= CLOSE_ROUND_TRIP_MAX;
         let wait = if is_few && is_distant { SEND_TIME } else { self.close_timeout() };
         self.close_each(sessions, wait).await;
+        self.close_now();
+        // Lets the transport send its last packets, without waiting for an acknowledgement.
+        timeout(LAST_PACKETS_TIMEOUT, self.inner.quic.wait_idle()).await.ok();
+    }
+
+    /// Closes the connections at once. The sessions stay open until they expire.
+    pub fn close_now(&self) {
         self.inner.closed.store(true, Ordering::Relaxed);
         self.inner.nodes.close();
         self.inner.quic.close(0u32.into(), b"done");
-        // Lets the transport send its last packets, without waiting for an acknowledgement.
-        timeout(LAST_PACKETS_TIMEOUT, self.inner.quic.wait_idle()).await.ok();
     }
 
     /// Closes idle sessions, for at most 500 ms or four round trips. The client remains usable.

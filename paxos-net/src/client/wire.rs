@@ -166,13 +166,12 @@ impl Dialer {
             latest_addresses: self.latest_addresses.clone(),
         });
         if let Some(local) = self.local.as_ref().filter(|local| local.node() == node) {
-            let welcome = local.welcome()?;
-            let weak_calls = Arc::downgrade(&calls);
-            let connection = local.connect(move |responses| {
-                if let Some(calls) = weak_calls.upgrade() {
-                    responses.into_iter().for_each(|response| calls.complete(response));
-                }
-            });
+            let (answered, closed) = (calls.clone(), calls.clone());
+            let deliver = move |responses: Vec<_>| {
+                responses.into_iter().for_each(|response| answered.complete(response));
+            };
+            let close = move |reason| closed.close(reason);
+            let (connection, welcome) = local.connect(deadline, deliver, close).await?;
             return Ok(Wire::new(calls, Transport::Local(connection), welcome, dialed, None));
         }
         let config = self.config.lock().clone();
@@ -469,10 +468,7 @@ impl QuicConnection {
         };
         writing.shutdown().await;
         Close::DONE.apply(&self.connection);
-        let mut waiting = self.calls.waiting.lock();
-        waiting.closed = Some(reason);
-        waiting.calls.clear();
-        waiting.extended.clear();
+        self.calls.close(reason);
         self.changed.notify_waiters();
     }
 
@@ -586,6 +582,14 @@ impl Calls {
         if let Some(call) = self.waiting.lock().extended.remove(&frame.id) {
             call.send(frame).ok();
         }
+    }
+
+    /// The connection has ended, and no waiting call gets a response.
+    fn close(&self, reason: String) {
+        let mut waiting = self.waiting.lock();
+        waiting.closed = Some(reason);
+        waiting.calls.clear();
+        waiting.extended.clear();
     }
 
     /// The waiting calls, unless the connection is closed.

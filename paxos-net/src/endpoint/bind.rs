@@ -207,6 +207,7 @@ impl Endpoint {
             network: network.clone(),
             peers: PeerRegistry::default(),
             closing: AtomicBool::new(false),
+            stop_callbacks: Default::default(),
         });
         tokio::spawn(admission::accept(shared.clone()));
         Ok(Endpoint { shared, socket: weak_socket })

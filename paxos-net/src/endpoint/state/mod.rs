@@ -9,8 +9,10 @@ pub(super) mod node_addresses;
 pub(super) mod peer_registry;
 pub mod service;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
@@ -40,7 +42,12 @@ pub(crate) struct Shared {
     pub(super) network: Network,
     pub(super) peers: PeerRegistry,
     pub(super) closing: AtomicBool,
+    /// One for each connection of a client in this process.
+    pub(super) stop_callbacks: Mutex<Vec<Weak<StopCallback>>>,
 }
+
+/// Is called when the endpoint stops.
+pub(crate) type StopCallback = dyn Fn() + Send + Sync;
 
 impl Shared {
     /// The first message to a client, with the negotiated protocol version.
@@ -63,10 +70,19 @@ impl Shared {
         self.closing.load(Ordering::Relaxed)
     }
 
+    /// Registers a callback for as long as it exists.
+    pub(crate) fn on_stop(&self, callback: &Arc<StopCallback>) {
+        let mut callbacks = self.stop_callbacks.lock();
+        callbacks.retain(|callback| callback.strong_count() > 0);
+        callbacks.push(Arc::downgrade(callback));
+    }
+
     /// Closes all connections, and ends the links.
     pub(super) fn stop(&self) {
         self.closing.store(true, Ordering::Relaxed);
         self.quic.close(Close::STOPPING.code(), Close::STOPPING.reason());
         self.peers.wake_links();
+        let callbacks = std::mem::take(&mut *self.stop_callbacks.lock());
+        callbacks.iter().filter_map(Weak::upgrade).for_each(|callback| callback());
     }
 }
