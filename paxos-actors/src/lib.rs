@@ -2,8 +2,11 @@
 //! durable log and the service's state machine. [`Node`] starts and stops them together. The
 //! protocol rules are in [`paxos_core`], the network code is in [`paxos_net`].
 //!
-//! A service implements [`StateMachine`]; everything else is provided. `examples/kv.rs` is a
-//! complete replicated key-value store.
+//! A service implements [`StateMachine`], and this crate exports all that it needs.
+//! [`NodeBuilder::spawn`] runs a node within any async program. The crate `paxos-app` makes a whole
+//! program of a service, and `paxos-testkit` tests it.
+//!
+//! The default feature `http` adds the HTTP server of a node, with its page and its metrics.
 //!
 //! # Actors
 //!
@@ -42,8 +45,9 @@
 //! if the node were down. The gateway of a witness relays reads to the leader.
 //!
 //! If a node is promoted to acceptor while its process hosts none, it stops with
-//! [`Failure::Promoted`] and has to be restarted; `serve` does so automatically. A node that is
-//! demoted keeps its acceptor until the next restart, but no quorum counts it.
+//! [`Failure::Promoted`] and has to be restarted; a node of [`NodeBuilder::spawn`] does so by
+//! itself. A node that is demoted keeps its acceptor until the next restart, but no quorum counts
+//! it.
 //!
 //! # Environment
 //!
@@ -64,16 +68,18 @@
 //! let addresses = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"].map(String::from);
 //! init::<S>(&InitOptions::new("my-cluster", addresses.into()))?;
 //! // On every host, which needs `cluster.toml` and its own folder `node-N`: start the node.
-//! let mut node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).start().await?;
+//! let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn().await?;
 //! println!("{}", node.failed().await);
 //! # Ok(()) }
 //! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
+#![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only metrics read some figures"))]
 
 mod actors;
 mod compat;
 mod config;
 mod graph;
+#[cfg(feature = "http")]
 pub mod http;
 mod legacy;
 pub mod log;
@@ -93,15 +99,24 @@ pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use config::settings::{NodeSettings, TimerMode};
 pub use config::start_error::StartError;
 pub use legacy::{Migration, MigrationError, MigrationReport};
-pub use node::{ExternalDetector, Node, NodeBuilder, NodeConfig, NotExternal};
+pub use node::{
+    ExternalDetector, Node, NodeBuilder, NodeConfig, NodeHandle, NotExternal, Published,
+};
 pub use paxos_core::migrated;
 pub use paxos_core::{
-    Context, Encoding, HostedRoles, IdempotencyKey, NodeId, Position, ReadLevel, RestoreError,
-    SessionId, Slot, StateMachine, Time, TopicFilter,
+    Ballot, Context, Detector, Effect, Election, ElectionOptions, ElectionPolicy, Encoding,
+    EncodingError, Envelope, Event, ExtendedEffect, ExtendedInput, HostedRoles, IdempotencyKey,
+    Input, LeaderChange, LocalMessage, MemberRole, Message, NodeId, PhiOptions, Position,
+    ReadLevel, Rejection, RestoreError, Role, SessionId, SessionLimits, Slot, StateMachine, Status,
+    Time, TopicFilter,
 };
-pub use paxos_net::{Client, ClientError, CongestionControl, Credentials, Read, Watched, Watcher};
+pub use paxos_net::{
+    Client, ClientConfig, ClientError, CongestionControl, Credentials, Read, ReadSource, Watched,
+    Watcher,
+};
 pub use runtime::environment::{Environment, NodeStep, Observer, Writes};
 pub use runtime::failure::Failure;
+pub use runtime::leadership::Leadership;
 pub use runtime::service::LoggedCommand;
 
 #[doc(hidden)]

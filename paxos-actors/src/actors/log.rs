@@ -569,6 +569,7 @@ pub(crate) mod tests {
             peers: OnceLock::new(),
             failures: unbounded_channel().0,
             load: Load::default(),
+            leader_reports: Default::default(),
             http: OnceLock::new(),
         })
     }

@@ -111,6 +111,12 @@ pub enum StartError {
     /// The service has panicked. The text names the slot, the client and the command.
     #[error("{0}")]
     Panicked(String),
+    /// The node has a failure detector of the application, and the policy `external` too.
+    #[error(
+        "this program brings its own failure detector, which policy = \"external\" does not use: \
+         choose another policy in the cluster file"
+    )]
+    TwoDetectors,
 }
 
 impl StartError {

@@ -226,6 +226,7 @@ impl Mailboxes {
                 self.log.address().recipient(),
             ),
             dates: self.gateway.address().recipient(),
+            leader_reports: Default::default(),
             http: OnceLock::new(),
         };
         (Arc::new(router), failures)

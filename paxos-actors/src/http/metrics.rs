@@ -33,9 +33,13 @@ impl Metrics {
         let seconds = Matcher::Suffix("_seconds".to_owned());
         let builder = PrometheusBuilder::new().set_buckets_for_metric(seconds, &BUCKETS);
         let recorder = builder.expect("there are buckets").build_recorder();
-        let durations = with_local_recorder(&recorder, || Durations {
-            commit: histogram!("paxos_commit_duration_seconds"),
-            write: histogram!("paxos_log_write_duration_seconds"),
+        let durations = with_local_recorder(&recorder, || {
+            let commit = histogram!("paxos_commit_duration_seconds");
+            let write = histogram!("paxos_log_write_duration_seconds");
+            Durations {
+                commit: Box::new(move |took| commit.record(took)),
+                write: Box::new(move |took| write.record(took)),
+            }
         });
         // A node has only one HTTP server.
         router.load.durations.set(durations).ok();

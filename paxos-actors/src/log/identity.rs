@@ -90,6 +90,19 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     Ok(())
 }
 
+/// Like [`format()`], for a node of a new cluster. Such a cluster has no members of an earlier
+/// release, so it begins with the latest version of the framework.
+///
+/// # Errors
+/// See [`format()`].
+pub fn format_for_new_cluster(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+) -> Result<(), FormatError> {
+    format(disk, identity)?;
+    Ok(set_format(disk, identity, FrameworkVersion::LATEST)?)
+}
+
 /// Marks a new data directory with the format of a version. Earlier releases then refuse it.
 pub(crate) fn set_format(
     disk: &mut dyn Disk,

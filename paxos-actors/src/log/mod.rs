@@ -10,7 +10,7 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
-#![doc = include_str!("../../../docs/storage-format.md")]
+//! `docs/storage-format.md` in the repository describes the files.
 
 mod directory;
 mod disk;
@@ -33,7 +33,7 @@ pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
-pub use identity::{DataIdentity, format};
+pub use identity::{DataIdentity, format, format_for_new_cluster};
 pub(crate) use identity::{
     FormatHeader, IDENTITY, read as read_identity, replace_identity, set_format,
 };

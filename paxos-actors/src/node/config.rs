@@ -9,6 +9,7 @@ use paxos_net::Network;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::folders::node_folder;
 use crate::config::start_error::StartError;
+#[cfg(feature = "http")]
 use crate::http::Routes;
 use crate::log::{Inspection, SnapshotReport};
 use crate::runtime::environment;
@@ -27,6 +28,7 @@ pub struct NodeConfig {
     /// The address on which to serve HTTP; `None`: not at all. See [`crate::http`].
     pub http: Option<SocketAddr>,
     /// Added to what [`crate::http`] serves for every service.
+    #[cfg(feature = "http")]
     pub routes: Vec<Routes>,
     /// Sockets and random numbers, for [`Node::start`](crate::Node::start).
     pub network: Network,
@@ -57,6 +59,7 @@ impl NodeConfig {
             folder,
             bind: None,
             http: None,
+            #[cfg(feature = "http")]
             routes: Vec::new(),
             network: Network::default(),
         }

@@ -1,5 +1,8 @@
 //! Lets a failure detector outside of the framework report to a node.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use paxos_core::{LocalMessage, NodeId};
 use thiserror::Error;
 
@@ -14,7 +17,8 @@ use crate::runtime::router::SharedRouter;
 /// and does not campaign until it is trusted again.
 #[derive(Clone)]
 pub struct ExternalDetector {
-    pub(super) router: SharedRouter,
+    /// The router of the current run of the node.
+    pub(super) router: Arc<Mutex<SharedRouter>>,
     pub(super) enabled: bool,
 }
 
@@ -25,7 +29,7 @@ pub struct NotExternal;
 
 impl std::fmt::Debug for ExternalDetector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the external detector of {}", self.router.me)
+        write!(f, "the external detector of {}", self.router.lock().me)
     }
 }
 
@@ -51,7 +55,8 @@ impl ExternalDetector {
         if !self.enabled {
             return Err(NotExternal);
         }
-        self.router.send_local(message);
+        let router = self.router.lock().clone();
+        router.send_local(message);
         Ok(())
     }
 }

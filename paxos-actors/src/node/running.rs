@@ -1,22 +1,29 @@
 //! Starts and stops a node of any service.
 
-use std::fmt::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use actix_rt::System;
 use futures_util::future::LocalBoxFuture;
-use paxos_core::{ElectionPolicy, LocalMessage};
-use paxos_net::Credentials;
+use parking_lot::Mutex;
+use paxos_core::{Election, ElectionPolicy, LocalMessage, Role, StateMachine};
+use paxos_net::https::HttpsCertificate;
+use paxos_net::{Client, Credentials};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::config::NodeConfig;
+use super::external_detector::ExternalDetector;
 use super::renewal;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::graph::{Graph, GraphConfig};
+#[cfg(feature = "http")]
 use crate::http::{self, ServiceCalls};
-use crate::runtime::environment::Environment;
+use crate::runtime::environment::{Environment, Observer};
+use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::AnyService;
@@ -31,36 +38,95 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// Everything that is needed to start a node in its folder, as often as necessary.
+#[derive(Clone)]
+pub(super) struct Launch {
+    service: AnyService,
+    #[cfg(feature = "http")]
+    calls: ServiceCalls,
+    pub(super) config: NodeConfig,
+    /// `None`: those in the folder.
+    pub(super) settings: Option<NodeSettings>,
+    pub(super) detector: Option<ElectionChange<Election>>,
+    pub(super) policy: Option<ElectionChange<Box<dyn Role>>>,
+    pub(super) observer: Option<Observer>,
+}
+
+type ElectionChange<R> = Arc<dyn Fn(Election) -> R + Send + Sync>;
+
+impl Launch {
+    pub(super) fn of<S: StateMachine>(config: NodeConfig) -> Self {
+        Launch {
+            service: AnyService::of::<S>(),
+            #[cfg(feature = "http")]
+            calls: ServiceCalls::of::<S>(),
+            config,
+            settings: None,
+            detector: None,
+            policy: None,
+            observer: None,
+        }
+    }
+
+    /// The same, with the ports that the system has chosen for a node.
+    pub(super) fn at_addresses_of(mut self, node: &RunningNode) -> Self {
+        self.config.bind = Some(node.graph.listener.address);
+        self.config.http = node.http_address();
+        self
+    }
+
+    fn environment(&self) -> Result<Environment, StartError> {
+        let Launch { config, detector, policy, observer, .. } = self.clone();
+        config.address()?;
+        if detector.is_some() && config.cluster.election.policy == ElectionPolicy::External {
+            return Err(StartError::TwoDetectors);
+        }
+        let election = Box::new(move |mut election| -> Box<dyn Role> {
+            if let Some(add_detector) = detector {
+                election = add_detector(election);
+            }
+            match policy {
+                Some(policy) => policy(election),
+                None => Box::new(election),
+            }
+        });
+        let environment = Environment::of_folder(&config.folder)?;
+        Ok(Environment { network: config.network, observer, election, ..environment })
+    }
+}
+
 /// The actors of a node, and its HTTP server. The futures of its methods are boxed: the body of an
 /// `async fn` is compiled again in each crate that awaits it.
 pub(super) struct RunningNode {
     pub(super) graph: Graph,
-    pub(super) policy: ElectionPolicy,
-    pub(super) http: Option<http::Server>,
+    policy: ElectionPolicy,
+    #[cfg(feature = "http")]
+    http: Option<http::Server>,
 }
 
 impl RunningNode {
     /// Starts a node in its folder.
-    pub(super) fn start(
-        service: AnyService,
-        calls: ServiceCalls,
-        config: NodeConfig,
-        settings: Option<NodeSettings>,
-    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+    pub(super) fn start(launch: Launch) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            config.address()?;
-            let mut environment = Environment::of_folder(&config.folder)?;
-            environment.network = config.network.clone();
-            let credentials = environment.credentials.clone();
-            let settings = settings.map_or_else(|| NodeSettings::load(&config.folder), Ok)?;
-            let mut node = Self::start_on(service, environment, config.clone(), settings)?;
-            if let Err(error) = node.serve_http(calls, &config, &credentials) {
-                node.stop().await;
-                return Err(error);
+            if System::try_current().is_none() {
+                let advice = "in a plain tokio runtime, call `NodeBuilder::spawn` instead";
+                return Err(StartError::lacks("actix `System`")(advice));
             }
-            let https = node.http.as_ref().and_then(http::Server::certificate);
-            renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);
-            Ok(node)
+            let environment = launch.environment()?;
+            let credentials = environment.credentials.clone();
+            let Launch { service, config, settings, .. } = launch.clone();
+            let settings = settings.map_or_else(|| NodeSettings::load(&config.folder), Ok)?;
+            let mut node = Self::start_on(service, environment, config, settings)?;
+            match node.serve_http(&launch, &credentials) {
+                Ok(https) => {
+                    renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);
+                    Ok(node)
+                }
+                Err(error) => {
+                    node.stop().await;
+                    Err(error)
+                }
+            }
         })
     }
 
@@ -81,39 +147,77 @@ impl RunningNode {
             bind: config.bind,
         };
         let graph = Graph::start(environment, &config)?;
-        Ok(RunningNode { graph, policy: config.cluster.election.policy, http: None })
-    }
-
-    pub(super) fn stop(self) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            let Graph { mut actors, listener, leader, .. } = self.graph;
-            let router = actors.router.clone();
-            transfer_leadership(&router, &leader).await;
-            if let Some(http) = self.http {
-                http.stop().await;
-            }
-            router.load.stopping.store(true, Ordering::Relaxed);
-            listener.client.close().await;
-            listener.endpoint.close().await;
-            router.stop_actors().await;
-            if let Some(thread) = actors.thread.take() {
-                thread.stop();
-                // Joining would block this thread, on which other nodes may run. A panic of the
-                // state machine's thread has already been reported.
-                spawn_blocking(move || thread.join()).await.ok();
-            }
+        Ok(RunningNode {
+            graph,
+            policy: config.cluster.election.policy,
+            #[cfg(feature = "http")]
+            http: None,
         })
     }
 
+    pub(super) fn external_detector(&self) -> ExternalDetector {
+        ExternalDetector {
+            router: Arc::new(Mutex::new(self.graph.actors.router.clone())),
+            enabled: self.policy == ElectionPolicy::External,
+        }
+    }
+
+    pub(super) async fn failed(&mut self) -> Failure {
+        self.graph.failures.recv().await.unwrap_or(Failure::Actor("node"))
+    }
+
+    /// Transfers leadership, closes the client of the node, and releases everything.
+    pub(super) fn stop(self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.transfer_leadership().await;
+            let client = self.graph.listener.client.clone();
+            self.release(Some(&client)).await;
+        })
+    }
+
+    /// Transfers leadership if this node leads, so that its followers need not detect a failure.
+    pub(super) async fn transfer_leadership(&self) {
+        transfer_leadership(&self.graph.actors.router, &self.graph.leader).await;
+    }
+
+    /// Closes the ports and stops the actors. `client` is closed while the node can still end its
+    /// sessions.
+    pub(super) async fn release(self, client: Option<&Client>) {
+        let Graph { mut actors, listener, .. } = self.graph;
+        #[cfg(feature = "http")]
+        if let Some(http) = self.http {
+            http.stop().await;
+        }
+        actors.router.load.stopping.store(true, Ordering::Relaxed);
+        if let Some(client) = client {
+            client.close().await;
+        }
+        listener.endpoint.close().await;
+        actors.router.stop_actors().await;
+        if let Some(thread) = actors.thread.take() {
+            thread.stop();
+            // Joining would block this thread, on which other nodes may run. A panic of the state
+            // machine's thread has already been reported.
+            spawn_blocking(move || thread.join()).await.ok();
+        }
+    }
+}
+
+#[cfg(feature = "http")]
+impl RunningNode {
+    pub(super) fn http_address(&self) -> Option<SocketAddr> {
+        self.http.as_ref().map(http::Server::address)
+    }
+
+    /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        service: ServiceCalls,
-        config: &NodeConfig,
+        Launch { calls, config, .. }: &Launch,
         credentials: &Credentials,
-    ) -> Result<(), StartError> {
-        let Some(address) = config.http else { return Ok(()) };
+    ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
+        let Some(address) = config.http else { return Ok(None) };
         let Graph { actors, listener, description, .. } = &mut self.graph;
-        let routes = config.routes.clone();
+        let (service, routes) = (*calls, config.routes.clone());
         let server = http::Server::start(
             http::ServerConfig { address, service, routes, folder: &config.folder, credentials },
             actors.router.clone(),
@@ -122,17 +226,33 @@ impl RunningNode {
         )?;
         let host = config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
         let url = server.url(host);
-        writeln!(description, "  {:<12}{url}", "http").ok();
+        description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.
         if !server.is_local() || http::names_this_host(host) {
             actors.router.http.set(url).ok();
         }
-        self.http = Some(server);
-        Ok(())
+        Ok(self.http.insert(server).certificate())
     }
 }
 
-/// Transfers leadership if this node leads, so that its followers do not have to detect a failure.
+#[cfg(not(feature = "http"))]
+impl RunningNode {
+    pub(super) fn http_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn serve_http(
+        &mut self,
+        launch: &Launch,
+        _: &Credentials,
+    ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
+        let reason = "this program lacks the feature `http` of paxos-actors: enable it, or remove \
+                      the address from the cluster file";
+        let refused = |address| StartError::Http { address, reason: reason.to_owned() };
+        launch.config.http.map(refused).map_or(Ok(None), Err)
+    }
+}
+
 async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
     let leader = || leader.load(Ordering::Relaxed);
     if leader() != router.me.0 || !router.peers.get().is_some_and(Peers::has_successor) {

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use paxos_core::Time;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
+
+use crate::runtime::system;
 
 /// The source of a node's time.
 #[derive(Clone, Debug)]
@@ -22,12 +23,7 @@ impl Clock {
     /// The current time. It never decreases.
     pub fn now(&self) -> Time {
         match self {
-            Clock::Machine => {
-                let linux = cfg!(target_os = "linux");
-                let time =
-                    clock_gettime(if linux { ClockId::Boottime } else { ClockId::Monotonic });
-                Time(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
-            }
+            Clock::Machine => system::uptime(),
             Clock::Runtime(clock) => clock.now(),
         }
     }

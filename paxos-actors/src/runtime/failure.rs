@@ -4,6 +4,7 @@ use paxos_core::{NodeId, RestoreError, Slot, Undecodable};
 use paxos_net::protocol::PeerRefusal;
 use thiserror::Error;
 
+use crate::config::start_error::StartError;
 use crate::log::{LogError, SnapshotError};
 
 /// Why a running node stopped itself. It never continues with some of its actors missing.
@@ -79,6 +80,12 @@ pub enum Failure {
     /// The service has panicked. The text names the slot, the client and the command.
     #[error("{0}")]
     Panicked(String),
+    /// The node had to restart after a promotion, and could not.
+    #[error("the node was promoted, and cannot start again: {0}")]
+    Restart(#[source] Box<StartError>),
+    /// The application has stopped the node.
+    #[error("the node was stopped")]
+    Stopped,
 }
 
 impl Failure {
@@ -93,6 +100,8 @@ impl Failure {
             | Failure::Removed { .. } => 78,
             Failure::Promoted { .. } => 75,
             Failure::Actor(_) | Failure::Panicked(_) => 70,
+            Failure::Restart(error) => error.exit_code(),
+            Failure::Stopped => 0,
         }
     }
 

@@ -6,7 +6,6 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use metrics::Histogram;
 use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
@@ -49,12 +48,12 @@ pub struct Load {
     pub durations: OnceLock<Durations>,
 }
 
-/// Durations for the metrics of a node.
+/// Receives durations for the metrics of a node.
 pub struct Durations {
     /// From the proposal of a batch until it is applied.
-    pub commit: Histogram,
+    pub commit: Box<dyn Fn(Duration) + Send + Sync>,
     /// Of one write to the log, with its sync.
-    pub write: Histogram,
+    pub write: Box<dyn Fn(Duration) + Send + Sync>,
 }
 
 impl fmt::Debug for Durations {
@@ -76,7 +75,7 @@ impl Load {
     /// Adds the duration of a write to the log to the average.
     pub fn add_write(&self, took: Duration) {
         if let Some(durations) = self.durations.get() {
-            durations.write.record(took);
+            (durations.write)(took);
         }
         let average = match self.write_time() {
             Duration::ZERO => took,
@@ -88,7 +87,7 @@ impl Load {
     /// Adds the time from the proposal of a batch until it is applied.
     pub fn add_commit(&self, took: Duration) {
         if let Some(durations) = self.durations.get() {
-            durations.commit.record(took);
+            (durations.commit)(took);
         }
     }
 

@@ -14,12 +14,14 @@ use paxos_core::{
     RoleKind, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
 use crate::log::DiskSpace;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::failure::Failure;
 use crate::runtime::health::ReplicaHealth;
+use crate::runtime::leadership::LeaderReports;
 use crate::runtime::load::Load;
 use crate::runtime::messages::{
     ApplyInput, GatewayInput, LogInput, PeerDate, RoleInput, SnapshotInput,
@@ -43,7 +45,7 @@ pub const APPLY_QUEUE_MAX: usize = 32 << 20;
 pub const UNSAVED_MAX: u64 = 256 << 20;
 
 /// Decoders are recursive. This is the stack of the main thread, which restores the state.
-const STACK_BYTES: usize = 8 << 20;
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 
 /// The addresses and the shared state of one node's actors. It is complete before the first actor
 /// runs.
@@ -76,6 +78,8 @@ pub struct Router {
     pub(crate) health: ReplicaHealth,
     /// Its view of the network.
     pub(crate) network: NetworkState,
+    /// Its view of the leader, for the application.
+    pub(crate) leader_reports: watch::Sender<LeaderReports>,
     /// The gateway, for the dates of peers.
     pub(crate) dates: Recipient<PeerDate>,
     /// The URL of its HTTP server, once it listens.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use paxos_core::encoding::marks;
 use paxos_core::{
-    Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
-    Time, Value,
+    Applied, Ballot, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot,
+    SnapshotSchedule, Time, Value,
 };
 
 use crate::actors::apply::watches::{Watches, send_replies};
@@ -57,6 +57,8 @@ pub struct ApplyActor {
     has_failed: bool,
     /// Replicated time, and the local time at which the replica reached it.
     advanced: (Time, Time),
+    /// The highest ballot of this node of which a batch is applied.
+    own_ballot: Ballot,
     router: SharedRouter,
 }
 
@@ -82,6 +84,7 @@ impl ApplyActor {
             watches,
             will_report: false,
             has_failed: false,
+            own_ballot: Ballot::ZERO,
             router,
         }
     }
@@ -143,6 +146,14 @@ impl ApplyActor {
         self.save_if_due();
         self.mark_replayed(&mut outcomes);
         let (me, run) = (self.router.me, self.router.incarnation);
+        if let Value::Commands(batch) = value
+            && (batch.by.node, batch.by.incarnation) == (me, run)
+            && batch.by > self.own_ballot
+        {
+            self.own_ballot = batch.by;
+            let first_batch = Some((batch.by, slot));
+            self.router.leader_reports.send_modify(|reports| reports.first_batch = first_batch);
+        }
         let origin = origin.filter(|origin| origin.node == me && origin.incarnation == run);
         Ok(origin.map(|origin| AppliedBatch { origin, outcomes }))
     }

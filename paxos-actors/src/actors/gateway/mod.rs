@@ -354,6 +354,7 @@ impl GatewayActor {
         tracing::info!(target: LOG_TARGET, "leadership changed: {change}");
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
+        self.router.leader_reports.send_modify(|reports| reports.leader = change.leader);
         self.router.load.count_leader_change(change);
         self.router.upgrades.on_leader_change(change);
         self.announce();

@@ -1,0 +1,120 @@
+//! The settings of a node that is about to start.
+
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use paxos_core::{Detector, Election, Role, StateMachine};
+
+use super::Node;
+use super::config::NodeConfig;
+use super::handle::NodeHandle;
+use super::running::{Launch, RunningNode};
+use super::supervisor;
+use crate::config::settings::NodeSettings;
+use crate::config::start_error::StartError;
+#[cfg(feature = "http")]
+use crate::http::Routes;
+use crate::runtime::environment::NodeStep;
+
+/// The settings of a node that is about to start. Created by [`Node::builder`], or from a
+/// [`NodeConfig`].
+#[must_use]
+pub struct NodeBuilder<S> {
+    launch: Result<Launch, StartError>,
+    service: PhantomData<fn() -> S>,
+}
+
+impl<S: StateMachine> NodeBuilder<S> {
+    pub(super) fn new(config: Result<NodeConfig, StartError>) -> Self {
+        NodeBuilder { launch: config.map(Launch::of::<S>), service: PhantomData }
+    }
+
+    /// Uses another folder with the certificate, key and data directory of the node.
+    pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.config.folder = folder.into())
+    }
+
+    /// Listens on this address instead of the one in the cluster file.
+    pub fn bind(self, address: SocketAddr) -> Self {
+        self.with(|launch| launch.config.bind = Some(address))
+    }
+
+    /// Serves HTTP on this address. See [`crate::http`].
+    #[cfg(feature = "http")]
+    pub fn http(self, address: SocketAddr) -> Self {
+        self.with(|launch| launch.config.http = Some(address))
+    }
+
+    /// Adds paths to the HTTP server, and to its page.
+    #[cfg(feature = "http")]
+    pub fn routes(self, routes: Routes) -> Self {
+        self.with(|launch| launch.config.routes.push(routes))
+    }
+
+    /// Uses these settings instead of the file `settings.toml` in the folder of the node.
+    pub fn settings(self, settings: NodeSettings) -> Self {
+        self.with(|launch| launch.settings = Some(settings))
+    }
+
+    /// Uses this failure detector. Each start of the node gets a clone. The policy in the cluster
+    /// file still determines the order of campaigns, and must not be `external`.
+    ///
+    /// The node suspects no peer for a silence that the measured link explains, unless its
+    /// [timers](NodeSettings::timers) are fixed. It also suspects a leader with a closed port.
+    pub fn detector<D>(self, detector: D) -> Self
+    where
+        D: Detector + Clone + Debug + Send + Sync + 'static,
+    {
+        let add = move |election: Election| election.with_detector(detector.clone());
+        self.with(|launch| launch.detector = Some(Arc::new(add)))
+    }
+
+    /// Uses an election policy of your own. At each start, `policy` gets the election role that the
+    /// cluster file configures, and returns the role that the node runs: see
+    /// [`Environment::election`](crate::Environment::election).
+    pub fn election_policy<R: Role + 'static>(
+        self,
+        policy: impl Fn(Election) -> R + Send + Sync + 'static,
+    ) -> Self {
+        let boxed = move |election| Box::new(policy(election)) as Box<dyn Role>;
+        self.with(|launch| launch.policy = Some(Arc::new(boxed)))
+    }
+
+    /// Calls `observer` with each step of the node, on several threads. It must return at once.
+    pub fn observer(self, observer: impl Fn(&NodeStep<'_>) + Send + Sync + 'static) -> Self {
+        self.with(|launch| launch.observer = Some(Arc::new(observer)))
+    }
+
+    /// Starts the node on threads of its own, from any tokio or actix runtime. The tasks of the
+    /// application then delay no heartbeat. The node restarts by itself after a promotion.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn spawn(self) -> Result<NodeHandle, StartError> {
+        supervisor::spawn(self.launch?).await
+    }
+
+    /// Starts the node on the current actix `System`, as [`Node::start`] does.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(self) -> Result<Node<S>, StartError> {
+        Ok(Node::of(RunningNode::start(self.launch?).await?))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Launch)) -> Self {
+        if let Ok(launch) = &mut self.launch {
+            change(launch);
+        }
+        self
+    }
+}
+
+impl<S: StateMachine> From<NodeConfig> for NodeBuilder<S> {
+    fn from(config: NodeConfig) -> Self {
+        Self::new(Ok(config))
+    }
+}

@@ -1,0 +1,18 @@
+//! What differs between operating systems. The feature `portable` selects the fallback on Linux.
+
+use paxos_core::Time;
+use rustix::time::{ClockId, clock_gettime};
+
+/// On Linux, only this clock advances while the machine is suspended.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+const UPTIME_CLOCK: ClockId = ClockId::Boottime;
+
+/// This clock does so on macOS. Do not suspend the machines of other systems if reads use leases.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
+
+/// The time since the machine started.
+pub(crate) fn uptime() -> Time {
+    let time = clock_gettime(UPTIME_CLOCK);
+    Time(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
+}
