@@ -4,5 +4,9 @@ pub mod in_memory;
 pub mod processes;
 pub mod seeds;
 
+/// The allocator of the apps, so that measurements apply to them.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The earlier path of that crate.
 pub use paxos_virtual as virtual_time;

@@ -5,15 +5,10 @@ mod routes;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::Subcommand;
 use paxos_actors::Preset;
 use paxos_actors::gateway::GatewayOptions;
-use paxos_app::commands::{ClusterCommand, ExtendedCommand};
-use paxos_app::exit::Exit;
-use paxos_app::options::declare_service;
-use paxos_app::output::Output;
-use paxos_app::versions::long_version;
-use paxos_app::{app, logging};
+use paxos_app::Program;
 use paxos_core::service::batch::COMMAND_MAX;
 
 use chat::Chat;
@@ -25,6 +20,9 @@ use crate::commands::say::SayInRoom;
 use crate::commands::tail::TailRoom;
 use crate::commands::verify::VerifyRoom;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EXAMPLES: &str = "\
 Examples:
   chat demo
@@ -32,28 +30,14 @@ Examples:
   chat tail tea -f --cluster D/cluster.toml";
 
 /// A replicated chat log: every reader receives each message once and in the same order
-#[derive(Parser)]
-#[command(name = "chat", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
-#[command(long_version = long_version::<Chat>(env!("CARGO_PKG_VERSION")))]
-struct CommandLine {
-    #[command(flatten)]
-    output: Output,
-
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
 enum Command {
     Say(SayInRoom),
     Tail(TailRoom),
     History(ShowHistory),
     Rooms(ListRooms),
     Verify(VerifyRoom),
-    #[command(flatten)]
-    Cluster(ClusterCommand),
-    #[command(flatten)]
-    Extended(ExtendedCommand),
     /// Show that readers receive every message once although the leader is killed
     ///
     /// Starts three nodes and a read replica in a temporary folder. Four clients write to one room,
@@ -64,32 +48,19 @@ enum Command {
     Demo,
 }
 
-fn main() -> ExitCode {
-    declare_service::<Chat>();
-    app::run(|line: CommandLine| line.run())
+fn program() -> Program<Chat> {
+    Program::new().named("chat", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
 }
 
-impl CommandLine {
-    fn run(&self) -> anyhow::Result<Exit> {
-        let output = &self.output;
-        let log_level = match &self.command {
-            Command::Cluster(command) => command.log_level(),
-            _ => "error",
-        };
-        logging::start(output, log_level);
-        match &self.command {
-            Command::Say(say) => say.run(output),
-            Command::Tail(tail) => tail.run(output),
-            Command::History(history) => history.run(output),
-            Command::Rooms(rooms) => rooms.run(output),
-            Command::Verify(verify) => verify.run(output),
-            Command::Cluster(command) => {
-                command.run::<Chat, CommandLine>(preset(), routes::ROUTES, output)
-            }
-            Command::Extended(command) => command.run::<Chat>(output),
-            Command::Demo => demo::run(output),
-        }
-    }
+fn main() -> ExitCode {
+    program().run_with(|command, output| match command {
+        Command::Say(say) => say.run(output),
+        Command::Tail(tail) => tail.run(output),
+        Command::History(history) => history.run(output),
+        Command::Rooms(rooms) => rooms.run(output),
+        Command::Verify(verify) => verify.run(output),
+        Command::Demo => demo::run(output),
+    })
 }
 
 /// Favours throughput: few batches in flight, with many messages in each.
@@ -105,11 +76,14 @@ fn preset() -> Preset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+
+    fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+        program().command::<Command>().try_get_matches_from(line.split(' '))
+    }
 
     #[test]
     fn the_command_line_is_valid() {
-        CommandLine::command().debug_assert();
+        program().command::<Command>().debug_assert();
     }
 
     #[test]
@@ -131,7 +105,7 @@ mod tests {
             "chat members add h4:7400 --role learner --identity D/admin",
             "chat demo",
         ] {
-            let parsed = CommandLine::try_parse_from(line.split(' '));
+            let parsed = parse(line);
             assert!(parsed.is_ok(), "{line}: {}", parsed.err().unwrap());
         }
     }
@@ -150,7 +124,7 @@ mod tests {
             "chat verify --all-nodes tea --via 127.0.0.1:7402",
             "chat verify",
         ] {
-            assert!(CommandLine::try_parse_from(line.split(' ')).is_err(), "{line}");
+            assert!(parse(line).is_err(), "{line}");
         }
     }
 }

@@ -1,6 +1,8 @@
-//! The parts that all apps share: options, output formats, exit codes, the commands that operate a
-//! cluster, and local clusters of child processes for demos and tests. The crate contains no
-//! service; [`serve`] takes it as a type parameter.
+//! A whole program for a replicated service. [`main`] gives it all operator commands, HTTP and a
+//! local cluster for development; [`Program`] adds options and subcommands.
+//!
+//! The modules have the parts of such programs: options, output formats, exit codes, the commands
+//! that operate a cluster, and local clusters of child processes for demos and tests.
 //!
 //! Each folder of the source uses only those above it in this table.
 //!
@@ -23,10 +25,12 @@ mod cli;
 mod compat;
 pub mod demo;
 mod local_cluster;
+mod program;
 mod subcommands;
 
 pub use cli::{app, exit, logging, options, output, policy, signals, stderr, timeline, timestamp};
 pub use local_cluster::{children, ports};
+pub use program::{Program, main};
 pub use subcommands::{
     backup, certs, commands, dash, doctor, init, leader, lease, log, members, migrate, serve,
     snapshot, status, versions,
@@ -34,8 +38,3 @@ pub use subcommands::{
 
 #[doc(hidden)]
 pub use compat::*;
-
-/// glibc's allocator is slow when one thread frees memory that another one allocated. A node does
-/// this with every command.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

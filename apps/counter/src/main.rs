@@ -6,15 +6,9 @@ mod routes;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
-use paxos_actors::Preset;
+use clap::Subcommand;
 use paxos_actors::http::Routes;
-use paxos_app::commands::{ClusterCommand, ExtendedCommand};
-use paxos_app::exit::Exit;
-use paxos_app::options::declare_service;
-use paxos_app::output::Output;
-use paxos_app::versions::long_version;
-use paxos_app::{app, logging};
+use paxos_app::Program;
 
 use counter::Counters;
 use load::bench::Bench;
@@ -28,6 +22,11 @@ use crate::commands::list::ListCounters;
 use crate::commands::set::Set;
 use crate::commands::watch::WatchCounter;
 
+/// glibc's allocator is slow when one thread frees memory that another one allocated. A node does
+/// this with every command.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EXAMPLES: &str = "\
 Examples:
   counter demo
@@ -35,74 +34,51 @@ Examples:
   counter incr hits --by 2 --cluster D/cluster.toml";
 
 /// A replicated counter: each increment counts exactly once, even if nodes fail
-#[derive(Parser)]
-#[command(name = "counter", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
-#[command(long_version = long_version::<Counters>(env!("CARGO_PKG_VERSION")))]
-struct CommandLine {
-    #[command(flatten)]
-    output: Output,
-
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
 enum Command {
     Incr(Incr),
     Get(Get),
     Set(Set),
     List(ListCounters),
     Watch(WatchCounter),
-    #[command(flatten)]
-    Cluster(ClusterCommand),
-    #[command(flatten)]
-    Extended(ExtendedCommand),
     Bench(Bench),
     Torture(Torture),
     Demo(CounterDemo),
 }
 
-fn main() -> ExitCode {
-    declare_service::<Counters>();
-    app::run(|line: CommandLine| line.run())
+fn program() -> Program<Counters> {
+    let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
+    match padded::is_enabled() {
+        true => program.serve_with(|serve| serve.run::<Padded<Counters>>(Routes::NONE)),
+        false => program,
+    }
 }
 
-impl CommandLine {
-    fn run(&self) -> anyhow::Result<Exit> {
-        let output = &self.output;
-        let log_level = match &self.command {
-            Command::Cluster(command) => command.log_level(),
-            _ => "error",
-        };
-        logging::start(output, log_level);
-        match &self.command {
-            Command::Incr(incr) => incr.run(output),
-            Command::Get(get) => get.run(output),
-            Command::Set(set) => set.run(output),
-            Command::List(list) => list.run(output),
-            Command::Watch(watch) => watch.run(output),
-            Command::Cluster(ClusterCommand::Serve(serve)) if padded::is_enabled() => {
-                serve.run::<Padded<Counters>>(Routes::NONE)
-            }
-            Command::Cluster(command) => {
-                command.run::<Counters, CommandLine>(Preset::default(), routes::ROUTES, output)
-            }
-            Command::Bench(bench) => bench.run::<Counters>(output),
-            Command::Torture(torture) => torture.run::<Counters>(output),
-            Command::Extended(command) => command.run::<Counters>(output),
-            Command::Demo(demo) => demo.run(output),
-        }
-    }
+fn main() -> ExitCode {
+    program().run_with(|command, output| match command {
+        Command::Incr(incr) => incr.run(output),
+        Command::Get(get) => get.run(output),
+        Command::Set(set) => set.run(output),
+        Command::List(list) => list.run(output),
+        Command::Watch(watch) => watch.run(output),
+        Command::Bench(bench) => bench.run::<Counters>(output),
+        Command::Torture(torture) => torture.run::<Counters>(output),
+        Command::Demo(demo) => demo.run(output),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+
+    fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+        program().command::<Command>().try_get_matches_from(line.split(' '))
+    }
 
     #[test]
     fn the_command_line_is_valid() {
-        CommandLine::command().debug_assert();
+        program().command::<Command>().debug_assert();
     }
 
     #[test]
@@ -139,7 +115,7 @@ mod tests {
             "counter log dump --node 1 --identity D/node-1 --from 7 -o json",
             "counter demo",
         ] {
-            let parsed = CommandLine::try_parse_from(line.split(' '));
+            let parsed = parse(line);
             assert!(parsed.is_ok(), "{line}: {}", parsed.err().unwrap());
         }
     }

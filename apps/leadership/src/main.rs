@@ -34,6 +34,9 @@ use paxos_app::exit::Exit;
 
 use crate::commands::{Compare, RunTrial};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EXAMPLES: &str = "\
 Examples:
   leadership compare --seeds 50 --out comparison

@@ -7,17 +7,12 @@ mod routes;
 use std::env;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::Subcommand;
 use paxos_actors::Preset;
-use paxos_app::commands::{ClusterCommand, ExtendedCommand};
-use paxos_app::exit::Exit;
-use paxos_app::options::declare_service;
-use paxos_app::output::Output;
-use paxos_app::versions::long_version;
-use paxos_app::{app, logging};
-
 use paxos_actors::gateway::GatewayOptions;
 use paxos_actors::log::SnapshotOptions;
+use paxos_app::Program;
+use paxos_app::output::Output;
 use paxos_core::{ElectionOptions, ElectionPolicy};
 
 use lock::LockService;
@@ -34,6 +29,9 @@ use crate::commands::session::{RELEASE_EXAMPLES, RENEW_EXAMPLES, ReleaseOptions,
 use crate::commands::show::ShowLock;
 use crate::commands::watch::WatchLock;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EXAMPLES: &str = "\
 Examples:
   lock demo
@@ -41,18 +39,8 @@ Examples:
   lock run nightly --cluster D/cluster.toml -- ./backup.sh";
 
 /// Replicated locks with a fair queue and fencing tokens
-#[derive(Parser)]
-#[command(name = "lock", version, after_help = format!("{EXAMPLES}\n\n{}", Exit::table()))]
-#[command(long_version = long_version::<LockService>(env!("CARGO_PKG_VERSION")))]
-struct Line {
-    #[command(flatten)]
-    output: Output,
-
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
 enum Command {
     Run(RunWithLock),
     Once(RunOnce),
@@ -75,10 +63,6 @@ enum Command {
     Queue(ShowQueue),
     Watch(WatchLock),
     Fence(Fence),
-    #[command(flatten)]
-    Cluster(ClusterCommand),
-    #[command(flatten)]
-    Extended(ExtendedCommand),
     /// Demonstrate that a lock has one holder at a time, even when the leader is killed
     ///
     /// Starts three nodes in a temporary folder and lets several clients compete for one lock. Then
@@ -90,40 +74,32 @@ enum Command {
     Child(Child),
 }
 
-fn main() -> ExitCode {
-    declare_service::<LockService>();
-    let words = output_flag::disambiguate(Line::command(), env::args_os().collect());
-    app::run_with(words, |line: Line| line.run())
+fn program() -> Program<LockService> {
+    Program::new().named("lock", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
 }
 
-impl Line {
-    fn run(&self) -> anyhow::Result<ExitCode> {
-        let output = &self.output;
-        let log_level = match &self.command {
-            Command::Cluster(command) => command.log_level(),
-            _ => "error",
-        };
-        logging::start(output, log_level);
-        let exit = match &self.command {
-            Command::Run(run) => return run.run(output),
-            Command::Once(once) => return once.run(output),
-            Command::Child(child) => return Ok(ExitCode::from(child.run()?)),
-            Command::Acquire(acquire) => acquire.run(output),
-            Command::Renew(session) => session.renew(output),
-            Command::Release(release) => release.run(output),
-            Command::Show(show) => show.run(output),
-            Command::List(list) => list.run(output),
-            Command::Queue(queue) => queue.run(output),
-            Command::Watch(watch) => watch.run(output),
-            Command::Fence(fence) => fence.run(output),
-            Command::Cluster(command) => {
-                command.run::<LockService, Line>(preset(), routes::ROUTES, output)
-            }
-            Command::Extended(command) => command.run::<LockService>(output),
-            Command::Demo => demo::run(output),
-        };
-        exit.map(ExitCode::from)
-    }
+fn main() -> ExitCode {
+    let program = program();
+    let words = output_flag::disambiguate(program.command::<Command>(), env::args_os().collect());
+    program.run_words(words, run)
+}
+
+fn run(command: Command, output: &Output) -> anyhow::Result<ExitCode> {
+    let exit = match command {
+        Command::Run(run) => return run.run(output),
+        Command::Once(once) => return once.run(output),
+        Command::Child(child) => return Ok(ExitCode::from(child.run()?)),
+        Command::Acquire(acquire) => acquire.run(output),
+        Command::Renew(session) => session.renew(output),
+        Command::Release(release) => release.run(output),
+        Command::Show(show) => show.run(output),
+        Command::List(list) => list.run(output),
+        Command::Queue(queue) => queue.run(output),
+        Command::Watch(watch) => watch.run(output),
+        Command::Fence(fence) => fence.run(output),
+        Command::Demo => demo::run(output),
+    };
+    exit.map(ExitCode::from)
 }
 
 /// Defaults for the lock service. Commands are small and rare, and a client waits for each one, so
@@ -143,9 +119,13 @@ fn preset() -> Preset {
 mod tests {
     use super::*;
 
+    fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+        program().command::<Command>().try_get_matches_from(line.split(' '))
+    }
+
     #[test]
     fn command_line_is_valid() {
-        Line::command().debug_assert();
+        program().command::<Command>().debug_assert();
     }
 
     #[test]
@@ -167,7 +147,7 @@ mod tests {
             "lock status -o json",
             "lock demo",
         ] {
-            let parsed = Line::try_parse_from(line.split(' '));
+            let parsed = parse(line);
             assert!(parsed.is_ok(), "{line}: {}", parsed.err().unwrap());
         }
         for line in [
@@ -178,7 +158,7 @@ mod tests {
             "lock run a\tb -- true",
             "lock once x -- true",
         ] {
-            assert!(Line::try_parse_from(line.split(' ')).is_err(), "{line}");
+            assert!(parse(line).is_err(), "{line}");
         }
     }
 }

@@ -51,11 +51,10 @@ fn has_old_form(command: Command, words: &[OsString]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn read(line: &str) -> OsString {
         let words = line.split(' ').map(OsString::from).collect();
-        disambiguate(crate::Line::command(), words).join(OsStr::new(" "))
+        disambiguate(crate::program().command::<crate::Command>(), words).join(OsStr::new(" "))
     }
 
     #[test]

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use paxos_simulator::canaries::{ASSERTION, Canary, Property, SCENARIO, all};
+// The allocator of the apps.
+use paxos_tests as _;
 
 const USAGE: &str = "usage: canaries [--ranges] [--jobs N] [ID...]";
 

@@ -5,8 +5,8 @@ use std::hint::black_box;
 use std::time::Instant;
 
 // The allocator of the apps.
-use paxos_app as _;
 use paxos_core::{Encoding, EncodingError};
+use paxos_tests as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

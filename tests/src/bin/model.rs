@@ -11,6 +11,8 @@ use std::time::Instant;
 use paxos_simulator::model::{
     BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, Rule, Verdict, Violation, check,
 };
+// The allocator of the apps.
+use paxos_tests as _;
 
 const USAGE: &str = "usage: model [NAME...] | model --large | model --planted | model --help";
 

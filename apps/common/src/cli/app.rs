@@ -8,7 +8,7 @@ use std::panic;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Arg, Command, CommandFactory, Parser};
+use clap::{Arg, ArgMatches, Command, CommandFactory, Parser};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::exit::Exit;
@@ -33,12 +33,19 @@ pub fn run_with<C: Parser + CommandFactory, E: Into<ExitCode>>(
     words: Vec<OsString>,
     run: impl FnOnce(C) -> anyhow::Result<E>,
 ) -> ExitCode {
-    // The default hook would block if stderr is a full pipe.
-    panic::set_hook(Box::new(|panic| {
-        stderr::write(format!("{panic}\n{}\n", Backtrace::capture()));
-        stderr::flush();
-    }));
-    let line = match parse::<C>(words) {
+    run_parsed(command::<C>(), words, C::from_arg_matches, run)
+}
+
+/// Like [`run_with`], for a command line that is put together at run time.
+pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
+    command: Command,
+    words: Vec<OsString>,
+    read: impl FnOnce(&ArgMatches) -> Result<L, clap::Error>,
+    run: impl FnOnce(L) -> anyhow::Result<E>,
+) -> ExitCode {
+    set_panic_hook();
+    let name = command.get_name().to_owned();
+    let line = match parse(command, words).and_then(|matches| read(&matches)) {
         Ok(line) => line,
         Err(error) => {
             error.print().ok();
@@ -50,12 +57,20 @@ pub fn run_with<C: Parser + CommandFactory, E: Into<ExitCode>>(
         let exit = Exit::of(&error);
         // The reader closed the pipe on purpose, as `head` does. That is not worth a message.
         if exit != Exit::ClosedPipe {
-            stderr::write(format!("{}: {}\n", C::command().get_name(), describe(&error)));
+            stderr::write(format!("{name}: {}\n", describe(&error)));
         }
         exit.into()
     });
     stderr::flush();
     code
+}
+
+/// The default hook would block if stderr is a full pipe.
+fn set_panic_hook() {
+    panic::set_hook(Box::new(|panic| {
+        stderr::write(format!("{panic}\n{}\n", Backtrace::capture()));
+        stderr::flush();
+    }));
 }
 
 /// An error and its causes. Many errors quote their cause, which is then not repeated.
@@ -70,10 +85,9 @@ fn describe(error: &anyhow::Error) -> String {
 }
 
 /// Parses the command line. Options of a subcommand may also stand before it.
-fn parse<C: Parser>(words: Vec<OsString>) -> Result<C, clap::Error> {
-    let command = command::<C>();
+fn parse(command: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let words = with_options_after_subcommand(&command, words);
-    C::from_arg_matches(&command.try_get_matches_from(words)?)
+    command.try_get_matches_from(words)
 }
 
 /// Moves unknown options from the front to the place after the subcommand. Each may have a value.
@@ -110,7 +124,11 @@ fn is_option(known: &Arg, word: &OsStr) -> bool {
 
 /// The command line `C`, with the app's name filled in where help examples have a placeholder.
 pub fn command<C: CommandFactory>() -> Command {
-    let command = C::command();
+    with_own_name(C::command())
+}
+
+/// Fills the name of a command into its help examples.
+pub(crate) fn with_own_name(command: Command) -> Command {
     let name = command.get_name().to_owned();
     with_name(command, &name)
 }
@@ -175,7 +193,7 @@ mod tests {
             "tally -o json members list --timeout 5",
             "tally -v --cluster=c.toml -o json status --check",
         ] {
-            let parsed = parse::<Line>(line.split(' ').map(OsString::from).collect());
+            let parsed = parse(command::<Line>(), line.split(' ').map(OsString::from).collect());
             assert!(parsed.is_ok(), "{line}: {}", parsed.err().unwrap());
         }
         // The value of an option of the app stays with it, whatever the subcommand has.
@@ -183,7 +201,7 @@ mod tests {
         let moved = with_options_after_subcommand(&command::<Line>(), words.to_vec());
         assert_eq!(moved, ["tally", "-o", "json", "log", "dump", "--via", "1", "x"]);
         let unknown = ["tally", "--color", "red", "status"].map(OsString::from).to_vec();
-        assert!(parse::<Line>(unknown).err().unwrap().to_string().contains("--color"));
+        assert!(parse(command::<Line>(), unknown).err().unwrap().to_string().contains("--color"));
     }
 
     #[test]

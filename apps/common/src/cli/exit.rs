@@ -2,6 +2,7 @@
 
 use std::io;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use paxos_actors::ClusterFileError;
 use paxos_actors::{Failure, InitError, StartError};
@@ -120,6 +121,7 @@ fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
     let code = cause.downcast_ref().map(ClientError::exit_code);
     let code = code.or_else(|| cause.downcast_ref().map(StartError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(InitError::exit_code));
+    let code = code.or_else(|| cause.downcast_ref().map(|it: &Arc<Failure>| it.exit_code()));
     if let Some(code) = code.or_else(|| cause.downcast_ref().map(Failure::exit_code)) {
         return Some(Exit::of_code(code));
     }

@@ -9,5 +9,6 @@ pub mod output;
 pub mod policy;
 pub mod signals;
 pub mod stderr;
+pub(crate) mod system;
 pub mod timeline;
 pub mod timestamp;

@@ -1,7 +1,6 @@
 //! Events that shut a process down in order: SIGINT, SIGTERM, the end of stdin, and a reader of
 //! stdout that has gone away.
 
-use std::fs;
 use std::future::Future;
 use std::io::{self, Read};
 use std::thread;
@@ -12,6 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::cli::exit::Exit;
+use crate::cli::system;
 
 /// Receives SIGINT and SIGTERM from the moment it is created.
 pub struct Signals {
@@ -43,10 +43,7 @@ impl Signals {
 /// Whether this process was started with a signal ignored, as `nohup` does with SIGHUP. Must be
 /// called before a handler for the signal is installed. On other systems than Linux, it is false.
 pub fn is_ignored(signal: SignalKind) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask >> (signal.as_raw_value() - 1) & 1 == 1)
+    system::ignored_signals().is_some_and(|mask| mask >> (signal.as_raw_value() - 1) & 1 == 1)
 }
 
 /// Runs `work` until it completes or a signal arrives. A signal drops `work`, which stops its child

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use clap::{CommandFactory, Subcommand};
+use clap::{Command, CommandFactory, Subcommand};
 use clap_complete::Shell;
 use paxos_actors::Preset;
 use paxos_actors::http::Routes;
@@ -20,6 +20,7 @@ use crate::subcommands::lease::LeaseCommand;
 use crate::subcommands::log::LogCommand;
 use crate::subcommands::members::MembersCommand;
 use crate::subcommands::migrate::MigrateCommand;
+use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::snapshot::SnapshotCommand;
 use crate::subcommands::status::StatusCommand;
@@ -195,9 +196,20 @@ impl ClusterCommand {
         S: StateMachine + Unpin,
         C: CommandFactory,
     {
+        self.run_as::<S>(preset, &NodeSetup::with_routes(routes), output, &C::command)
+    }
+
+    /// Like [`ClusterCommand::run`]. `line` returns the command line of the app.
+    pub(crate) fn run_as<S: StateMachine>(
+        &self,
+        preset: Preset,
+        nodes: &NodeSetup<S>,
+        output: &Output,
+        line: &dyn Fn() -> Command,
+    ) -> anyhow::Result<Exit> {
         match self {
             ClusterCommand::Init(init) => init.run::<S>(preset, output),
-            ClusterCommand::Serve(serve) => serve.run::<S>(routes),
+            ClusterCommand::Serve(serve) => serve.run_as(nodes),
             ClusterCommand::Status(status) => status.run(output),
             ClusterCommand::Dash(dash) => dash.run(),
             ClusterCommand::Doctor(doctor) => doctor.run::<S>(output),
@@ -209,7 +221,7 @@ impl ClusterCommand {
             ClusterCommand::Restore(restore) => restore.run::<S>(preset, output),
             ClusterCommand::Log(log) => log.run_as::<S>(output),
             ClusterCommand::Completions { shell } => {
-                let mut command = C::command();
+                let mut command = line();
                 let name = command.get_name().to_owned();
                 let mut script = Vec::new();
                 clap_complete::generate(*shell, &mut command, name, &mut script);

@@ -1,10 +1,12 @@
 //! The subcommands with which every app operates a cluster, one in each module. [`commands`] joins
-//! them into a group. Several of them use [`versions`], `quorums` and `time_limit`.
+//! them into a group. Several of them use [`versions`], `node_setup`, `quorums` and `time_limit`.
 
 pub mod backup;
+pub(crate) mod call;
 pub mod certs;
 pub mod commands;
 pub mod dash;
+pub(crate) mod dev;
 pub mod doctor;
 pub mod init;
 pub mod leader;
@@ -12,6 +14,7 @@ pub mod lease;
 pub mod log;
 pub mod members;
 pub mod migrate;
+pub(crate) mod node_setup;
 mod quorums;
 pub mod serve;
 pub mod snapshot;

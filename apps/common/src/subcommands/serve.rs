@@ -1,38 +1,29 @@
 //! `serve`: runs a node.
 
-use std::env;
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::slice;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::NodeHandle;
 use paxos_actors::http::Routes;
-use paxos_actors::{Failure, Node, NodeConfig};
 use paxos_core::StateMachine;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::cli::exit::Exit;
 use crate::cli::options::NodeOptions;
 use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed};
-use crate::cli::stderr;
 use crate::local_cluster::controls;
 use crate::local_cluster::cut_off::CutOff;
 use crate::subcommands::migrate;
+use crate::subcommands::node_setup::{NodeSetup, NodeTasks, prepare_process, stop_in_time};
 
 #[doc(hidden)]
 pub use crate::compat::in_serve::*;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_app::serve";
-
-/// Time limit for an orderly shutdown. Acknowledged commands are on disk already, so a node that is
-/// abandoned after this time loses nothing.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of `serve`.
 #[derive(Args, Debug)]
@@ -65,68 +56,60 @@ impl ServeCommand {
     /// # Errors
     /// The reason why the node could not start or had to stop.
     pub fn run<S: StateMachine + Unpin>(&self, routes: Routes) -> anyhow::Result<Exit> {
-        // Disable transparent huge pages: the kernel zeroes each one at its first use, which delays
-        // commands.
-        #[cfg(target_os = "linux")]
-        nix::sys::prctl::set_thp_disable(true).ok();
-        // The usual soft limit of 1,024 files allows few HTTP connections.
-        let files = getrlimit(Resource::Nofile);
-        setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).ok();
+        self.run_as(&NodeSetup::<S>::with_routes(routes))
+    }
+
+    pub(crate) fn run_as<S: StateMachine>(&self, setup: &NodeSetup<S>) -> anyhow::Result<Exit> {
+        prepare_process();
         let mut config = self.node.config()?;
         config.bind = self.bind;
         config.http = self.http.or(config.http);
-        config.routes.push(routes);
         let cut_off = CutOff::default();
         if self.demo {
             config.routes.push(controls::ROUTES);
             config.network.sockets = Arc::new(cut_off.clone());
             controls::POLICY.set(config.cluster.election.policy).ok();
         }
-        actix_rt::System::new().block_on(async {
+        let runtime = actix_rt::System::new();
+        let (node, signals) = runtime.block_on(async {
             if self.demo {
                 actix_rt::spawn(cut_off.switch_on_signals()?);
             }
-            self.serve::<S>(config).await
+            let signals = Signals::catch()?;
+            let started = setup.spawn(config).await;
+            anyhow::Ok((
+                started.map_err(|error| migrate::with_command(error, &self.node))?,
+                signals,
+            ))
+        })?;
+        self.serve(&runtime, &node, &setup.tasks, signals)
+    }
+
+    fn serve(
+        &self,
+        runtime: &actix_rt::SystemRunner,
+        node: &NodeHandle,
+        tasks: &NodeTasks,
+        mut signals: Signals,
+    ) -> anyhow::Result<Exit> {
+        announce(ready(node.graph(), self.node.node, node.address()));
+        runtime.block_on(async {
+            let mut result = Ok(Exit::Done);
+            tokio::select! {
+                biased;
+                failure = node.failed() => return Err(failure.into()),
+                _ = signals.next() => info!(target: LOG_TARGET, "stopping: received a signal"),
+                () = stdin_closed(), if self.until_stdin_closes => {
+                    info!(target: LOG_TARGET, "stopping: stdin was closed");
+                }
+                error = tasks.failure(slice::from_ref(node)) => result = Err(error),
+            }
+            if !stop_in_time(node).await {
+                warn!(target: LOG_TARGET, "the node did not stop in time and is abandoned");
+            }
+            result
         })
     }
-
-    async fn serve<S: StateMachine + Unpin>(&self, config: NodeConfig) -> anyhow::Result<Exit> {
-        let mut signals = Signals::catch()?;
-        let started = Node::<S>::start(config).await;
-        let mut node = started.map_err(|error| migrate::with_command(error, &self.node))?;
-        announce(ready(node.graph(), self.node.node, node.address()));
-        let mut promoted = None;
-        tokio::select! {
-            _ = signals.next() => info!(target: LOG_TARGET, "stopping: received a signal"),
-            () = stdin_closed(), if self.until_stdin_closes => {
-                info!(target: LOG_TARGET, "stopping: stdin was closed");
-            }
-            failure = node.failed() => match failure.needs_restart() {
-                true => promoted = Some(failure),
-                false => return Err(failure.into()),
-            },
-        }
-        if timeout(SHUTDOWN_TIMEOUT, node.stop()).await.is_err() {
-            warn!(target: LOG_TARGET, "the node did not stop in time and is abandoned");
-        }
-        match promoted {
-            Some(failure) => Err(restart(failure)),
-            None => Ok(Exit::Done),
-        }
-    }
-}
-
-/// Replaces this process by a new one with the same command line and the same process id, which
-/// releases all resources. Returns only if that fails.
-fn restart(failure: Failure) -> anyhow::Error {
-    info!(target: LOG_TARGET, "restarting: {failure}");
-    let program = match env::current_exe() {
-        Ok(program) => program,
-        Err(error) => return anyhow::Error::new(failure).context(error),
-    };
-    stderr::flush();
-    let error = Command::new(program).args(env::args_os().skip(1)).exec();
-    anyhow::Error::new(failure).context(error)
 }
 
 /// The output once the node accepts requests: its actor graph, and the line that scripts wait for.

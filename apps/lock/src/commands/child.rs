@@ -6,10 +6,11 @@ use std::process::Command;
 
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
-use rustix::process::{Pid, Signal, getppid};
+use rustix::process::{Pid, getppid};
 
 use crate::commands::control_group::join;
 use crate::commands::program::{self, NOT_EXECUTABLE};
+use crate::commands::system::die_with_parent;
 
 /// Replace this process with the command, and have the system kill it when `lock run` dies
 #[derive(Args, Debug)]
@@ -33,8 +34,7 @@ impl Child {
     /// # Errors
     /// If the parent process has already ended, or this process cannot join the control group.
     pub fn run(&self) -> anyhow::Result<u8> {
-        #[cfg(target_os = "linux")]
-        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        die_with_parent()?;
         // If the parent died before the death signal was set, this process has a new parent.
         if getppid() != Pid::from_raw(self.parent) {
             return Err(Fault::new(Exit::LockLost, "lock run has ended").into());

@@ -20,5 +20,6 @@ pub mod session;
 pub mod shared;
 pub mod show;
 pub mod supervision;
+mod system;
 pub mod terminal;
 pub mod watch;

@@ -29,6 +29,7 @@ use crate::commands::process_group::ProcessGroup;
 use crate::commands::program::{self, NOT_EXECUTABLE};
 use crate::commands::shared::{HELD, check_wait_ends, fault, not_acquired, show_holder_later};
 use crate::commands::supervision::{CommandEnd, Supervision, Treatment, catch_signals, exit_code};
+use crate::commands::system::this_program;
 use crate::commands::terminal;
 
 /// How long to wait for the acknowledgement when a lock is released or a queue is left early.
@@ -377,14 +378,6 @@ impl RunOptions {
             }
         }
         Ok(ExitCode::from(code))
-    }
-}
-
-/// The path of this program. On Linux it works even if the file was replaced or deleted.
-fn this_program() -> io::Result<PathBuf> {
-    match cfg!(target_os = "linux") {
-        true => Ok(PathBuf::from("/proc/self/exe")),
-        false => std::env::current_exe(),
     }
 }
 

@@ -9,13 +9,14 @@ use std::time::Duration;
 use lock::{Guard, Loss};
 use paxos_app::output::Output;
 use paxos_app::signals::is_ignored;
-use rustix::process::{Signal, getpgrp, getpid, kill_process_group, set_child_subreaper};
+use rustix::process::{Signal, getpgrp, kill_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::commands::process_group::{Change, ProcessGroup};
-use crate::commands::processes::{ProcessInfo, descendants, in_group, reap_orphans};
+use crate::commands::processes::{ProcessInfo, descendants, in_group};
+use crate::commands::system::{adopt_orphans, reap_orphans};
 use crate::commands::terminal::{self, Terminal, has_job_control};
 
 /// Interval of clock checks. Timers stand still while the machine is suspended.
@@ -108,8 +109,7 @@ impl<'a> Supervision<'a> {
     /// The error of the operating system if the exit code is unknown.
     pub async fn run(mut self, signals: &mut Receiver<Signal>) -> io::Result<CommandEnd> {
         let mut children = signal(SignalKind::child())?;
-        // Orphaned processes remain descendants of this process.
-        set_child_subreaper(Some(getpid())).ok();
+        adopt_orphans();
         self.give_terminal_at_start();
         loop {
             tokio::select! {

@@ -1,0 +1,30 @@
+//! What differs between operating systems. The feature `portable` selects the fallback on Linux.
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub(crate) use linux::*;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub(crate) use portable::*;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux {
+    /// The kernel zeroes each transparent huge page at its first use, which delays commands.
+    pub(crate) fn disable_huge_pages() {
+        nix::sys::prctl::set_thp_disable(true).ok();
+    }
+
+    /// The signals that this process ignores. Signal n is bit n - 1.
+    pub(crate) fn ignored_signals() -> Option<u64> {
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+        u64::from_str_radix(mask.trim(), 16).ok()
+    }
+}
+
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable {
+    pub(crate) fn disable_huge_pages() {}
+
+    pub(crate) fn ignored_signals() -> Option<u64> {
+        None
+    }
+}

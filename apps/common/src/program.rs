@@ -1,0 +1,285 @@
+//! A whole program for a service: the operator commands, `command`, `query`, `dev`, and the
+//! subcommands of its author.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use paxos_actors::http::Routes;
+use paxos_actors::{NodeBuilder, NodeHandle, Preset};
+use paxos_core::StateMachine;
+
+use crate::cli::exit::Exit;
+use crate::cli::options::declare_service;
+use crate::cli::output::Output;
+use crate::cli::{app, logging};
+use crate::subcommands::call::{RunCommand, RunQuery};
+use crate::subcommands::commands::{ClusterCommand, ExtendedCommand};
+use crate::subcommands::dev::DevCommand;
+use crate::subcommands::node_setup::NodeSetup;
+use crate::subcommands::serve::ServeCommand;
+use crate::subcommands::versions::long_version;
+
+const EXAMPLES: &str = "\
+Examples:
+  {app} dev
+  {app} status --cluster dev/cluster.toml
+  {app} init --nodes h1:7400,h2:7400,h3:7400 --dir D";
+
+const DEV_EXAMPLES: &str = "\
+Examples:
+  {app} dev
+  {app} dev --dir D --port 9001
+  {app} dev --port 0 -o json";
+
+const COMMAND_EXAMPLES: &str = r#"Examples:
+  {app} command '{"Add":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} command '"Clear"' --idempotency-key clear-17
+  {app} command - < command.json"#;
+
+const QUERY_EXAMPLES: &str = r#"Examples:
+  {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
+  {app} query '"Count"' --read stale
+  {app} query -o json"#;
+
+/// Runs a whole program for the service `S`. [`Program`] adds options and subcommands.
+///
+/// ```no_run
+/// # fn example<Store: paxos_actors::StateMachine>() -> std::process::ExitCode {
+/// paxos_app::main::<Store>()
+/// # }
+/// ```
+pub fn main<S: StateMachine>() -> ExitCode {
+    Program::<S>::new().run()
+}
+
+/// The program of the service `S`. Without any option, it is [`main`].
+#[must_use]
+pub struct Program<S> {
+    name: &'static str,
+    version: &'static str,
+    preset: Preset,
+    nodes: NodeSetup<S>,
+    serve: Option<Serve>,
+}
+
+type Serve = fn(&ServeCommand) -> anyhow::Result<Exit>;
+
+#[derive(Subcommand)]
+enum BuiltIn {
+    /// Run a cluster of three nodes on this machine, for development
+    ///
+    /// All nodes run in this process, and serve HTTP on loopback. Their data stays in a folder.
+    #[command(after_help = DEV_EXAMPLES)]
+    Dev(DevCommand),
+    /// Run a command of the service, and print its reply as JSON
+    ///
+    /// The exit code is 0 if the command has run, even if its reply is an error of the service.
+    #[command(after_help = COMMAND_EXAMPLES)]
+    Command(RunCommand),
+    /// Run a query of the service, and print its answer as JSON
+    #[command(after_help = QUERY_EXAMPLES)]
+    Query(RunQuery),
+    #[command(flatten)]
+    Cluster(ClusterCommand),
+    #[command(flatten)]
+    Extended(ExtendedCommand),
+}
+
+#[derive(Subcommand)]
+enum NoSubcommands {}
+
+enum Selected<C> {
+    Own(C),
+    BuiltIn(Box<BuiltIn>),
+}
+
+impl<S: StateMachine> Default for Program<S> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<S: StateMachine> Program<S> {
+    /// A program with the name of its file, and the version of its service.
+    pub fn new() -> Self {
+        let file = PathBuf::from(env::args_os().next().unwrap_or_default());
+        let name = file.file_name().and_then(|name| name.to_str()).unwrap_or(S::NAME);
+        Program {
+            // clap needs static texts.
+            name: name.to_owned().leak(),
+            version: S::VERSION.to_string().leak(),
+            preset: Preset::default(),
+            nodes: NodeSetup::with_routes(Routes::NONE),
+            serve: None,
+        }
+    }
+
+    /// Sets the name and the version in help texts and errors.
+    pub fn named(self, name: &'static str, version: &'static str) -> Self {
+        Program { name, version, ..self }
+    }
+
+    /// Sets the defaults of the clusters that `init`, `restore` and `dev` create.
+    pub fn preset(self, preset: Preset) -> Self {
+        Program { preset, ..self }
+    }
+
+    /// Adds paths to the HTTP server of each node, and to its page.
+    pub fn routes(mut self, routes: Routes) -> Self {
+        self.nodes.routes.push(routes);
+        self
+    }
+
+    /// Changes each node before it starts, for example to give it a failure detector.
+    pub fn node(mut self, change: impl Fn(NodeBuilder<S>) -> NodeBuilder<S> + 'static) -> Self {
+        self.nodes.options.push(Box::new(change));
+        self
+    }
+
+    /// Runs a task beside each node, on an actix `System`. It is cancelled when the node stops. If
+    /// it fails or panics, the node stops and the program exits with an error.
+    pub fn on_node<F>(mut self, task: impl Fn(NodeHandle) -> F + 'static) -> Self
+    where
+        F: Future<Output = anyhow::Result<()>> + 'static,
+    {
+        self.nodes.tasks.0.push(Box::new(move |node| Box::pin(task(node))));
+        self
+    }
+
+    /// Replaces what `serve` does.
+    pub fn serve_with(self, serve: fn(&ServeCommand) -> anyhow::Result<Exit>) -> Self {
+        Program { serve: Some(serve), ..self }
+    }
+
+    /// Runs the command in the arguments of the process.
+    pub fn run(self) -> ExitCode {
+        self.run_with(|none: NoSubcommands, _| -> anyhow::Result<Exit> { match none {} })
+    }
+
+    /// Like [`Program::run`], with the subcommands `C`, which `run` executes. The doc comment and
+    /// the `after_help` of `C` describe the program.
+    ///
+    /// A subcommand of `C` replaces a built-in one with the same name. So further built-in commands
+    /// in a later release break no program.
+    pub fn run_with<C: Subcommand, E: Into<ExitCode>>(
+        self,
+        run: impl FnOnce(C, &Output) -> anyhow::Result<E>,
+    ) -> ExitCode {
+        self.run_words(env::args_os().collect(), run)
+    }
+
+    /// Like [`Program::run_with`], with these words as the command line. The first one is the name
+    /// of the program.
+    pub fn run_words<C: Subcommand, E: Into<ExitCode>>(
+        self,
+        words: Vec<OsString>,
+        run: impl FnOnce(C, &Output) -> anyhow::Result<E>,
+    ) -> ExitCode {
+        declare_service::<S>();
+        app::run_parsed(
+            self.command::<C>(),
+            words,
+            select::<C>,
+            |(output, selected)| match selected {
+                Selected::Own(command) => {
+                    logging::start(&output, "error");
+                    run(command, &output).map(Into::into)
+                }
+                Selected::BuiltIn(command) => {
+                    self.run_built_in(&command, &output, &|| self.command::<C>()).map(Into::into)
+                }
+            },
+        )
+    }
+
+    /// The whole command line with the subcommands `C`.
+    pub fn command<C: Subcommand>(&self) -> Command {
+        let about = format!("The replicated service {}", S::NAME);
+        let line = Output::augment_args(Command::new(self.name))
+            .version(self.version)
+            .long_version(long_version::<S>(self.version))
+            .about(about)
+            .long_about(None)
+            .after_help(EXAMPLES);
+        with_built_in(C::augment_subcommands(line))
+    }
+
+    fn run_built_in(
+        &self,
+        command: &BuiltIn,
+        output: &Output,
+        line: &dyn Fn() -> Command,
+    ) -> anyhow::Result<Exit> {
+        let level = match command {
+            BuiltIn::Cluster(command) => command.log_level(),
+            BuiltIn::Dev(_) => "info,paxos=warn,actix=warn,quinn=warn",
+            _ => "error",
+        };
+        logging::start(output, level);
+        let preset = self.preset.clone();
+        match command {
+            BuiltIn::Dev(dev) => dev.run(preset, &self.nodes, output),
+            BuiltIn::Command(command) => command.run::<S>(output),
+            BuiltIn::Query(query) => query.run::<S>(output),
+            BuiltIn::Cluster(ClusterCommand::Serve(command)) if let Some(serve) = self.serve => {
+                serve(command)
+            }
+            BuiltIn::Cluster(command) => command.run_as(preset, &self.nodes, output, line),
+            BuiltIn::Extended(command) => command.run::<S>(output),
+        }
+    }
+}
+
+/// Adds the built-in subcommands that have no replacement, and the table of exit codes.
+fn with_built_in(mut line: Command) -> Command {
+    let built_in = BuiltIn::augment_subcommands(Command::new(""));
+    for command in built_in.get_subcommands() {
+        if line.find_subcommand(command.get_name()).is_none() {
+            let place = line.get_subcommands().count();
+            line = line.subcommand(command.clone().display_order(place));
+        }
+    }
+    let examples = line.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let line = line.after_help(format!("{examples}\n\n{}", Exit::table()));
+    app::with_own_name(line.subcommand_required(true).arg_required_else_help(true))
+}
+
+fn select<C: Subcommand>(matches: &ArgMatches) -> Result<(Output, Selected<C>), clap::Error> {
+    let name = matches.subcommand_name().unwrap_or_default();
+    let is_own = C::augment_subcommands(Command::new("")).find_subcommand(name).is_some();
+    let selected = match is_own || !BuiltIn::has_subcommand(name) {
+        true => Selected::Own(C::from_arg_matches(matches)?),
+        false => Selected::BuiltIn(BuiltIn::from_arg_matches(matches)?.into()),
+    };
+    Ok((Output::from_arg_matches(matches)?, selected))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Counts sheep
+    #[derive(Subcommand)]
+    enum Own {
+        Count,
+        Query { flock: u8 },
+    }
+
+    fn selected(line: &str) -> Selected<Own> {
+        let command =
+            with_built_in(Own::augment_subcommands(Output::augment_args(Command::new("x"))));
+        assert_eq!(command.get_about().unwrap().to_string(), "Counts sheep");
+        command.clone().debug_assert();
+        select(&command.try_get_matches_from(line.split(' ')).unwrap()).unwrap().1
+    }
+
+    #[test]
+    fn an_own_subcommand_replaces_a_built_in_one() {
+        assert!(matches!(selected("x count"), Selected::Own(Own::Count)));
+        assert!(matches!(selected("x query 7"), Selected::Own(Own::Query { flock: 7 })));
+        assert!(matches!(selected("x command -5"), Selected::BuiltIn(_)));
+    }
+}

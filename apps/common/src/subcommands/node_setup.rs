@@ -1,0 +1,72 @@
+//! What a program adds to each node that `serve` or `dev` runs.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::time::Duration;
+
+use paxos_actors::http::Routes;
+use paxos_actors::{NodeBuilder, NodeConfig, NodeHandle, StartError};
+use paxos_core::StateMachine;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::cli::system;
+
+/// Time limit for an orderly shutdown. Acknowledged commands are on disk already, so a node that is
+/// abandoned after this time loses nothing.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+type NodeOption<S> = Box<dyn Fn(NodeBuilder<S>) -> NodeBuilder<S>>;
+type Task = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
+
+/// The routes, the options and the tasks of a program.
+pub(crate) struct NodeSetup<S> {
+    pub(crate) routes: Vec<Routes>,
+    pub(crate) options: Vec<NodeOption<S>>,
+    pub(crate) tasks: NodeTasks,
+}
+
+/// What runs beside each node.
+#[derive(Default)]
+pub(crate) struct NodeTasks(pub(crate) Vec<Box<dyn Fn(NodeHandle) -> Task>>);
+
+impl<S: StateMachine> NodeSetup<S> {
+    pub(crate) fn with_routes(routes: Routes) -> Self {
+        NodeSetup { routes: vec![routes], options: Vec::new(), tasks: NodeTasks::default() }
+    }
+
+    pub(super) async fn spawn(&self, mut config: NodeConfig) -> Result<NodeHandle, StartError> {
+        config.routes.splice(..0, self.routes.iter().copied());
+        self.options.iter().fold(config.into(), |node, option| option(node)).spawn().await
+    }
+}
+
+impl NodeTasks {
+    /// Runs the tasks for these nodes until one of them fails or panics.
+    pub(super) async fn failure(&self, nodes: &[NodeHandle]) -> anyhow::Error {
+        let mut tasks = JoinSet::new();
+        for node in nodes {
+            self.0.iter().for_each(|task| drop(tasks.spawn_local(task(node.clone()))));
+        }
+        while let Some(ended) = tasks.join_next().await {
+            if let Err(error) = ended.unwrap_or_else(|panic| Err(panic.into())) {
+                return error.context("a task of the program has failed");
+            }
+        }
+        pending().await
+    }
+}
+
+/// Adjusts the process for running nodes.
+pub(super) fn prepare_process() {
+    system::disable_huge_pages();
+    // The usual soft limit of 1,024 files allows few HTTP connections.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).ok();
+}
+
+/// Stops a node in order. Returns false if that takes too long.
+pub(super) async fn stop_in_time(node: &NodeHandle) -> bool {
+    timeout(SHUTDOWN_TIMEOUT, node.stop()).await.is_ok()
+}

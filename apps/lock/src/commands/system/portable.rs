@@ -1,0 +1,72 @@
+//! Other Unix systems: `ps` lists the processes, and nothing ties them to this one. So a command
+//! continues if `lock run` is killed, and a process is lost from view once it has left the process
+//! group and its parent has ended.
+
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, getsid};
+
+use crate::commands::processes::ProcessInfo;
+
+/// The process with this id.
+pub fn process(id: i32) -> Option<ProcessInfo> {
+    processes().into_iter().find(|process| process.id == id)
+}
+
+/// All processes; none if `ps` cannot be run.
+pub fn processes() -> Vec<ProcessInfo> {
+    list().unwrap_or_default()
+}
+
+pub fn adopt_orphans() {}
+
+pub fn reap_orphans(_: Pid) {}
+
+pub fn die_with_parent() -> io::Result<()> {
+    Ok(())
+}
+
+pub fn this_program() -> io::Result<PathBuf> {
+    std::env::current_exe()
+}
+
+fn list() -> io::Result<Vec<ProcessInfo>> {
+    let mut ps = Command::new("ps");
+    ps.arg("-A").args(["pid=", "ppid=", "pgid=", "stat=", "comm="].map(|it| ["-o", it]).concat());
+    // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
+    let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+    let own = ps.id();
+    let text = String::from_utf8_lossy(&ps.wait_with_output()?.stdout).into_owned();
+    Ok(text.lines().filter_map(parse).filter(|process| process.id as u32 != own).collect())
+}
+
+fn parse(line: &str) -> Option<ProcessInfo> {
+    let mut fields = line.split_whitespace();
+    let mut number = || fields.next()?.parse().ok();
+    let (id, parent, group) = (number()?, number()?, number()?);
+    let state = fields.next()?.chars().next()?;
+    let name = fields.collect::<Vec<_>>().join(" ");
+    Some(ProcessInfo { id, name, state, parent, group, session: session_of(id, group) })
+}
+
+/// 0 if it is not known. Threads of the kernel have neither a group nor a session.
+fn session_of(id: i32, group: i32) -> i32 {
+    let session = Pid::from_raw(id).filter(|_| group > 0).and_then(|id| getsid(Some(id)).ok());
+    session.map_or(0, |session| session.as_raw_nonzero().get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_may_contain_spaces() {
+        let process = parse("    7     1     0 T+   my tool").unwrap();
+        assert_eq!((process.id, process.parent, process.group), (7, 1, 0));
+        assert_eq!(process.to_string(), "my tool (process 7)");
+        assert!(process.is_stopped() && parse("  PID  PPID").is_none());
+    }
+}
