@@ -238,7 +238,8 @@ fn with_built_in(mut line: Command) -> Command {
     let built_in = BuiltIn::augment_subcommands(Command::new(""));
     for command in built_in.get_subcommands() {
         if line.find_subcommand(command.get_name()).is_none() {
-            let place = line.get_subcommands().count();
+            let last = line.get_subcommands().map(Command::get_display_order).max();
+            let place = last.map_or(0, |last| last + 1);
             line = line.subcommand(command.clone().display_order(place));
         }
     }
@@ -258,28 +259,4 @@ fn select<C: Subcommand>(matches: &ArgMatches) -> Result<(Output, Selected<C>), 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Counts sheep
-    #[derive(Subcommand)]
-    enum Own {
-        Count,
-        Query { flock: u8 },
-    }
-
-    fn selected(line: &str) -> Selected<Own> {
-        let command =
-            with_built_in(Own::augment_subcommands(Output::augment_args(Command::new("x"))));
-        assert_eq!(command.get_about().unwrap().to_string(), "Counts sheep");
-        command.clone().debug_assert();
-        select(&command.try_get_matches_from(line.split(' ')).unwrap()).unwrap().1
-    }
-
-    #[test]
-    fn an_own_subcommand_replaces_a_built_in_one() {
-        assert!(matches!(selected("x count"), Selected::Own(Own::Count)));
-        assert!(matches!(selected("x query 7"), Selected::Own(Own::Query { flock: 7 })));
-        assert!(matches!(selected("x command -5"), Selected::BuiltIn(_)));
-    }
-}
+mod tests;

@@ -29,7 +29,7 @@ struct HandleState {
     id: NodeId,
     address: SocketAddr,
     http_address: Option<SocketAddr>,
-    graph: String,
+    graph: watch::Receiver<String>,
     client: Client,
     detector: ExternalDetector,
     order: watch::Sender<Order>,
@@ -49,6 +49,7 @@ pub(super) enum Order {
 pub(super) struct HandleEnds {
     pub(super) client: Client,
     pub(super) detector: ExternalDetector,
+    pub(super) graph: watch::Sender<String>,
     pub(super) order: watch::Receiver<Order>,
     pub(super) leadership: watch::Sender<Leadership>,
     /// Invariant: every sender lives until the node has released its ports and files.
@@ -61,6 +62,7 @@ impl NodeHandle {
         let ends = HandleEnds {
             client: node.graph.listener.client.clone(),
             detector: node.external_detector(),
+            graph: watch::Sender::new(node.graph.description.clone()),
             order: ordered,
             leadership: watch::Sender::default(),
             failure: watch::Sender::default(),
@@ -69,7 +71,7 @@ impl NodeHandle {
             id: node.graph.actors.router.me,
             address: node.graph.listener.address,
             http_address: node.http_address(),
-            graph: node.graph.description.clone(),
+            graph: ends.graph.subscribe(),
             client: ends.client.clone(),
             detector: ends.detector.clone(),
             order,
@@ -94,9 +96,12 @@ impl NodeHandle {
         self.0.http_address
     }
 
-    /// A readable description of the actors and the configuration with which the node has started.
-    pub fn graph(&self) -> &str {
-        &self.0.graph
+    /// A readable description of the actors and the configuration of the node. It changes when the
+    /// node has restarted.
+    pub fn graph(&self) -> watch::Receiver<String> {
+        let mut graph = self.0.graph.clone();
+        graph.mark_unchanged();
+        graph
     }
 
     /// The client of this node: see [`Node::client`](crate::Node::client).

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use paxos_core::{LocalMessage, Proposal};
 use tokio::sync::{oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::handle::{HandleEnds, NodeHandle, Order};
 use super::running::{Launch, RunningNode};
@@ -25,6 +25,10 @@ const LOG_TARGET: &str = "paxos_actors::node";
 /// A leader that has applied no batch of its own for this long proposes an empty one, because its
 /// fencing number needs it. Only a cluster with nodes of release 056cc99 has no other first batch.
 const FIRST_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Time limit for a promoted node to stop. A call into the service may never return, and then only
+/// a new process helps.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a node on a new thread.
 pub(super) fn spawn(launch: Launch) -> BoxFuture<'static, Result<NodeHandle, StartError>> {
@@ -87,10 +91,9 @@ impl Supervisor {
             self.publish(Leadership::default());
             node = match (failure, &self.launch) {
                 (failure @ Failure::Promoted { .. }, Some(launch)) => {
-                    tracing::info!(target: LOG_TARGET, "restarting: {failure}");
-                    match self.restart(node, launch.clone()).await {
+                    match self.restart(node, launch.clone(), failure).await {
                         Ok(node) => node,
-                        Err(error) => return self.report(Failure::Restart(error.into())),
+                        Err(failure) => return self.report(failure),
                     }
                 }
                 (failure @ (Failure::Promoted { .. } | Failure::Stopped), _) => {
@@ -134,12 +137,19 @@ impl Supervisor {
         }
     }
 
-    async fn restart(&self, node: RunningNode, launch: Launch) -> Result<RunningNode, StartError> {
+    async fn restart(
+        &self,
+        node: RunningNode,
+        launch: Launch,
+        promoted: Failure,
+    ) -> Result<RunningNode, Failure> {
+        tracing::info!(target: LOG_TARGET, "restarting: {promoted}");
         node.transfer_leadership().await;
         self.ends.client.detach();
         let launch = launch.at_addresses_of(&node);
-        node.release(None).await;
-        let node = RunningNode::start(launch).await?;
+        timeout(RELEASE_TIMEOUT, node.release(None)).await.map_err(|_| promoted)?;
+        let node = RunningNode::start(launch).await.map_err(|why| Failure::Restart(why.into()))?;
+        self.ends.graph.send_replace(node.graph.description.clone());
         self.ends.client.attach(&node.graph.listener.endpoint);
         *self.ends.detector.router.lock() = node.graph.actors.router.clone();
         Ok(node)

@@ -89,6 +89,13 @@ impl LocalNode {
         self.node
     }
 
+    /// Ends the calls that wait for a restart.
+    pub(super) fn cancel_restart(&self) {
+        self.endpoint.send_modify(|endpoint| {
+            endpoint.get_or_insert_default();
+        });
+    }
+
     fn endpoint(&self) -> Option<Arc<Shared>> {
         if_running(self.endpoint.borrow().as_ref()?)
     }

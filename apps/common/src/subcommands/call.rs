@@ -54,12 +54,12 @@ struct Answered<A> {
 
 impl RunCommand {
     pub(crate) fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let command: S::Command = decode(&read(&self.json)?, "command")?;
+        let text = read(&self.json)?;
+        let command: S::Command = decode(&text, "command")?;
         let reply = self.common.with_client(async |client| match &self.idempotency_key {
             None => Ok(client.execute_as::<S>(&command).await?),
             Some(key) => {
-                // Unlike the text or the encoding, this form has the keys of each map in order.
-                let key = IdempotencyKey::new(key, sorted_json(&command)?.as_bytes());
+                let key = IdempotencyKey::new(key, normalized(&text)?.as_bytes());
                 Ok(client.execute_once_as::<S>(key, &command).await?)
             }
         })?;
@@ -91,14 +91,14 @@ fn read(argument: &str) -> Result<String, Fault> {
     if text.len() > BODY_MAX {
         return Err(Fault::usage(format!("stdin has more than {BODY_MAX} bytes")));
     }
-    Ok(text)
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// An unknown field is an error: it may be a misspelt condition.
 fn decode<T: DeserializeOwned>(text: &str, what: &str) -> Result<T, Fault> {
     let invalid =
         |why: String| Fault::usage(format!("the {what} is not valid: {}", printable(why)));
-    let mut json = serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}'));
+    let mut json = serde_json::Deserializer::from_str(text);
     let mut unknown = None;
     let value = serde_ignored::deserialize(&mut json, |path| unknown = Some(path.to_string()));
     let value = value.and_then(|value| json.end().map(|()| value)).map_err(|error| {
@@ -109,8 +109,10 @@ fn decode<T: DeserializeOwned>(text: &str, what: &str) -> Result<T, Fault> {
     unknown.map_or(Ok(value), |field| Err(invalid(format!("unknown field `{field}`"))))
 }
 
-fn sorted_json(value: &impl Serialize) -> serde_json::Result<String> {
-    let mut value = serde_json::to_value(value)?;
+/// The same JSON, whatever its blanks and the order of its keys. The encoded command is not always
+/// the same: it may contain a `HashSet`.
+fn normalized(json: &str) -> serde_json::Result<String> {
+    let mut value: serde_json::Value = json.parse()?;
     value.sort_all_objects();
     Ok(value.to_string())
 }
@@ -123,7 +125,10 @@ fn text_of(value: &impl Serialize, what: &str) -> Result<String, Fault> {
 
 /// The same JSON, with escapes for the characters that control a terminal or the text direction.
 fn for_terminal(json: &str) -> String {
-    let sets_direction = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let sets_direction = |c| {
+        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
+            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     let escaped = |c: char| match c.is_control() || sets_direction(c) {
         true => format!("\\u{:04x}", u32::from(c)),
         false => c.to_string(),
@@ -146,7 +151,7 @@ mod tests {
     #[test]
     fn json_is_obeyed_or_refused_by_name() {
         let set = |text| decode::<Set>(text, "command").map_err(|error| error.to_string());
-        assert_eq!(set("\u{feff}{\"value\":9}\r\n"), Ok(Set { value: 9, if_value: None }));
+        assert_eq!(set(" {\"value\":9}\r\n"), Ok(Set { value: 9, if_value: None }));
         for (text, reason) in [
             (r#"{"value":9,"ifValue":7}"#, "unknown field `ifValue`"),
             (r#"{"value":9}{"value":8}"#, "trailing characters"),

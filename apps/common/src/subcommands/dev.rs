@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::Args;
 use paxos_actors::{
-    CLUSTER_FILE, ClusterFile, Failure, InitOptions, NodeConfig, NodeHandle, Preset, node_folder,
+    CLUSTER_FILE, ClusterFile, Failure, InitOptions, NodeConfig, NodeHandle, Preset, StartError,
+    node_folder,
 };
 use paxos_core::StateMachine;
+use paxos_net::protocol::PeerRefusal;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -73,7 +75,7 @@ impl DevCommand {
             let (mut nodes, signals) = (Vec::new(), Signals::catch()?);
             for config in configs {
                 let node = setup.spawn(config).await;
-                nodes.push(node.with_context(|| self.advice())?);
+                nodes.push(node.map_err(|error| self.with_advice(error))?);
             }
             anyhow::Ok((nodes, signals))
         })?;
@@ -130,9 +132,16 @@ impl DevCommand {
         Ok(nodes.map(|node| NodeConfig::load(&path, node, None)).collect::<Result<_, _>>()?)
     }
 
-    fn advice(&self) -> String {
+    fn with_advice(&self, error: StartError) -> anyhow::Error {
+        let advice = match error {
+            StartError::Lock(_) => "it seems to run already",
+            StartError::Bind(_) | StartError::Http { .. } => {
+                "free its ports, or create another cluster with --dir and --port"
+            }
+            _ => "to begin with an empty one, remove that folder",
+        };
         let dir = self.dir.display();
-        format!("the cluster in {dir} does not start (remove that folder to begin with a new one)")
+        anyhow::Error::new(error).context(format!("the cluster in {dir} does not start ({advice})"))
     }
 
     async fn serve(
@@ -193,7 +202,10 @@ async fn first_failure(nodes: &[NodeHandle]) -> anyhow::Error {
         failures.spawn(async move { (node.id(), node.failed().await) });
     }
     while let Some(Ok((node, failure))) = failures.join_next().await {
-        if !matches!(*failure, Failure::Removed { .. }) {
+        if !matches!(
+            *failure,
+            Failure::Removed { .. } | Failure::Refused { refusal: PeerRefusal::Removed { .. }, .. }
+        ) {
             return anyhow::Error::new(failure).context(format!("node {}", node.0));
         }
     }

@@ -92,8 +92,14 @@ impl ServeCommand {
         tasks: &NodeTasks,
         mut signals: Signals,
     ) -> anyhow::Result<Exit> {
-        announce(ready(node.graph(), self.node.node, node.address()));
+        let (mut graph, id, address) = (node.graph(), self.node.node, node.address());
+        announce(ready(&graph.borrow_and_update(), id, address));
         runtime.block_on(async {
+            actix_rt::spawn(async move {
+                while graph.changed().await.is_ok() {
+                    announce(ready(&graph.borrow_and_update(), id, address));
+                }
+            });
             let mut result = Ok(Exit::Done);
             tokio::select! {
                 biased;

@@ -12,6 +12,7 @@ pub mod lock_json;
 pub mod once;
 mod period_options;
 pub mod process_group;
+mod process_info;
 pub mod processes;
 pub mod program;
 pub mod queue;

@@ -10,7 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::commands::control_group::ControlGroup;
-use crate::commands::processes::{self, ProcessInfo};
+use crate::commands::process_info::ProcessInfo;
+use crate::commands::processes;
 
 /// Changes that may wait to be handled. Then the thread that watches the command waits.
 const CHANGES_MAX: usize = 16;

@@ -1,73 +1,15 @@
 //! The processes of this machine.
 
-use std::fmt;
+use rustix::process::{Pid, getpid};
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
-
+use crate::commands::process_info::ProcessInfo;
 use crate::commands::system;
-
-/// A process at one moment. Two of them are equal if they describe the same process.
-#[derive(Clone, Debug)]
-pub struct ProcessInfo {
-    pub id: i32,
-    /// Its name; on Linux, the first 15 characters.
-    pub name: String,
-    /// The letter that `ps` shows.
-    pub state: char,
-    pub parent: i32,
-    pub group: i32,
-    pub session: i32,
-}
-
-impl ProcessInfo {
-    /// The process with this id.
-    pub fn of(id: i32) -> Option<Self> {
-        system::process(id)
-    }
-
-    /// Whether a signal has stopped it.
-    pub fn is_stopped(&self) -> bool {
-        matches!(self.state, 'T' | 't')
-    }
-
-    /// Whether it has ended, and its parent has not noticed yet.
-    pub fn is_zombie(&self) -> bool {
-        self.state == 'Z'
-    }
-
-    /// Whether this process may not send signals to it, because it belongs to another user.
-    pub fn is_protected(&self) -> bool {
-        let test = Pid::from_raw(self.id).map(test_kill_process);
-        matches!(test, Some(Err(Errno::PERM)))
-    }
-
-    /// Sends a signal to the process. Fails if it has ended or belongs to another user.
-    pub fn signal(&self, signal: Signal) -> rustix::io::Result<()> {
-        Pid::from_raw(self.id).map_or(Ok(()), |id| kill_process(id, signal))
-    }
-}
-
-impl PartialEq for ProcessInfo {
-    fn eq(&self, other: &Self) -> bool {
-        self.id == other.id
-    }
-}
-
-impl fmt::Display for ProcessInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (process {})", self.name, self.id)
-    }
-}
-
-fn all() -> impl Iterator<Item = ProcessInfo> {
-    system::processes().into_iter()
-}
 
 /// The running processes that this process has started, directly or indirectly. They include those
 /// that have left the process group of their command.
 pub fn descendants() -> Vec<ProcessInfo> {
-    let mut others: Vec<_> = all().filter(|process| !process.is_zombie()).collect();
+    let mut others: Vec<_> =
+        system::processes().into_iter().filter(|process| !process.is_zombie()).collect();
     let mut found: Vec<ProcessInfo> = Vec::new();
     let this = getpid().as_raw_nonzero().get();
     loop {
@@ -85,7 +27,10 @@ pub fn descendants() -> Vec<ProcessInfo> {
 /// The running processes of a process group.
 pub fn in_group(group: Pid) -> Vec<ProcessInfo> {
     let group = group.as_raw_nonzero().get();
-    all().filter(|process| process.group == group && !process.is_zombie()).collect()
+    system::processes()
+        .into_iter()
+        .filter(|process| process.group == group && !process.is_zombie())
+        .collect()
 }
 
 #[cfg(test)]
@@ -94,7 +39,7 @@ mod tests {
 
     #[test]
     fn this_process_is_in_its_group() {
-        let this = ProcessInfo::of(getpid().as_raw_nonzero().get()).unwrap();
+        let this = system::process(getpid().as_raw_nonzero().get()).unwrap();
         assert!(in_group(rustix::process::getpgrp()).contains(&this));
     }
 }

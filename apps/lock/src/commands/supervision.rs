@@ -15,8 +15,9 @@ use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::commands::process_group::{Change, ProcessGroup};
-use crate::commands::processes::{ProcessInfo, descendants, in_group};
-use crate::commands::system::{adopt_orphans, reap_orphans};
+use crate::commands::process_info::ProcessInfo;
+use crate::commands::processes::{descendants, in_group};
+use crate::commands::system::{self, adopt_orphans, reap_orphans};
 use crate::commands::terminal::{self, Terminal, has_job_control};
 
 /// Interval of clock checks. Timers stand still while the machine is suspended.
@@ -188,7 +189,7 @@ impl<'a> Supervision<'a> {
     /// Handles that a signal has stopped the command.
     fn stopped(&mut self, signal: Signal) {
         let id = self.group.id().as_raw_nonzero().get();
-        if !ProcessInfo::of(id).is_some_and(|command| command.is_stopped()) {
+        if !system::process(id).is_some_and(|command| command.is_stopped()) {
             // It was continued in the meantime.
             return;
         }

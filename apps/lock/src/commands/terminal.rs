@@ -8,7 +8,7 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, getpgrp, getpid, getppid, getsid, kill_process};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-use crate::commands::processes::{self, ProcessInfo};
+use crate::commands::{processes, system};
 
 /// The terminal that controls this process.
 pub struct Terminal {
@@ -89,12 +89,12 @@ pub fn suspend() {
 pub fn has_job_control() -> bool {
     let Ok(session) = getsid(None) else { return false };
     let (session, group) = (session.as_raw_nonzero().get(), getpgrp().as_raw_nonzero().get());
-    let mut ancestor = getppid().and_then(|parent| ProcessInfo::of(parent.as_raw_nonzero().get()));
+    let mut ancestor = getppid().and_then(|parent| system::process(parent.as_raw_nonzero().get()));
     while let Some(process) = ancestor {
         if process.session != session || process.group != group {
             return process.session == session;
         }
-        ancestor = ProcessInfo::of(process.parent);
+        ancestor = system::process(process.parent);
     }
     false
 }

@@ -8,7 +8,7 @@ use rustix::process::{
     Pid, Signal, WaitOptions, getpid, set_child_subreaper, set_parent_process_death_signal, waitpid,
 };
 
-use crate::commands::processes::ProcessInfo;
+use crate::commands::process_info::ProcessInfo;
 
 /// The process with this id.
 pub fn process(id: i32) -> Option<ProcessInfo> {

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, getsid};
 
-use crate::commands::processes::ProcessInfo;
+use crate::commands::process_info::ProcessInfo;
 
 /// The process with this id.
 pub fn process(id: i32) -> Option<ProcessInfo> {
