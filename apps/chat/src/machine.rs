@@ -266,30 +266,15 @@ impl Chat {
 mod tests {
     use super::*;
     use crate::message::CHAIN_BEGINS;
-    use paxos_core::{Event, SessionId, Slot, Time};
+    use paxos_testkit::Local;
     use proptest::prelude::*;
-
-    fn tell(
-        chat: &mut Chat,
-        identity: &str,
-        command: Command,
-    ) -> (Result<MessageIds, ChatError>, Vec<Event>) {
-        let mut events = Vec::new();
-        let (slot, session) = (Slot(1), SessionId(1));
-        let mut context = Context::new(slot, Time(0), session, identity, &mut events);
-        (chat.apply(&mut context, command), events)
-    }
-
-    fn apply(chat: &mut Chat, identity: &str, command: Command) -> Result<MessageIds, ChatError> {
-        tell(chat, identity, command).0
-    }
 
     fn say(room: &str, texts: &[&str]) -> Command {
         let line = |text: &&str| Line { said_at: 7, text: (*text).to_owned() };
         Command::Say { room: room.to_owned(), lines: texts.iter().map(line).collect() }
     }
 
-    fn history(chat: &Chat, room: &str, span: Span, limit: u64) -> RoomPage {
+    fn history(chat: &Local<Chat>, room: &str, span: Span, limit: u64) -> RoomPage {
         match chat.query(Query::History { room: room.to_owned(), span, limit }) {
             Answer::History(page) => page,
             other => panic!("{other:?}"),
@@ -298,11 +283,11 @@ mod tests {
 
     #[test]
     fn messages_are_numbered_per_room_and_carry_the_name_in_the_certificate() {
-        let mut chat = Chat::default();
+        let mut chat = Local::<Chat>::new();
         let said = |first, last| Ok(MessageIds { first, last });
-        assert_eq!(apply(&mut chat, "client/ada", say("tea", &["hi", "you"])), said(1, 2));
-        assert_eq!(apply(&mut chat, "client/bob", say("tea", &["ho"])), said(3, 3));
-        assert_eq!(apply(&mut chat, "client/bob", say("coffee", &["ha"])), said(1, 1));
+        assert_eq!(chat.execute_as("client/ada", say("tea", &["hi", "you"])), said(1, 2));
+        assert_eq!(chat.execute_as("client/bob", say("tea", &["ho"])), said(3, 3));
+        assert_eq!(chat.execute_as("client/bob", say("coffee", &["ha"])), said(1, 1));
         let page = history(&chat, "tea", Span::After(0), 9);
         let told: Vec<_> = page
             .messages
@@ -314,24 +299,29 @@ mod tests {
 
     #[test]
     fn watchers_receive_the_messages_of_a_room() {
-        let mut chat = Chat::default();
-        let (said, events) = tell(&mut chat, "client/ada", say("tea", &["hi", "you"]));
+        let mut chat = Local::<Chat>::new();
+        let said = chat.execute(say("tea", &["hi", "you"]));
         assert_eq!(said, Ok(MessageIds { first: 1, last: 2 }));
-        assert!(events.iter().all(|event| event.topic == topic("tea")));
-        let told: Vec<_> = events
-            .iter()
-            .map(|event| match postcard::from_bytes(&event.bytes).unwrap() {
-                ChatEvent::Said(message) => message,
-            })
-            .collect();
+        let events = chat.take_events(&topic("tea")).into_iter();
+        let told: Vec<_> = events.map(|ChatEvent::Said(message)| message).collect();
         assert_eq!(told, history(&chat, "tea", Span::After(0), 9).messages);
-        let (refused, events) = tell(&mut chat, "client/ada", say("tea", &["fine", ""]));
-        assert!(refused.is_err() && events.is_empty());
+        assert!(chat.execute(say("tea", &["fine", ""])).is_err());
+        assert_eq!(chat.driver().events, []);
+    }
+
+    #[test]
+    fn replicas_agree() {
+        paxos_testkit::check::<Chat>()
+            .commands(|random, _| say(random.pick(["tea", "coffee", ""]).unwrap(), &["hi", "you"]))
+            .queries(|_, _| Query::Rooms)
+            .invariant(|chat| chat.rooms.values().all(|room| room.last() % 2 == 0))
+            .seeds(0..20)
+            .run();
     }
 
     #[test]
     fn a_command_adds_all_of_its_messages_or_none() {
-        let mut chat = Chat::default();
+        let mut chat = Local::<Chat>::new();
         let long = "x".repeat(TEXT_MAX + 1);
         let refused = [
             (say("tea", &["fine", ""]), ChatError::TextLength { bytes: 0 }),
@@ -344,20 +334,20 @@ mod tests {
             (say(&long, &["x"]), ChatError::NameLength { bytes: long.len() as u64 }),
         ];
         for (command, refusal) in refused {
-            assert_eq!(apply(&mut chat, "client/ada", command), Err(refusal));
+            assert_eq!(chat.execute_as("client/ada", command), Err(refusal));
         }
-        assert_eq!(chat, Chat::default(), "a rejected command changes nothing");
+        assert_eq!(*chat.state(), Chat::default(), "a rejected command changes nothing");
     }
 
     #[test]
     fn the_number_of_rooms_is_limited() {
-        let mut chat = Chat::default();
+        let mut chat = Local::<Chat>::new();
         for number in 0..ROOMS_MAX {
-            apply(&mut chat, "client/ada", say(&format!("r{number:02}"), &["x"])).unwrap();
+            chat.execute_as("client/ada", say(&format!("r{number:02}"), &["x"])).unwrap();
         }
-        let one_more = apply(&mut chat, "client/ada", say("more", &["x"]));
+        let one_more = chat.execute_as("client/ada", say("more", &["x"]));
         assert_eq!(one_more, Err(ChatError::TooMany));
-        assert!(apply(&mut chat, "client/ada", say("r00", &["x"])).is_ok());
+        assert!(chat.execute_as("client/ada", say("r00", &["x"])).is_ok());
         let Answer::Rooms(rooms) = chat.query(Query::Rooms) else { panic!("no rooms") };
         assert_eq!(rooms.len(), ROOMS_MAX);
         let first = RoomSummary { room: "r00".to_owned(), first: 1, last: 2, said_at: 7 };
@@ -366,7 +356,7 @@ mod tests {
 
     #[test]
     fn queries_about_a_missing_room_return_empty_answers() {
-        let chat = Chat::default();
+        let chat = Local::<Chat>::new();
         let nothing = RoomPage { first: 1, last: 0, messages: vec![] };
         assert_eq!(history(&chat, "tea", Span::Before(9), 9), nothing);
         let query = Query::Digest { room: "tea".to_owned(), upto: 0 };
@@ -402,16 +392,16 @@ mod tests {
             commands in proptest::collection::vec((any_command(), "client/[ab]"), 0..40),
             queries in proptest::collection::vec(any_query(), 0..40),
         ) {
-            let mut chat = Chat::default();
+            let mut chat = Local::<Chat>::new();
             let mut said: BTreeMap<String, Vec<(String, Line)>> = BTreeMap::new();
             for (command, identity) in commands {
                 let (room, lines) = match command.clone() {
                     Command::Say { room, lines } => (room, lines),
                     Command::SayByHttp { room, line, .. } => (room, vec![line]),
                 };
-                let before = chat.clone();
+                let before = chat.state().clone();
                 let heard = said.get(&room).map_or(0, Vec::len) as u64;
-                match apply(&mut chat, &identity, command) {
+                match chat.execute_as(&identity, command) {
                     Ok(told) => {
                         prop_assert_eq!(told.first, heard + 1);
                         prop_assert_eq!(told.last, heard + lines.len() as u64);
@@ -419,7 +409,7 @@ mod tests {
                         let lines = lines.into_iter().map(|line| (author.clone(), line));
                         said.entry(room).or_default().extend(lines);
                     }
-                    Err(_) => prop_assert_eq!(&chat, &before),
+                    Err(_) => prop_assert_eq!(chat.state(), &before),
                 }
             }
             for (room, lines) in &said {
@@ -431,8 +421,8 @@ mod tests {
                     chain = message.chain;
                 }
             }
-            let restored = Chat::restore(&chat.snapshot(1), 1).unwrap();
-            prop_assert_eq!(&restored, &chat);
+            let restored = Chat::restore(&chat.state().snapshot(1), 1).unwrap();
+            prop_assert_eq!(&restored, chat.state());
             for query in queries {
                 prop_assert_eq!(chat.query(query.clone()), restored.query(query));
             }

@@ -207,14 +207,8 @@ impl Counters {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{SessionId, Slot, Time};
+    use paxos_testkit::Local;
     use proptest::prelude::*;
-
-    fn apply(counters: &mut Counters, command: Command) -> Result<u64, CounterError> {
-        let mut events = Vec::new();
-        let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
-        counters.apply(&mut context, command)
-    }
 
     fn incr(name: &str, by: u64) -> Command {
         Command::Incr { name: name.to_owned(), by }
@@ -226,70 +220,68 @@ mod tests {
 
     #[test]
     fn increments_add_up_and_a_new_counter_is_0() {
-        let mut counters = Counters::default();
-        assert_eq!(counters.value("hits"), 0);
-        assert_eq!(apply(&mut counters, incr("hits", 2)), Ok(2));
-        assert_eq!(apply(&mut counters, incr("hits", 3)), Ok(5));
+        let mut counters = Local::<Counters>::new();
+        assert_eq!(counters.state().value("hits"), 0);
+        assert_eq!(counters.execute(incr("hits", 2)), Ok(2));
+        assert_eq!(counters.execute(incr("hits", 3)), Ok(5));
         assert_eq!(counters.query(Query::Get { name: "hits".into() }), Answer::Value(5));
         assert_eq!(counters.query(Query::Get { name: "other".into() }), Answer::Value(0));
     }
 
     #[test]
     fn an_overflow_is_rejected_and_changes_nothing() {
-        let mut counters = Counters::default();
-        apply(&mut counters, set("x", u64::MAX, None)).unwrap();
+        let mut counters = Local::<Counters>::new();
+        counters.execute(set("x", u64::MAX, None)).unwrap();
         let error = CounterError::Overflow { present: u64::MAX, by: 1 };
-        assert_eq!(apply(&mut counters, incr("x", 1)), Err(error));
-        assert_eq!(apply(&mut counters, incr("x", 0)), Ok(u64::MAX));
+        assert_eq!(counters.execute(incr("x", 1)), Err(error));
+        assert_eq!(counters.execute(incr("x", 0)), Ok(u64::MAX));
     }
 
     #[test]
     fn set_checks_the_expected_value() {
-        let mut counters = Counters::default();
-        assert_eq!(apply(&mut counters, set("x", 5, Some(0))), Ok(5));
+        let mut counters = Local::<Counters>::new();
+        assert_eq!(counters.execute(set("x", 5, Some(0))), Ok(5));
         let error = Err(CounterError::Differs { present: 5 });
-        assert_eq!(apply(&mut counters, set("x", 9, Some(4))), error);
-        assert_eq!(apply(&mut counters, set("x", 9, Some(5))), Ok(9));
-        assert_eq!(apply(&mut counters, set("x", 1, None)), Ok(1));
+        assert_eq!(counters.execute(set("x", 9, Some(4))), error);
+        assert_eq!(counters.execute(set("x", 9, Some(5))), Ok(9));
+        assert_eq!(counters.execute(set("x", 1, None)), Ok(1));
     }
 
     #[test]
     fn each_change_publishes_one_event() {
-        let (mut counters, mut events) = (Counters::default(), Vec::new());
-        let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
+        let mut counters = Local::<Counters>::new();
         for command in [incr("x", 2), incr("x", 0), set("x", 2, None), set("x", 9, Some(1))] {
-            let _ = counters.apply(&mut context, command);
+            let _ = counters.execute(command);
         }
-        counters.apply(&mut context, set("x", 1, None)).unwrap();
-        let content = |event: &paxos_core::Event| (event.topic.clone(), event.bytes.to_vec());
-        let published: Vec<_> = events.iter().map(content).collect();
-        assert_eq!(published, [("x".to_owned(), vec![2]), ("x".to_owned(), vec![1])]);
+        counters.execute(set("x", 1, None)).unwrap();
+        assert_eq!(counters.take_events::<u64>("x"), [2, 1]);
+        assert_eq!(counters.driver().events, []);
     }
 
     #[test]
     fn invalid_names_are_rejected() {
-        let mut counters = Counters::default();
+        let mut counters = Local::<Counters>::new();
         let long = "x".repeat(NAME_MAX + 1);
         let refused = CounterError::Name(CounterNameError::Length { bytes: NAME_MAX as u64 + 1 });
-        assert_eq!(apply(&mut counters, incr(&long, 1)), Err(refused));
-        assert!(apply(&mut counters, incr(&long[1..], 1)).is_ok());
-        assert!(apply(&mut counters, incr("", 1)).is_err());
-        assert_eq!(apply(&mut counters, incr("a\nb", 1)), Err(CounterNameError::Control.into()));
-        assert_eq!(counters.page(None).len(), 1);
+        assert_eq!(counters.execute(incr(&long, 1)), Err(refused));
+        assert!(counters.execute(incr(&long[1..], 1)).is_ok());
+        assert!(counters.execute(incr("", 1)).is_err());
+        assert_eq!(counters.execute(incr("a\nb", 1)), Err(CounterNameError::Control.into()));
+        assert_eq!(counters.state().page(None).len(), 1);
     }
 
     #[test]
     fn list_returns_pages_ordered_by_name() {
-        let mut counters = Counters::default();
+        let mut counters = Local::<Counters>::new();
         for number in 0..PAGE_MAX + 2 {
-            apply(&mut counters, incr(&format!("c{number:06}"), 1)).unwrap();
+            counters.execute(incr(&format!("c{number:06}"), 1)).unwrap();
         }
-        let first = counters.page(None);
+        let first = counters.state().page(None);
         assert_eq!(first.len(), PAGE_MAX);
-        let second = counters.page(first.last().map(|(name, _)| name.as_str()));
+        let second = counters.state().page(first.last().map(|(name, _)| name.as_str()));
         assert_eq!(second[0].0, format!("c{PAGE_MAX:06}"));
         assert_eq!(second.len(), 2);
-        assert!(counters.page(Some("d")).is_empty());
+        assert!(counters.state().page(Some("d")).is_empty());
     }
 
     fn any_command() -> impl Strategy<Value = Command> {
@@ -306,14 +298,32 @@ mod tests {
         fn a_snapshot_restores_the_state_after_any_commands(
             commands in proptest::collection::vec(any_command(), 0..40)
         ) {
-            let mut counters = Counters::default();
+            let mut counters = Local::<Counters>::new();
             for command in commands {
-                if let Ok(value) = apply(&mut counters, command.clone()) {
+                if let Ok(value) = counters.execute(command.clone()) {
                     let (Command::Incr { name, .. } | Command::Set { name, .. }) = command;
-                    prop_assert_eq!(counters.value(&name), value);
+                    prop_assert_eq!(counters.state().value(&name), value);
                 }
             }
-            prop_assert_eq!(&Counters::restore(&counters.snapshot(1), 1).unwrap(), &counters);
+            let before = counters.state().clone();
+            counters.restart();
+            prop_assert_eq!(counters.state(), &before);
         }
+    }
+
+    #[test]
+    fn replicas_agree() {
+        paxos_testkit::check::<Counters>()
+            .commands(|random, counters| {
+                let name = random.pick(["a", "b", ""]).unwrap();
+                match random.below(2) {
+                    0 => incr(name, random.draw()),
+                    _ => set(name, random.below(9), Some(counters.value(name))),
+                }
+            })
+            .queries(|_, _| Query::List { after: None })
+            .invariant(|counters| counters.values.keys().all(|name| check_name(name).is_ok()))
+            .seeds(0..40)
+            .run();
     }
 }

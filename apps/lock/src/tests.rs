@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{
-    Ballot, Batch, Configurations, Membership, NodeId, Operation, Origin, Outcome, Rejection,
-    Replica, SessionId, Slot, Time, Value,
-};
+use paxos_core::{Operation, Outcome, Rejection, SessionId, Time};
+use paxos_testkit::Driver;
 
 use crate::machine::{Command, Done, LockService, Query};
 use crate::{
@@ -38,10 +35,7 @@ const ADMIN: usize = 2;
 
 /// A replica of the lock service, and three cluster clients with a session each.
 struct Scenario {
-    replica: Replica<LockService>,
-    slot: u64,
-    now: u64,
-    leader: u64,
+    driver: Driver<LockService>,
     /// The published events with their topics.
     events: Vec<(String, crate::event::LockEvent)>,
     sequences: [u64; 3],
@@ -51,45 +45,27 @@ struct Scenario {
 
 impl Scenario {
     fn new() -> Scenario {
-        let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-        let genesis = Configurations::genesis(Membership::of_voters(voters).unwrap());
-        let replica = Replica::new(genesis);
-        let mut scenario = Scenario {
-            replica,
-            slot: 0,
-            now: 1,
-            leader: 1,
-            events: Vec::new(),
-            sequences: [0; 3],
-            first_number: 1,
-        };
+        let mut driver = Driver::empty();
+        (driver.stamp, driver.leader.round) = (Time(1), 1);
+        let mut scenario =
+            Scenario { driver, events: Vec::new(), sequences: [0; 3], first_number: 1 };
         scenario.operate(0, Operation::Open);
         scenario.operate(1, Operation::Open);
         scenario.operate(ADMIN, Operation::Open);
         scenario
     }
 
-    fn ballot(&self) -> Ballot {
-        Ballot { round: self.leader, node: NodeId(1), incarnation: 1 }
-    }
-
-    fn batch(&mut self, bytes: Bytes) -> Vec<Outcome> {
-        self.slot += 1;
-        let batch = Batch { stamp: Time(self.now), by: self.ballot(), bytes };
-        let applied = self.replica.apply(Slot(self.slot), &Value::Commands(batch)).unwrap();
-        for event in applied.events {
+    fn batch(&mut self, operations: Vec<(&str, Operation)>) -> Vec<Outcome> {
+        let outcomes = self.driver.operate(operations);
+        for event in self.driver.events.drain(..) {
             self.events.push((event.topic, postcard::from_bytes(&event.bytes).unwrap()));
         }
-        self.replica.machine().check(self.first_number);
-        applied.outcomes
+        self.driver.replica.machine().check(self.first_number);
+        outcomes
     }
 
     fn operate(&mut self, client: usize, operation: Operation) -> Outcome {
-        let origin = Origin { node: NodeId(1), incarnation: 1, number: self.slot };
-        let identities = vec![IDENTITIES[client].to_owned()];
-        let entries = vec![Entry { identity: 0, operation }];
-        let outcomes = self.batch(Commands { origin, identities, entries }.encode());
-        outcomes.into_iter().next().unwrap()
+        self.batch(vec![(IDENTITIES[client], operation)]).remove(0)
     }
 
     /// Runs a command as the cluster client with this number.
@@ -146,32 +122,35 @@ impl Scenario {
 
     /// Advances the time by an empty batch.
     fn advance(&mut self, micros: u64) {
-        self.now += micros;
-        self.batch(Bytes::new());
+        self.driver.stamp.0 += micros;
+        self.batch(Vec::new());
     }
 
     /// Lets another leader stamp the next batches.
     fn change_leader(&mut self) {
-        self.leader += 1;
+        self.driver.leader.round += 1;
     }
 
     /// Continues as a new cluster with a backup of the present state.
     fn restore(&mut self, first_number: u64) {
-        self.replica.begin_cluster(self.replica.configurations().clone(), first_number);
-        self.replica = Replica::restore(&self.replica.snapshot()).unwrap();
-        self.slot = first_number - 1;
+        self.driver.restore_backup(first_number);
         self.first_number = first_number;
     }
 
     fn holder(&self, name: &str) -> Option<(LockSession, Token)> {
-        match self.replica.machine().query_of(Query::Show { name: name.to_owned() }) {
+        match self.driver.replica.machine().query_of(Query::Show { name: name.to_owned() }) {
             Answer::Lock(lock) => lock.holders.first().map(|holder| (holder.session, lock.last)),
             other => panic!("{other:?}"),
         }
     }
 
     fn queue(&self, name: &str) -> Vec<LockSession> {
-        match self.replica.machine().query_of(Query::Queue { name: name.to_owned(), skip: 0 }) {
+        match self
+            .driver
+            .replica
+            .machine()
+            .query_of(Query::Queue { name: name.to_owned(), skip: 0 })
+        {
             Answer::Queue(queue) => queue.into_iter().map(|waiter| waiter.session).collect(),
             other => panic!("{other:?}"),
         }

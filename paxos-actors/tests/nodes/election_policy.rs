@@ -3,13 +3,13 @@
 use crate::sum::Sum;
 use crate::support::addresses;
 use paxos_actors::{ClusterFile, Environment, InitOptions, Node, NodeConfig, NodeId, init};
-use paxos_core::{Effect, Election, Envelope, Input, LocalMessage, Role, Status, Time};
+use paxos_actors::{Effect, Election, Envelope, Input, LocalMessage, Role, Status, Time};
 use paxos_net::{Client, Credentials};
 
 /// The configured election role, with one change: only the node with the highest id campaigns.
-struct HighestNodeLeads {
-    me: NodeId,
-    election: Election,
+pub struct HighestNodeLeads {
+    pub me: NodeId,
+    pub election: Election,
 }
 
 impl Role for HighestNodeLeads {

@@ -5,6 +5,7 @@ mod cluster;
 mod compat;
 mod election_policy;
 mod external_detector;
+mod handle;
 mod http;
 mod own_service;
 mod slow;

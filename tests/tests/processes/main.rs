@@ -19,6 +19,7 @@ mod locks;
 mod members;
 mod node_log;
 mod own_service;
+mod program;
 mod quorums;
 mod refused_starts;
 mod requests;

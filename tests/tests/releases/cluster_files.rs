@@ -2,6 +2,7 @@
 
 use paxos_actors::ClusterFile;
 use paxos_core::{ElectionPolicy, NodeId};
+use paxos_net::{Client, ClientConfig};
 use paxos_tests::processes::Cluster;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
@@ -23,6 +24,29 @@ fn cluster_files_keep_their_settings() {
             assert_eq!(file.log.segment_bytes, 4096);
             assert_eq!(Vec::from_iter(file.nodes.into_keys()), [1, 2, 4, 5, 6, 7].map(NodeId));
         }
+    }
+}
+
+#[test]
+fn a_client_reads_the_same_as_a_node() {
+    let cluster = Cluster::init();
+    let (path, identity) = (cluster.file(), cluster.folder().join("client"));
+    for release in releases() {
+        let text = std::fs::read_to_string(sample(release, "lock/cluster.toml")).unwrap();
+        std::fs::write(&path, text.replace("codec = \"binary\"", "codec = \"json\"")).unwrap();
+        let (file, read) =
+            (ClusterFile::load(&path).unwrap(), ClientConfig::load(&path, &identity).unwrap());
+        assert_eq!((read.cluster, read.codec), (file.cluster, paxos_net::Codec::Json));
+        assert_eq!((read.nodes, read.service), (file.nodes, file.service));
+    }
+    for (text, reason) in [
+        ("version = 2\ncluster = 5", "cluster.toml: it has version 2"),
+        ("version = 1\ncluster = 5", "cluster.toml: line 2: "),
+        (&"#".repeat(2 << 20), "more than 1048576 bytes"),
+    ] {
+        std::fs::write(&path, text).unwrap();
+        let error = Client::from_cluster_file(&path).err().unwrap().to_string();
+        assert!(error.contains(reason), "{error}");
     }
 }
 

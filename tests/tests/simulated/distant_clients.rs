@@ -153,7 +153,8 @@ fn an_adaptive_timeout_outlasts_an_election_among_distant_nodes() {
         add(client.clone(), 0).await;
         assert_eq!(exact.timeout(), ClientConfig::TIMEOUT);
         assert!(client.timeout() >= 12_000 * MS, "{:?}", client.timeout());
-        cluster.crash(leader(cluster));
+        let first_leader = leader(cluster);
+        cluster.crash(first_leader);
         add(client, 0).await;
     });
 }

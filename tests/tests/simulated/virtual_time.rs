@@ -330,3 +330,32 @@ fn a_watch_at_a_partitioned_node_continues_at_another() {
         cluster.check().await.unwrap();
     });
 }
+
+#[test]
+fn leaders_get_rising_fencing_numbers_before_the_framework_is_upgraded() {
+    in_virtual_time(async {
+        let trace = Trace::new(Printed::Nothing);
+        let mut cluster = Cluster::new(3, 1, Duration::from_millis(1), trace).unwrap();
+        let (numbers, mut started) = tokio::sync::mpsc::unbounded_channel();
+        cluster.on_start(move |node| {
+            let (id, numbers) = (node.id(), numbers.clone());
+            node.while_leader(move |number| {
+                numbers.send((id, number)).unwrap();
+                async {}
+            });
+        });
+        for node in cluster.nodes() {
+            cluster.settings(node).hold_upgrade = true;
+            cluster.start(node).unwrap();
+        }
+        let mut last = 0;
+        for _ in 0..3 {
+            let (leader, number) =
+                timeout(Duration::from_secs(10), started.recv()).await.unwrap().unwrap();
+            assert!(number > last, "{number} after {last}");
+            last = number;
+            cluster.crash(leader);
+            cluster.start(leader).unwrap();
+        }
+    });
+}

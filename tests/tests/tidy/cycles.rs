@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::repository::{assert_none, code, root, rust_files};
 
 /// The folders of the libraries. The simulator is a test: its files share one simulated world.
-const LIBRARIES: [&str; 9] = [
+const LIBRARIES: [&str; 11] = [
     "paxos-core",
     "paxos-net",
     "paxos-actors",
@@ -16,6 +16,8 @@ const LIBRARIES: [&str; 9] = [
     "apps/counter",
     "apps/load",
     "apps/lock",
+    "tests/machines",
+    "tests/testkit",
     "tests/virtual",
 ];
 

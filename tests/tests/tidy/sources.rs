@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
 use crate::repository::{assert_none, files, root, rust_files, violations};
 
@@ -47,8 +48,9 @@ fn no_two_types_share_a_name() {
 /// Without `biased`, tokio chooses a branch at random, and a seed would not repeat its trace.
 #[test]
 fn code_that_runs_in_virtual_time_selects_in_a_fixed_order() {
-    for folder in ["paxos-net/src", "paxos-actors/src", "tests/virtual/src"] {
-        for path in rust_files(&root().join(folder)) {
+    for folder in ["paxos-net", "paxos-actors", "tests/machines", "tests/testkit", "tests/virtual"]
+    {
+        for path in rust_files(&root().join(folder).join("src")) {
             let text = fs::read_to_string(&path).unwrap();
             let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");
             assert!(text.split("select! {").skip(1).all(is_biased), "{}", path.display());
@@ -88,4 +90,28 @@ fn no_file_contains_a_local_path() {
         })
     });
     assert_none("local paths", &found);
+}
+
+/// The Rust files of the crates that users build.
+fn product_files() -> Vec<PathBuf> {
+    let folders =
+        ["paxos-core", "paxos-net", "paxos-actors", "apps", "tests/testkit", "tests/machines"];
+    folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
+}
+
+#[test]
+fn only_programs_set_an_allocator() {
+    let mut files = product_files();
+    files.retain(|path| !path.ends_with("src/main.rs"));
+    assert_none("allocators", &violations(&files, |line| line.contains("global_allocator")));
+}
+
+#[test]
+fn only_the_system_modules_have_code_for_linux() {
+    let mut files = product_files();
+    files
+        .retain(|path| !path.ends_with("system.rs") && !path.parent().unwrap().ends_with("system"));
+    let names = ["target_os = \"linux\"", "Boottime", "subreaper", "prctl", "death_signal"];
+    let found = violations(&files, |line| names.iter().any(|name| line.contains(name)));
+    assert_none("code for Linux", &found);
 }

@@ -51,7 +51,7 @@ impl ByteBudget {
         let overhead = (self.before.len() as u64 - 1) * (idle + operations * PER_OPERATION);
         let payload = bytes * PER_100_BYTES / 100;
         // JSON names each field, and has payloads in base64.
-        let is_json = cluster.codec() == Codec::Json;
+        let is_json = cluster.file().codec == Codec::Json;
         let limit = if is_json { 3 * overhead + payload * 4 / 3 } else { overhead + payload };
         for (node, before) in &self.before {
             let received = cluster.bytes_to(*node).carried - before;

@@ -9,6 +9,7 @@ use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Envelope, LinkMeasurement, LocalMessage, Membership,
     Message, NodeId, ProposerMessage, Record, Recovered, Slot, Time, Value,
 };
+use paxos_machines::Monitor;
 use paxos_simulator::checkers::agreement::Agreement;
 use paxos_simulator::checkers::leadership::Leadership;
 use paxos_simulator::checkers::leases::Leases;
@@ -98,28 +99,6 @@ impl RunCheckers {
         }
     }
 
-    /// A node starts and recovers this state. It must contain everything that was synced before.
-    pub fn node_started(&mut self, node: NodeId, recovered: &Recovered) {
-        let before = &self.nodes.entry(node).or_default().synced;
-        let result =
-            recovery::check(before, recovered).map_err(|message| format!("{node}: {message}"));
-        self.record(result);
-        for (slot, (ballot, value)) in &recovered.accepted {
-            let (slot, ballot, value) = (*slot, *ballot, value.clone());
-            let result = self.agreement.synced(node, &Record::Accepted { slot, ballot, value });
-            self.record(result);
-        }
-        let state = NodeState { synced: recovered.clone(), ..NodeState::default() };
-        self.nodes.insert(node, state);
-    }
-
-    /// A node has stopped.
-    pub fn node_stopped(&mut self, node: NodeId) {
-        if let Some(state) = self.nodes.get_mut(&node) {
-            (state.led_in, state.next_unknown) = (None, None);
-        }
-    }
-
     /// No election without a fault: from now on, the present leader must not resign, and no node
     /// may campaign against it.
     pub fn forbid_elections(&mut self) {
@@ -141,12 +120,6 @@ impl RunCheckers {
     /// Faults may occur from now on.
     pub fn allow_elections(&mut self) {
         self.stable = None;
-    }
-
-    /// Checks an event of a node.
-    pub fn observe(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) {
-        let result = self.check(now, node, step);
-        self.record(result);
     }
 
     fn check(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) -> Result<(), String> {
@@ -297,11 +270,6 @@ impl RunCheckers {
         }
     }
 
-    /// The first violation, if there is one.
-    pub fn violation(&self) -> Option<&str> {
-        self.violation.as_deref()
-    }
-
     /// The number of chosen slots.
     pub fn chosen(&self) -> usize {
         self.agreement.chosen()
@@ -317,13 +285,48 @@ impl RunCheckers {
         &self.states.after
     }
 
-    /// The number of membership changes.
-    pub fn changes(&self) -> usize {
-        self.changes
-    }
-
     /// The number of ballots that led.
     pub fn leaders(&self) -> usize {
         self.leaders.len()
+    }
+}
+
+impl Monitor for RunCheckers {
+    /// The state must contain everything that was synced before.
+    fn node_started(&mut self, node: NodeId, recovered: &Recovered) {
+        let before = &self.nodes.entry(node).or_default().synced;
+        let result =
+            recovery::check(before, recovered).map_err(|message| format!("{node}: {message}"));
+        self.record(result);
+        for (slot, (ballot, value)) in &recovered.accepted {
+            let (slot, ballot, value) = (*slot, *ballot, value.clone());
+            let result = self.agreement.synced(node, &Record::Accepted { slot, ballot, value });
+            self.record(result);
+        }
+        let state = NodeState { synced: recovered.clone(), ..NodeState::default() };
+        self.nodes.insert(node, state);
+    }
+
+    fn node_stopped(&mut self, node: NodeId) {
+        if let Some(state) = self.nodes.get_mut(&node) {
+            (state.led_in, state.next_unknown) = (None, None);
+        }
+    }
+
+    fn observe(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) {
+        let result = self.check(now, node, step);
+        self.record(result);
+    }
+
+    fn leader(&self) -> Option<Ballot> {
+        RunCheckers::leader(self)
+    }
+
+    fn membership_changes(&self) -> usize {
+        self.changes
+    }
+
+    fn violation(&self) -> Option<&str> {
+        self.violation.as_deref()
     }
 }

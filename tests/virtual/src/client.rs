@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{Random, ReadLevel, Slot};
+use paxos_machines::Trace;
 use paxos_net::Client;
 use paxos_net::client::Read;
 use paxos_simulator::checkers::counter_history::{Action, Call};
@@ -16,7 +17,6 @@ use tokio::time::sleep;
 
 use crate::byte_budget::Demand;
 use crate::service::{PaddedAdd, PaddedSum};
-use crate::trace::Trace;
 
 /// A group of clients.
 pub struct Clients {

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Random};
-
-use crate::link::LinkProfile;
-use crate::switch::{Switch, address_of, address_of_client};
+use paxos_machines::{LinkProfile, Switch, address_of, address_of_client};
 
 const ROUND_TRIP_MIN: Duration = Duration::from_micros(200);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(600);

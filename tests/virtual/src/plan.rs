@@ -9,12 +9,12 @@ use paxos_actors::NodeSettings;
 use paxos_core::{
     ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums, Random,
 };
+use paxos_machines::{ClusterSpec, Conditions, FAULT_KINDS, FaultKind, FaultPlan, node_address};
 use paxos_net::{ClientConfig, Codec};
-use paxos_simulator::simulation::{FAULT_KINDS, FaultKind, quorums, separate_random};
+use paxos_simulator::simulation::{DRIFT_PPM, Sum, quorums, separate_random};
 
 use crate::geography::Geography;
-use crate::service::CounterKind;
-use crate::switch::{Conditions, Traffic};
+use crate::service::{CounterKind, PaddedSum};
 
 /// Small, so that nodes save snapshots often, and lagging nodes must fetch them.
 const SNAPSHOT_BYTES: u64 = 2 << 10;
@@ -119,18 +119,31 @@ impl Setup {
         })
     }
 
-    /// The initial membership, with these addresses.
-    ///
-    /// # Errors
-    /// If there is no acceptor.
-    pub fn membership(&self, address: impl Fn(NodeId) -> String) -> Result<Membership, String> {
+    /// The machines and the configuration of this cluster.
+    pub(crate) fn spec(&self) -> Result<ClusterSpec, String> {
+        let mut spec = match self.service {
+            CounterKind::Plain => ClusterSpec::of::<Sum>(self.membership()?),
+            CounterKind::Padded => ClusterSpec::of::<PaddedSum>(self.membership()?),
+        };
+        if self.drift {
+            spec.genesis.drift_ppm = DRIFT_PPM;
+        }
+        spec.file.snapshots.every_bytes = self.snapshot_bytes;
+        spec.file.codec = self.codec;
+        spec.file.election = self.election.clone();
+        let Setup { sync, slow_syncs, drift, patience, .. } = *self;
+        let settings = self.settings.clone();
+        Ok(ClusterSpec { settings, sync, slow_syncs, drift, patience, upgrades: true, ..spec })
+    }
+
+    fn membership(&self) -> Result<Membership, String> {
         let role = if self.witnesses { MemberRole::Witness } else { MemberRole::Voter };
         let acceptors = self.quorums.acceptors().map(|_| role);
         let learners = (0..self.learners).map(|_| MemberRole::Learner);
         let mut members: BTreeMap<_, _> = (1..)
             .map(NodeId)
             .zip(acceptors.chain(learners))
-            .map(|(node, role)| (node, Member { role, address: address(node) }))
+            .map(|(node, role)| (node, Member { role, address: node_address(node) }))
             .collect();
         if let Some(last) = members.values_mut().next_back().filter(|_| self.read_replica) {
             last.role = MemberRole::ReadReplica;
@@ -202,6 +215,20 @@ impl Plan {
             PlanKind::Local => plan,
             PlanKind::Wide => plan.widened(random),
             PlanKind::WideWithoutFaults => plan.widened(random).without_faults(random),
+        }
+    }
+
+    /// What the fault injector needs of this plan.
+    pub(crate) fn fault_plan(&self) -> FaultPlan {
+        FaultPlan {
+            kinds: self.faults.clone(),
+            conditions: self.conditions.clone(),
+            slow_syncs: self.setup.slow_syncs,
+            aims_at_leader: false,
+            interval: self.fault_interval,
+            duration: self.fault_duration,
+            period: self.fault_period,
+            round_trip: self.geography.as_ref().map(Geography::extent).unwrap_or_default(),
         }
     }
 
@@ -306,57 +333,4 @@ fn election(random: &Random) -> ElectionOptions {
         _ => ElectionPolicy::Heartbeat,
     };
     ElectionOptions { policy, ..ElectionOptions::default() }
-}
-
-/// The faults that happened, by kind.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FaultCounts {
-    /// Faults of datagrams.
-    pub traffic: Traffic,
-    /// Crashes that lost unsynced data.
-    pub torn: u64,
-    /// Slow syncs.
-    pub slowed: u64,
-    /// Faults of nodes, links, disks and clocks, by kind.
-    pub counts: BTreeMap<FaultKind, u64>,
-}
-
-impl FaultCounts {
-    /// The number of faults of each kind.
-    pub fn by_kind(&self) -> impl Iterator<Item = (String, u64)> {
-        let Traffic { lost, duplicated, reordered, cut, overflowed, .. } = self.traffic;
-        let counts = [
-            ("datagrams lost", lost),
-            ("datagrams on cut links", cut),
-            ("datagrams beyond full queues", overflowed),
-            ("datagrams duplicated", duplicated),
-            ("datagrams reordered", reordered),
-            ("torn writes", self.torn),
-            ("syncs slowed", self.slowed),
-        ];
-        let counts = counts.into_iter().map(|(kind, count)| (kind.to_owned(), count));
-        counts.chain(self.counts.iter().map(|(kind, count)| (format!("{kind:?}"), *count)))
-    }
-
-    /// Planned faults that have not happened. Permanent damage is excluded, because not every
-    /// cluster tolerates it.
-    pub fn overdue(&self, plan: &Plan) -> Vec<FaultKind> {
-        let is_missing =
-            |kind: &&FaultKind| !kind.is_permanent() && !self.counts.contains_key(kind);
-        plan.faults.iter().filter(is_missing).copied().collect()
-    }
-
-    /// The names of all planned faults that have not happened.
-    pub fn missing(&self, plan: &Plan) -> Vec<String> {
-        let Conditions { loss, duplication, reordering, .. } = plan.conditions;
-        let counts = [
-            ("loss", loss > 0 && self.traffic.lost == 0),
-            ("duplication", duplication > 0 && self.traffic.duplicated == 0),
-            ("reordering", reordering > 0 && self.traffic.reordered == 0),
-            ("slow syncs", plan.setup.slow_syncs && self.slowed == 0),
-        ];
-        let counts = counts.into_iter().filter(|(_, missing)| *missing);
-        let faults = self.overdue(plan).into_iter().map(|kind| format!("{kind:?}"));
-        counts.map(|(kind, _)| kind.to_owned()).chain(faults).collect()
-    }
 }

@@ -3,22 +3,18 @@
 
 use std::time::Duration;
 
-use actix_rt::System;
 use paxos_core::{Random, ReadLevel, Slot};
+use paxos_machines::{CLIENTS_MAX, FaultCounts, FaultInjector, Printed, Trace, in_virtual_time};
 use paxos_simulator::checkers::{counter_history, stale_reads};
 use paxos_simulator::simulation::Sum;
-use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::byte_budget::ByteBudget;
 use crate::client::{Clients, Results};
 use crate::cluster::Cluster;
-use crate::credentials::CLIENTS_MAX;
-use crate::faults::FaultInjector;
 use crate::followers::Followers;
-use crate::plan::{FaultCounts, Plan, PlanKind};
+use crate::plan::{Plan, PlanKind};
 use crate::service::CounterKind;
-use crate::trace::{Printed, Trace};
 
 /// After all faults have ended, the cluster must answer all clients and agree within this virtual
 /// time.
@@ -58,15 +54,6 @@ pub struct Report {
     pub duration: Duration,
     /// The first violated guarantee.
     pub violation: Option<String>,
-}
-
-/// Runs a future on this thread in virtual time: the clock advances only when no task can run.
-pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
-    let runtime = || {
-        let built = Builder::new_current_thread().enable_time().start_paused(true).build();
-        built.expect("a runtime without I/O needs no system resources")
-    };
-    System::with_tokio_rt(runtime).block_on(future)
 }
 
 /// Runs the local plan of a seed.
@@ -114,8 +101,7 @@ async fn run_plan(
         report.faults.traffic = cluster.switch.traffic();
     } else {
         cluster.checkers().allow_elections();
-        cluster.switch.set_conditions(plan.conditions.clone());
-        FaultInjector::new(&plan, &mut cluster, &mut random, &mut report.faults)
+        FaultInjector::new(&plan.fault_plan(), &mut cluster, &mut random, &mut report.faults)
             .inject_faults()
             .await?;
     }
@@ -146,7 +132,7 @@ async fn run_plan(
     report.watched_events = followers.received();
     report.slots = cluster.checkers().chosen();
     report.leaders = cluster.checkers().leaders();
-    let missing = report.faults.missing(&plan);
+    let missing = report.faults.missing(&plan.fault_plan());
     if !missing.is_empty() {
         return Err(format!("planned, but did not happen: {}", missing.join(", ")));
     }

@@ -1,11 +1,7 @@
 //! The services that a cluster can run. Both are counters, so the same checkers apply.
 
 use bytes::Bytes;
-use paxos_actors::{
-    Environment, ExternalDetector, Failure, Node, NodeConfig, NodeSettings, StartError,
-};
 use paxos_core::{Configurations, Context, Replica, Slot, StateMachine, Value};
-use paxos_net::Client;
 use paxos_simulator::simulation::Sum;
 use serde::{Deserialize, Serialize};
 
@@ -63,56 +59,6 @@ impl StateMachine for PaddedSum {
 
     fn query(&self, (): ()) -> u64 {
         self.sum.query(())
-    }
-}
-
-/// A node of either service.
-pub(crate) enum CounterNode {
-    Plain(Node<Sum>),
-    Padded(Node<PaddedSum>),
-}
-
-impl CounterNode {
-    pub(crate) fn start(
-        kind: CounterKind,
-        environment: Environment,
-        config: NodeConfig,
-        settings: NodeSettings,
-    ) -> Result<Self, StartError> {
-        Ok(match kind {
-            CounterKind::Plain => Self::Plain(Node::start_on_with(environment, config, settings)?),
-            CounterKind::Padded => {
-                Self::Padded(Node::start_on_with(environment, config, settings)?)
-            }
-        })
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        match self {
-            Self::Plain(node) => node.client(),
-            Self::Padded(node) => node.client(),
-        }
-    }
-
-    pub(crate) fn external_detector(&self) -> ExternalDetector {
-        match self {
-            Self::Plain(node) => node.external_detector(),
-            Self::Padded(node) => node.external_detector(),
-        }
-    }
-
-    pub(crate) async fn failed(&mut self) -> Failure {
-        match self {
-            Self::Plain(node) => node.failed().await,
-            Self::Padded(node) => node.failed().await,
-        }
-    }
-
-    pub(crate) async fn stop(self) {
-        match self {
-            Self::Plain(node) => node.stop().await,
-            Self::Padded(node) => node.stop().await,
-        }
     }
 }
 

@@ -36,7 +36,7 @@ fn cli4_the_log_orders_renewal_and_expiry() {
     let mut scenario = Scenario::new();
     let a = scenario.open();
     scenario.acquire(a, "x").unwrap();
-    scenario.now += SPAN;
+    scenario.driver.stamp.0 += SPAN;
     assert_eq!(scenario.renew(a), Err(LockServiceError::SessionExpired { session: a }));
     assert_eq!(scenario.holder("x"), None);
 
@@ -44,7 +44,7 @@ fn cli4_the_log_orders_renewal_and_expiry() {
     let mut scenario = Scenario::new();
     let a = scenario.open();
     scenario.acquire(a, "x").unwrap();
-    scenario.now += SPAN - 1;
+    scenario.driver.stamp.0 += SPAN - 1;
     assert_eq!(scenario.renew(a), Ok(Done::Renewed));
     scenario.advance(SPAN - 1);
     assert_eq!(scenario.holder("x"), Some((a, Token(1))));
@@ -62,7 +62,7 @@ fn cli5_a_client_with_an_evicted_session_gets_session_expired_and_runs_nothing()
     scenario.sequences[0] = sequence;
     scenario.release(a, "x", 1).unwrap();
     // Opening the maximum number of new sessions evicts the sessions that were idle longest.
-    let max = scenario.replica.configurations().newest().1.sessions.max;
+    let max = scenario.driver.replica.configurations().newest().1.sessions.max;
     for _ in 0..max {
         scenario.operate(0, Operation::Open);
     }

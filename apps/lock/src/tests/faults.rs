@@ -1,5 +1,7 @@
 //! Known faults of other lock services, see `docs/faults.md`.
 
+use paxos_core::{NodeId, Origin, Replica, Value};
+
 use super::*;
 
 #[test]
@@ -61,10 +63,10 @@ fn f3_a_late_batch_of_an_older_leader_expires_no_session() {
     scenario.renew(a).unwrap();
     // The clock of the first leader ran on during the leaderless period. A batch with that time
     // follows the first batch of its successor.
-    scenario.leader -= 1;
+    scenario.driver.leader.round -= 1;
     scenario.advance(2 * SPAN);
     assert_eq!(scenario.holder("x"), Some((a, Token(1))));
-    scenario.leader += 1;
+    scenario.driver.leader.round += 1;
     scenario.advance(SPAN);
     scenario.advance(SPAN - 1);
     assert_eq!(scenario.holder("x"), Some((a, Token(1))));
@@ -115,7 +117,7 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
     let mut last = 0;
     for round in 0..20 {
         match round % 4 {
-            0 => scenario.replica = Replica::restore(&scenario.replica.snapshot()).unwrap(),
+            0 => scenario.driver.restart(),
             1 => scenario.change_leader(),
             2 => change_membership(&mut scenario),
             _ => {}
@@ -129,7 +131,7 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
 }
 
 fn change_membership(scenario: &mut Scenario) {
-    let configurations = scenario.replica.configurations();
+    let configurations = scenario.driver.replica.configurations();
     let (base, newest) = configurations.newest();
     let change = Box::new(paxos_core::Reconfigure {
         base: *base,
@@ -137,8 +139,7 @@ fn change_membership(scenario: &mut Scenario) {
         origin: Origin { node: NodeId(1), incarnation: 1, number: 0 },
         by: "admin/1".to_owned(),
     });
-    scenario.slot += 1;
-    scenario.replica.apply(Slot(scenario.slot), &Value::Reconfigure(change)).unwrap();
+    scenario.driver.apply(Value::Reconfigure(change));
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn f7_only_the_next_of_a_thousand_waiting_sessions_is_notified() {
         // The order survives a change of leader and a restore from a snapshot.
         if index % 5 == 4 {
             scenario.change_leader();
-            scenario.replica = Replica::restore(&scenario.replica.snapshot()).unwrap();
+            scenario.driver.restart();
         }
         assert_eq!(scenario.holder("x"), Some((*session, Token(index as u64 + 1))));
         scenario.events.clear();
@@ -166,21 +167,19 @@ fn d12_sessions_expire_by_replicated_time() {
     let mut scenario = Scenario::new();
     let a = scenario.open();
     scenario.acquire(a, "x").unwrap();
-    assert_eq!(scenario.replica.next_deadline(), Some(Time(1 + SPAN)));
+    assert_eq!(scenario.driver.replica.next_deadline(), Some(Time(1 + SPAN)));
     scenario.advance(SPAN - 1);
     // A batch from a leader with a slow clock does not turn the time back.
-    scenario.now -= SPAN - 1;
+    scenario.driver.stamp.0 -= SPAN - 1;
     scenario.advance(0);
-    assert_eq!(scenario.replica.time(), Time(SPAN));
-    scenario.now += SPAN - 1;
+    assert_eq!(scenario.driver.replica.time(), Time(SPAN));
+    scenario.driver.stamp.0 += SPAN - 1;
     assert!(scenario.holder("x").is_some());
-    let mut other = Replica::<LockService>::restore(&scenario.replica.snapshot()).unwrap();
+    let mut other = Replica::<LockService>::restore(&scenario.driver.replica.snapshot()).unwrap();
     scenario.advance(1);
     assert_eq!(scenario.holder("x"), None);
-    let (stamp, by) = (Time(scenario.now), scenario.ballot());
-    let batch = Batch { stamp, by, bytes: Bytes::new() };
-    other.apply(Slot(scenario.slot), &Value::Commands(batch)).unwrap();
-    assert_eq!(other.snapshot(), scenario.replica.snapshot());
+    other.apply_missing(&scenario.driver.log).unwrap();
+    assert_eq!(other.snapshot(), scenario.driver.replica.snapshot());
 }
 
 #[test]
@@ -237,7 +236,9 @@ fn list_returns_held_locks_in_order_of_names() {
     scenario.release(a, "a/2", 1).unwrap();
     let list = |prefix: &str, after: &str| {
         let query = Query::List { prefix: prefix.to_owned(), after: after.to_owned() };
-        let Answer::Locks(locks) = scenario.replica.machine().query_of(query) else { panic!() };
+        let Answer::Locks(locks) = scenario.driver.replica.machine().query_of(query) else {
+            panic!()
+        };
         locks.into_iter().map(|lock| lock.name).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(list("", ""), "a a/1 a/3 b");

@@ -9,7 +9,7 @@ impl Scenario {
     }
 
     fn holders(&self) -> Vec<LockSession> {
-        match self.replica.machine().query_of(Query::Show { name: "x".to_owned() }) {
+        match self.driver.replica.machine().query_of(Query::Show { name: "x".to_owned() }) {
             Answer::Lock(lock) => lock.holders.iter().map(|holder| holder.session).collect(),
             other => panic!("{other:?}"),
         }
@@ -140,7 +140,7 @@ fn a_lock_is_granted_once_per_period_unless_its_command_was_killed() {
     scenario.renew(b).unwrap();
     scenario.renew(c).unwrap();
     scenario.advance(SPAN / 2);
-    scenario.replica = Replica::restore(&scenario.replica.snapshot()).unwrap();
+    scenario.driver.restart();
     assert_eq!(scenario.run(&request(b, true)), state(LockState::Held(Token(2))));
     scenario.release(b, "x", 2).unwrap();
     let refused = scenario.run(&request(c, true));

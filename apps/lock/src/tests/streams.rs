@@ -98,11 +98,32 @@ proptest! {
                 Step::Run(client, command) => drop(scenario.run_as(client, &command)),
                 Step::Pass(micros) => scenario.advance(micros),
                 Step::ChangeLeader => scenario.change_leader(),
-                Step::Restart => {
-                    scenario.replica = Replica::restore(&scenario.replica.snapshot()).unwrap();
-                }
+                Step::Restart => scenario.driver.restart(),
             }
             observer.check(&scenario);
         }
     }
+}
+
+#[test]
+fn replicas_agree_and_survive_snapshots() {
+    paxos_testkit::check::<LockService>()
+        .commands(|random, _| {
+            let session = LockSession(random.below(6));
+            let name = random.pick(["a", "b"]).unwrap();
+            match random.below(8) {
+                0 | 1 => Command::Open { times: TERMS, client: ClientInfo::default() },
+                2 => Command::Renew { session },
+                3 => Command::Close { session },
+                4 => Command::Release { session, name: name.into(), token: Token(random.below(3)) },
+                _ => acquire(session, name),
+            }
+        })
+        .queries(|_, _| Query::List { prefix: String::new(), after: String::new() })
+        .invariant(|locks| {
+            locks.check(1);
+            true
+        })
+        .seeds(0..40)
+        .run();
 }

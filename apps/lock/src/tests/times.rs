@@ -10,8 +10,8 @@ const PERIOD_MICROS: u64 = PERIOD.as_micros() as u64;
 
 impl Scenario {
     fn query_after(&self, seconds: u64, query: Query) -> Answer {
-        let now = self.replica.time().after(Duration::from_secs(seconds));
-        self.replica.machine().query_at(now, query)
+        let now = self.driver.replica.time().after(Duration::from_secs(seconds));
+        self.driver.replica.machine().query_at(now, query)
     }
 
     /// Whether a periodic command starts if the clock of its host shows `at`.
@@ -33,9 +33,9 @@ impl Scenario {
     fn apply_late_batch(&mut self) {
         self.change_leader();
         self.advance(1);
-        self.leader -= 1;
+        self.driver.leader.round -= 1;
         self.advance(PERIOD_MICROS);
-        self.leader += 2;
+        self.driver.leader.round += 2;
     }
 }
 

@@ -8,7 +8,7 @@ use paxos_core::{Announcer, NodeId, Replica};
 use tokio::time::Instant;
 
 use super::fixtures::jobs::{Command, Jobs, system_time};
-use super::fixtures::{Cluster, DATE, Driver};
+use super::fixtures::{Cluster, DATE, Driver, Steps};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -10,7 +10,7 @@ use paxos_core::{
 use serde::{Deserialize, Serialize};
 
 use super::fixtures::jobs::{Command, Jobs};
-use super::fixtures::{Cluster, Driver, assert_says};
+use super::fixtures::{Cluster, Driver, Steps, assert_says};
 
 /// A service with hashed collections in its state and in its replies.
 #[derive(Clone, Default, Serialize, Deserialize)]

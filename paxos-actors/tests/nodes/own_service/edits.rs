@@ -3,7 +3,7 @@
 use paxos_core::{Context, Encoding, Replica, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use super::fixtures::{Cluster, Driver, assert_says};
+use super::fixtures::{Cluster, Driver, Steps, assert_says};
 
 #[derive(Serialize, Deserialize)]
 enum Command {

@@ -8,7 +8,7 @@ use paxos_actors::{NodeStep, Observer, ReadLevel};
 use paxos_core::{Operation, Time, Value};
 
 use super::fixtures::jobs::{Command, Jobs, Query, Reply};
-use super::fixtures::{Cluster, DATE, Driver, ballot};
+use super::fixtures::{Cluster, DATE, Driver, Steps};
 use crate::support::until;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -48,14 +48,14 @@ fn a_late_batch_of_an_old_leader_expires_no_young_key_session_or_timer() {
     let late_stamp = jobs.stamp;
     jobs.elect(DATE + quiet);
     assert_eq!(jobs.run_once("young", Command::Add).number(), 1);
-    jobs.operate(Operation::Open);
+    jobs.operate(vec![("client/ada", Operation::Open)]);
     jobs.run(Command::Schedule(10 * SECOND));
 
     // The first leader had logged the same request. It returns, and that batch is chosen.
-    jobs.leader = ballot(1);
+    jobs.leader.round = 1;
     jobs.stamp = late_stamp;
     assert_eq!(jobs.run_once("young", Command::Add).number(), 1);
-    jobs.leader = ballot(2);
+    jobs.leader.round = 2;
     jobs.idle(9 * SECOND);
     assert_eq!(jobs.run_once("young", Command::Add).number(), 1);
     assert_eq!(jobs.replica.sessions(), 1);

@@ -7,6 +7,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use chat::Chat;
@@ -25,6 +26,7 @@ use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
 use paxos_net::protocol::{
     ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
 };
+use paxos_net::{Authority, ClientConfig, Credentials, Identity};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -187,13 +189,27 @@ fn apply<S: StateMachine>(batch: &[u8]) -> Option<Bytes> {
     Some(replica.snapshot())
 }
 
-/// A cluster file. If it is written and read again, it must be the same.
+/// A cluster file. If it is written and read again, it must be the same. A client must read the
+/// same as a node.
 pub fn cluster_file(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else { return false };
+    let client = ClientConfig::parse(text, credentials());
     let Ok(file) = ClusterFile::parse(text, "cluster.toml") else { return false };
     let again = ClusterFile::parse(&file.to_toml(), "cluster.toml");
     assert_eq!(again.expect("a written file is valid"), file);
+    let client = client.expect("a client accepts what a node accepts");
+    assert_eq!((client.cluster, client.codec), (file.cluster, file.codec));
+    assert_eq!((client.nodes, client.service), (file.nodes, file.service));
     true
+}
+
+fn credentials() -> Credentials {
+    static ANY: LazyLock<Credentials> = LazyLock::new(|| {
+        let authority = Authority::create(CLUSTER).expect("the system has randomness");
+        let leaf = authority.issue(&Identity::peer(CLUSTER, NodeId(1))).expect("the name is valid");
+        Credentials::of_leaf(&leaf).expect("the certificate is valid")
+    });
+    ANY.clone()
 }
 
 fn membership<S: StateMachine>() -> Membership {

@@ -11,7 +11,8 @@ use super::services::{ChatCommand, Service};
 use crate::checkers::counter_history::{Action, Call};
 use crate::checkers::positions;
 
-#[path = "../../../../paxos-core/tests/support/sum.rs"]
+// A link to the file in `paxos-core`, so that the package contains it.
+#[path = "sum.rs"]
 mod sum;
 
 pub use sum::Sum;

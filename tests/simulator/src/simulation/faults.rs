@@ -8,9 +8,9 @@ use paxos_core::{
     ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, RoleKind, Slot, StateMachine,
     Time,
 };
+use paxos_machines::partitions;
 
 use super::events::Event;
-use super::network;
 use super::node::{Host, ROLE_KINDS, Running};
 use super::plan::FaultKind;
 use super::services::Services;
@@ -204,7 +204,7 @@ impl World<'_> {
     }
 
     fn partition(&mut self, nodes: &[NodeId], duration: Duration) -> bool {
-        let (shape, links) = network::draw(&mut self.random, nodes);
+        let (shape, links) = partitions::draw(&mut self.random, nodes);
         if links.is_empty() {
             return false;
         }
@@ -220,7 +220,7 @@ impl World<'_> {
     fn flap_links(&mut self, nodes: &[NodeId]) -> bool {
         let period = Duration::from_millis([125, 250, 500][self.random.below(3) as usize]);
         let from = nodes[self.random.below(nodes.len() as u64) as usize];
-        let links: network::CutLinks =
+        let links: partitions::CutLinks =
             nodes.iter().filter(|to| **to != from).map(|to| (from, *to)).collect();
         let key = self.random.draw();
         self.partitions.insert(key, links);

@@ -18,7 +18,6 @@ mod links;
 mod lock_clients;
 pub mod lock_requests;
 mod membership_changes;
-pub mod network;
 mod node;
 mod oversight;
 mod plan;

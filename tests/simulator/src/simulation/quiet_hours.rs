@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use paxos_core::{NodeId, StateMachine, Time};
+use paxos_machines::partitions::{Shape, cut_links};
 
 use super::client::Client;
 use super::events::Event;
-use super::network::{Shape, cut_links};
 use super::node::Running;
 use super::plan::FaultKind;
 use super::services::Service;

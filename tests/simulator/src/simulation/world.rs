@@ -9,6 +9,7 @@ use paxos_core::{
     Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, LocalMessage,
     Membership, Message, NodeId, Persist, Random, RoleKind, Slot, Synced, Time, receivers,
 };
+use paxos_machines::partitions::CutLinks;
 use rustc_hash::FxHasher;
 
 use super::client::Client;
@@ -20,7 +21,6 @@ use super::followers::Follower;
 use super::frameworks::Frameworks;
 use super::full_disks::SPACE_RETRY;
 use super::links::Links;
-use super::network::CutLinks;
 use super::node::{Host, ROLE_KINDS, Running};
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};

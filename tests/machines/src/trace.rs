@@ -1,5 +1,6 @@
 //! The events of a run, as a hash and optionally as printed lines.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::io::{self, Write};
@@ -9,6 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use tokio::time::Instant;
+
+/// A trace keeps the texts of this many actions.
+const ACTIONS_MAX: usize = 4096;
 
 /// The events that are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,13 +31,14 @@ pub struct Trace {
     since: Instant,
     printed: Printed,
     state: Arc<Mutex<(DefaultHasher, u64)>>,
+    actions: Arc<Mutex<VecDeque<(Duration, String)>>>,
 }
 
 impl Trace {
     /// An empty trace that starts now.
     pub fn new(printed: Printed) -> Self {
         let state = Arc::new(Mutex::new((DefaultHasher::new(), 0)));
-        Trace { since: Instant::now(), printed, state }
+        Trace { since: Instant::now(), printed, state, actions: Arc::default() }
     }
 
     /// The start of the trace.
@@ -49,6 +54,22 @@ impl Trace {
     /// Adds an event. `text` is its text.
     pub fn event(&self, source: &str, event: &impl Hash, text: impl FnOnce() -> String) {
         self.note(Printed::Events, source, event, text);
+    }
+
+    /// Adds a rare event, such as a fault, and keeps its text.
+    pub fn action(&self, source: &str, event: &impl Hash, text: impl FnOnce() -> String) {
+        let text = text();
+        let mut actions = self.actions.lock();
+        if actions.len() == ACTIONS_MAX {
+            actions.pop_front();
+        }
+        actions.push_back((self.elapsed(), format!("{source} {}", text.trim_start_matches("-- "))));
+        self.event(source, event, || text);
+    }
+
+    /// The latest actions with their times, oldest first.
+    pub fn actions(&self) -> Vec<(Duration, String)> {
+        self.actions.lock().iter().cloned().collect()
     }
 
     /// Adds a datagram.

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{NodeId, Random};
-use paxos_simulator::simulation::FaultKind;
-use paxos_simulator::simulation::network::{self, CutLinks};
 use tokio::time::Instant;
 
-use crate::cluster::Cluster;
-use crate::geography::Geography;
-use crate::plan::{FaultCounts, Plan};
+use crate::cluster::VirtualCluster;
+use crate::fault_kind::FaultKind;
+use crate::fault_plan::{FaultCounts, FaultPlan};
+use crate::partitions::{self, CutLinks};
 
 /// Additional time for planned faults that have not happened yet. Long links add round trips.
 const EXTRA_TIME: Duration = Duration::from_secs(30);
@@ -21,8 +20,8 @@ const FLAPS: [u64; 3] = [125, 250, 500];
 
 /// Injects the faults of a plan.
 pub struct FaultInjector<'a> {
-    plan: &'a Plan,
-    cluster: &'a mut Cluster,
+    plan: &'a FaultPlan,
+    cluster: &'a mut VirtualCluster,
     random: &'a mut Random,
     faults: &'a mut FaultCounts,
     undo: BTreeMap<(Instant, u64), Undo>,
@@ -42,8 +41,8 @@ enum Undo {
 impl<'a> FaultInjector<'a> {
     /// Prepares the faults of `plan` for `cluster`. Counts them in `faults`.
     pub fn new(
-        plan: &'a Plan,
-        cluster: &'a mut Cluster,
+        plan: &'a FaultPlan,
+        cluster: &'a mut VirtualCluster,
         random: &'a mut Random,
         faults: &'a mut FaultCounts,
     ) -> Self {
@@ -56,10 +55,10 @@ impl<'a> FaultInjector<'a> {
     /// # Errors
     /// The first violated guarantee.
     pub async fn inject_faults(mut self) -> Result<(), String> {
-        let end = Instant::now() + self.plan.fault_period;
-        let extent = self.plan.geography.as_ref().map(Geography::extent).unwrap_or_default();
-        let last = end + EXTRA_TIME + EXTRA_ROUND_TRIPS * extent;
-        let mut next = Instant::now() + self.random.duration_below(self.plan.fault_interval);
+        self.cluster.switch.set_conditions(self.plan.conditions.clone());
+        let end = Instant::now() + self.plan.period;
+        let last = end + EXTRA_TIME + EXTRA_ROUND_TRIPS * self.plan.round_trip;
+        let mut next = Instant::now() + self.random.duration_below(self.plan.interval);
         loop {
             let first = self.undo.keys().next().map_or(next, |(at, _)| next.min(*at));
             if let Some((node, fault)) = self.cluster.run_until(first).await? {
@@ -77,7 +76,7 @@ impl<'a> FaultInjector<'a> {
             if let transfers @ 1.. = self.cluster.transfers() {
                 self.faults.counts.insert(FaultKind::LeadershipTransfer, transfers);
             }
-            if let changed @ 1.. = self.cluster.checkers().changes() {
+            if let changed @ 1.. = self.cluster.membership_changes() {
                 self.faults.counts.insert(FaultKind::MembershipChange, changed as u64);
             }
             let is_over = first >= end;
@@ -87,13 +86,13 @@ impl<'a> FaultInjector<'a> {
             let kinds = if is_over {
                 self.faults.overdue(self.plan)
             } else {
-                self.plan.faults.iter().copied().collect()
+                self.plan.kinds.iter().copied().collect()
             };
             if !kinds.is_empty() {
                 let fault = kinds[self.random.below(kinds.len() as u64) as usize];
                 self.inject(fault).await?;
             }
-            next = Instant::now() + self.random.duration_below(self.plan.fault_interval);
+            next = Instant::now() + self.random.duration_below(self.plan.interval);
         }
         self.cluster.heal();
         for node in self.cluster.nodes() {
@@ -106,7 +105,9 @@ impl<'a> FaultInjector<'a> {
 
     async fn inject(&mut self, fault: FaultKind) -> Result<(), String> {
         let nodes = self.cluster.nodes();
-        let target = nodes[self.random.below(nodes.len() as u64) as usize];
+        let any = nodes[self.random.below(nodes.len() as u64) as usize];
+        let is_aimed = self.plan.aims_at_leader && self.random.below(2) == 0;
+        let target = self.cluster.leader().filter(|_| is_aimed).map_or(any, |ballot| ballot.node);
         let injected = match fault {
             FaultKind::Crash => self.crash(target),
             FaultKind::CrashAll => {
@@ -115,14 +116,14 @@ impl<'a> FaultInjector<'a> {
             }
             FaultKind::Pause => {
                 let runs = self.cluster.runs(target);
-                let duration = self.random_duration(self.plan.fault_duration);
+                let duration = self.random_duration(self.plan.duration);
                 self.cluster.pause(target, duration);
                 runs
             }
             FaultKind::Partition => {
-                let (_, links) = network::draw(self.random, &nodes);
+                let (_, links) = partitions::draw(self.random, &nodes);
                 let duration =
-                    Duration::from_millis(100) + self.random_duration(self.plan.fault_duration);
+                    Duration::from_millis(100) + self.random_duration(self.plan.duration);
                 self.cut(links, duration)
             }
             FaultKind::LinkFlap => {
@@ -139,7 +140,7 @@ impl<'a> FaultInjector<'a> {
             FaultKind::DiskFull => {
                 let filled = self.cluster.fill_disk(target, true);
                 if filled {
-                    let duration = self.random_duration(self.plan.fault_duration);
+                    let duration = self.random_duration(self.plan.duration);
                     self.schedule(duration, Undo::FreeSpace(target));
                 }
                 filled
@@ -160,7 +161,7 @@ impl<'a> FaultInjector<'a> {
                 unreachable!("no plan contains this kind")
             }
             FaultKind::ClockJump => {
-                let by = self.random_duration(self.plan.fault_duration);
+                let by = self.random_duration(self.plan.duration);
                 self.cluster.jump(target, by);
                 true
             }
@@ -211,7 +212,7 @@ impl<'a> FaultInjector<'a> {
     }
 
     fn schedule_start(&mut self, node: NodeId) {
-        let delay = self.random_duration(self.plan.fault_duration);
+        let delay = self.random_duration(self.plan.duration);
         self.schedule(delay, Undo::Start(node));
     }
 

@@ -1,4 +1,4 @@
-//! The simulated network: partitions and the links that they cut.
+//! Partitions, and the links that they cut.
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,101 @@
+//! The clients of a cluster, and the requests of its administrator.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use paxos_core::NodeId;
+use paxos_net::{Client, ClientConfig, Credentials, Entropy, Network};
+
+use super::VirtualCluster;
+use crate::credentials::{self, CLIENTS_MAX};
+use crate::operator;
+use crate::switch::address_of_client;
+
+/// The number of the administrator's client.
+const ADMIN: u64 = CLIENTS_MAX;
+
+impl VirtualCluster {
+    /// Creates a client on its own host. With `via`, it connects only to this node.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    pub fn client(&mut self, number: u64, via: Option<NodeId>) -> Result<Client, String> {
+        self.client_with_timeout(number, via, ClientConfig::TIMEOUT)
+    }
+
+    /// Like [`Self::client`], with this time limit for each call.
+    ///
+    /// # Errors
+    /// If the client cannot be created.
+    pub fn client_with_timeout(
+        &mut self,
+        number: u64,
+        via: Option<NodeId>,
+        timeout: Duration,
+    ) -> Result<Client, String> {
+        self.client_of(number, credentials::of_client(number), via, timeout)
+    }
+
+    /// The client within the process of a node, if the node is running. It needs no network.
+    pub fn local_client(&self, node: NodeId) -> Option<Client> {
+        Some(self.nodes.get(&node)?.running.as_ref()?.node.client())
+    }
+
+    /// The client of the administrator.
+    ///
+    /// # Errors
+    /// If it cannot be created.
+    pub fn admin(&mut self) -> Result<Client, String> {
+        let admin = match self.admin.take() {
+            Some(admin) => admin,
+            None => self.client_of(ADMIN, credentials::of_admin(), None, ClientConfig::TIMEOUT)?,
+        };
+        Ok(self.admin.insert(admin).clone())
+    }
+
+    /// Requests a leadership transfer, to this node or to any.
+    ///
+    /// # Errors
+    /// If the administrator's client cannot be created.
+    pub fn transfer(&mut self, to: Option<NodeId>) -> Result<(), String> {
+        let Some(leader) = self.leader() else { return Ok(()) };
+        let admin = self.admin()?;
+        operator::transfer_leadership(admin, &self.trace, &self.transfers, (leader, to));
+        Ok(())
+    }
+
+    /// The number of successful leadership transfers.
+    pub fn transfers(&self) -> u64 {
+        self.transfers.load(Ordering::Relaxed)
+    }
+
+    /// Requests that a voter becomes a learner, or vice versa. At least three voters remain.
+    ///
+    /// # Errors
+    /// If the administrator's client cannot be created.
+    pub fn change_role(&mut self, node: NodeId) -> Result<(), String> {
+        operator::change_role(self.admin()?, &self.trace, node);
+        Ok(())
+    }
+
+    fn client_of(
+        &mut self,
+        number: u64,
+        credentials: Credentials,
+        via: Option<NodeId>,
+        timeout: Duration,
+    ) -> Result<Client, String> {
+        let network = Network {
+            sockets: Arc::new(self.switch.host(address_of_client(number))),
+            entropy: Entropy::seeded(self.random.draw()),
+        };
+        let config = ClientConfig {
+            via: via.and_then(|node| self.spec.file.address(node)).map(str::to_owned),
+            patience: self.spec.patience,
+            timeout,
+            ..self.spec.file.client(credentials)
+        };
+        Client::new_on(config, &network).map_err(|error| error.to_string())
+    }
+}

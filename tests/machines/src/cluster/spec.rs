@@ -1,0 +1,69 @@
+//! The machines and the configuration of a cluster.
+
+use std::time::Duration;
+
+use paxos_actors::{
+    ClusterFile, Environment, Node, NodeConfig, NodeHandle, NodeSettings, StartError,
+};
+use paxos_core::{Membership, NodeId, StateMachine};
+use paxos_net::ClientConfig;
+
+use crate::credentials::CLUSTER;
+use crate::switch::address_of;
+
+/// The port of all nodes.
+const PORT: u16 = 7400;
+
+/// Small, so that the log uses many segments.
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// The machines and the configuration of a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterSpec {
+    /// The first membership.
+    pub genesis: Membership,
+    /// The cluster file of all nodes and clients.
+    pub file: ClusterFile,
+    /// The initial settings of each node.
+    pub settings: NodeSettings,
+    /// Starts a node of the service.
+    pub start: fn(Environment, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
+    /// Whether the cluster begins with the formats of release 056cc99, and upgrades itself.
+    pub upgrades: bool,
+    /// The longest duration of a normal sync.
+    pub sync: Duration,
+    /// Whether several syncs in a row sometimes take ten times as long.
+    pub slow_syncs: bool,
+    /// Whether clocks start at different times and run at 0.5 to 1.5 times the normal rate.
+    pub drift: bool,
+    /// See [`ClientConfig::patience`].
+    pub patience: Duration,
+}
+
+impl ClusterSpec {
+    /// A new cluster of the service `S`, with accurate clocks and syncs of up to 5 ms. Each member
+    /// must have its [`node_address`].
+    pub fn of<S: StateMachine>(members: Membership) -> Self {
+        let nodes = members.members.keys().map(|node| (*node, node_address(*node))).collect();
+        let mut file = ClusterFile::new(CLUSTER, S::NAME, nodes);
+        file.log.segment_bytes = SEGMENT_BYTES;
+        ClusterSpec {
+            genesis: members.with_service(S::NAME, S::VERSION),
+            file,
+            settings: NodeSettings::default(),
+            start: |environment, config, settings| {
+                Node::<S>::start_on_with(environment, config, settings).map(Node::into_handle)
+            },
+            upgrades: false,
+            sync: Duration::from_millis(5),
+            slow_syncs: false,
+            drift: false,
+            patience: ClientConfig::PATIENCE,
+        }
+    }
+}
+
+/// The address of a node, with its port.
+pub fn node_address(node: NodeId) -> String {
+    format!("{}:{PORT}", address_of(node))
+}

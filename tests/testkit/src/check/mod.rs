@@ -1,0 +1,164 @@
+//! Runs random commands on replicas that must agree.
+//!
+//! ```text
+//! seed --> steps --> script --> replay ---------------------+--> compare --> shrink --> diagnosis
+//!                       +-----> replay with snapshots ------+
+//!                       +-----> replay after a second ------+
+//! ```
+
+mod diagnosis;
+mod replay;
+mod script;
+mod steps;
+
+use std::path::Path;
+
+use paxos_core::{Random, StateMachine};
+
+use self::diagnosis::LateReplays;
+use self::replay::{Mismatch, compare};
+use self::script::{Generators, Script};
+use self::steps::{Step, StepSource};
+use crate::finding::{Finding, FindingKind, expect};
+use crate::invariant::Condition;
+use crate::recording;
+
+/// While steps are shrunk, replicas get this many chances to differ. The order of a small `HashMap`
+/// is often the same by chance.
+const SHRINK_ROUNDS: usize = 6;
+
+/// A recording has this many steps.
+const RECORDED_STEPS: usize = 200;
+
+/// Checks the service `S` with random commands.
+///
+/// Each seed gives a run of commands, queries, pauses, ends of sessions and changes of leader. Some
+/// commands share a batch. Every value passes through the encoding. After each slot, the invariants
+/// must hold, and a twin that restarts from snapshots must have the same replies, events, deadline
+/// and state. Some runs are repeated a second later, which shows a use of the clock.
+pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
+    ServiceCheck {
+        generators: Generators { commands: None, queries: None },
+        invariants: Vec::new(),
+        seeds: (0..100).collect(),
+        steps: 60,
+    }
+}
+
+/// The settings of [`check()`].
+#[must_use = "nothing is checked before `run`"]
+pub struct ServiceCheck<'a, S: StateMachine> {
+    generators: Generators<'a, S>,
+    invariants: Vec<Condition<'a, S>>,
+    seeds: Vec<u64>,
+    steps: usize,
+}
+
+impl<'a, S: StateMachine> ServiceCheck<'a, S> {
+    /// Sets the source of commands. It must use no other randomness. As on a real cluster, the
+    /// commands of other clients can run between the state that it sees and its command.
+    pub fn commands(mut self, next: impl Fn(&mut Random, &S) -> S::Command + 'a) -> Self {
+        self.generators.commands = Some(Box::new(next));
+        self
+    }
+
+    /// Sets the source of queries. Without it, no query is checked.
+    pub fn queries(mut self, next: impl Fn(&mut Random, &S) -> S::Query + 'a) -> Self {
+        self.generators.queries = Some(Box::new(next));
+        self
+    }
+
+    /// Adds a condition that must hold after each slot.
+    #[track_caller]
+    pub fn invariant(mut self, holds: impl Fn(&S) -> bool + 'a) -> Self {
+        self.invariants.push(Condition::new(holds));
+        self
+    }
+
+    /// Sets the seeds, one for each run. Default: `0..100`.
+    pub fn seeds(self, seeds: impl IntoIterator<Item = u64>) -> Self {
+        ServiceCheck { seeds: seeds.into_iter().collect(), ..self }
+    }
+
+    /// Sets the most steps in a run. Default: 60.
+    pub fn steps(self, steps: usize) -> Self {
+        ServiceCheck { steps, ..self }
+    }
+
+    /// Runs all seeds.
+    ///
+    /// # Panics
+    /// With the first finding: what is wrong, the seed, and a shrunk list of steps.
+    #[track_caller]
+    pub fn run(self) {
+        expect(self.try_run());
+    }
+
+    /// Like [`run`](Self::run), but returns the finding.
+    ///
+    /// # Errors
+    /// The first finding.
+    ///
+    /// # Panics
+    /// If there are no commands, seeds or steps, so that nothing would be checked.
+    #[track_caller]
+    pub fn try_run(self) -> Result<(), Finding> {
+        self.assert_complete();
+        let mut late = LateReplays::default();
+        for &seed in &self.seeds {
+            let source = StepSource::new(seed, 1..=self.steps);
+            let script = Script::of(&self.generators, &source.steps());
+            match compare(&script, &self.invariants) {
+                Ok(observed) => late.keep(seed, source.steps(), script, observed),
+                Err(mismatch) => {
+                    return Err(Finding { seed: Some(seed), ..self.explain(source, mismatch) });
+                }
+            }
+        }
+        late.check(&self.generators)
+    }
+
+    /// Writes one run to a file for [`compatible`](crate::compatible), unless the file exists.
+    /// Commit it with the release that it describes.
+    ///
+    /// # Panics
+    /// If that run has a finding, or if the file cannot be written.
+    #[track_caller]
+    pub fn record(self, path: impl AsRef<Path>) {
+        self.assert_complete();
+        let path = path.as_ref();
+        if path.exists() {
+            return;
+        }
+        let seed = self.seeds[0];
+        let source = StepSource::new(seed, RECORDED_STEPS..=RECORDED_STEPS);
+        let script = Script::of(&self.generators, &source.steps());
+        if let Err(mismatch) = compare(&script, &self.invariants) {
+            panic!("{}", self.explain(source, mismatch));
+        }
+        if let Err(error) = recording::write::<S>(path, script.values()) {
+            panic!("cannot write {}: {error}", path.display());
+        }
+    }
+
+    #[track_caller]
+    fn assert_complete(&self) {
+        assert!(self.generators.commands.is_some(), "call `commands` before this");
+        assert!(!self.seeds.is_empty() && self.steps > 0, "there are no seeds, or no steps");
+    }
+
+    /// Shrinks the steps as long as the same kind of mismatch remains.
+    fn explain(&self, source: StepSource, mut smallest: Mismatch) -> Finding {
+        let kind = smallest.kind();
+        let rounds = if kind == FindingKind::Nondeterminism { SHRINK_ROUNDS } else { 1 };
+        let steps = source.shrink(|steps: &[Step]| {
+            let script = Script::of(&self.generators, steps);
+            let found = (0..rounds).find_map(|_| compare(&script, &self.invariants).err());
+            found.filter(|it| it.kind() == kind).map(|it| smallest = it).is_some()
+        });
+        match smallest {
+            Mismatch::Found(finding) => finding,
+            Mismatch::Twins => diagnosis::of_twins(&self.generators, &steps),
+        }
+    }
+}

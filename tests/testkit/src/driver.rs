@@ -1,0 +1,134 @@
+//! A replica with a log that the test writes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::{
+    Announcer, Ballot, Batch, Configurations, Event, LocalMessage, Membership, NodeId, Operation,
+    Origin, Outcome, Proposal, Replica, Slot, StateMachine, Time, Value,
+};
+
+use crate::finding::expect;
+use crate::values::restored;
+
+/// A replica, and the leader that writes its log. It lets a test choose the ballot and the stamp of
+/// each batch, and repeat operations. [`Local`](crate::Local) is easier for all other tests.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Driver<S> {
+    /// The replica.
+    pub replica: Replica<S>,
+    /// The values so far.
+    pub log: Vec<(Slot, Value)>,
+    /// The events so far.
+    pub events: Vec<Event>,
+    /// The ballot of the next batch.
+    pub leader: Ballot,
+    /// The stamp of the next batch.
+    pub stamp: Time,
+}
+
+impl<S: StateMachine> Default for Driver<S> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<S: StateMachine> Driver<S> {
+    /// The date of the first leader, as the time since 1970: 15 January 2027.
+    pub const DATE: Duration = Duration::from_secs(1_800_000_000);
+
+    /// A new cluster with its first leader.
+    pub fn new() -> Self {
+        let mut driver = Self::empty();
+        driver.elect(Self::DATE);
+        driver
+    }
+
+    /// A new cluster with an empty log. Until a leader announces itself, the replica follows the
+    /// rules of release 056cc99.
+    pub fn empty() -> Self {
+        Driver {
+            replica: empty_replica(S::VERSION),
+            log: Vec::new(),
+            events: Vec::new(),
+            leader: Ballot { round: 0, node: NodeId(1), incarnation: 1 },
+            stamp: Time(0),
+        }
+    }
+
+    /// Elects a leader with this date. As a proposer does, it continues from the highest stamp.
+    pub fn elect(&mut self, date: Duration) {
+        self.leader.round += 1;
+        self.stamp = self.replica.restored().clock;
+        self.announce(&mut Announcer::new(Replica::<S>::types()), date);
+    }
+
+    /// Applies an announcement if one is due while the clock of the leader shows `date`.
+    pub fn announce(&mut self, announcer: &mut Announcer, date: Duration) {
+        if let Some(LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. }) =
+            announcer.propose(self.stamp, self.leader, date, S::VERSION)
+        {
+            self.apply_batch(bytes);
+        }
+    }
+
+    /// Applies a batch with these operations, each of a client with this identity. Without any, the
+    /// batch only advances replicated time.
+    pub fn operate(&mut self, operations: Vec<(&str, Operation)>) -> Vec<Outcome> {
+        if operations.is_empty() {
+            return self.apply_batch(Bytes::new());
+        }
+        let origin = Origin { node: NodeId(1), incarnation: 1, number: self.log.len() as u64 };
+        let identities = operations.iter().map(|(identity, _)| (*identity).to_owned()).collect();
+        let entry = |(identity, (_, operation))| Entry { identity, operation };
+        let entries = (0..).zip(operations).map(entry).collect();
+        self.apply_batch(Commands { origin, identities, entries }.encode())
+    }
+
+    /// Applies a value in the next slot.
+    ///
+    /// # Panics
+    /// If the service cannot decode a command in it.
+    pub fn apply(&mut self, value: Value) -> Vec<Outcome> {
+        let slot = self.replica.next();
+        self.log.push((slot, value.clone()));
+        let applied = self.replica.apply(slot, &value).expect("the service decodes its commands");
+        self.events.extend(applied.events);
+        applied.outcomes
+    }
+
+    /// Replaces the replica by one that is restored from its snapshot.
+    ///
+    /// # Panics
+    /// If the state does not survive the encoding.
+    #[track_caller]
+    pub fn restart(&mut self) {
+        self.replica = expect(restored(&self.replica));
+    }
+
+    /// Continues as a new cluster from a backup of the present state, with this argument for
+    /// [`StateMachine::on_restore`].
+    ///
+    /// # Panics
+    /// If the state does not survive the encoding.
+    #[track_caller]
+    pub fn restore_backup(&mut self, first_number: u64) {
+        self.restart();
+        self.replica.begin_cluster(self.replica.configurations().clone(), first_number);
+        self.restart();
+        self.log.clear();
+    }
+
+    fn apply_batch(&mut self, bytes: Bytes) -> Vec<Outcome> {
+        self.apply(Value::Commands(Batch { stamp: self.stamp, by: self.leader, bytes }))
+    }
+}
+
+/// A replica of a new cluster that runs this version of the service.
+pub(crate) fn empty_replica<S: StateMachine>(version: u32) -> Replica<S> {
+    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
+    let membership = Membership::of_voters(voters).expect("three voters are valid");
+    Replica::new(Configurations::genesis(membership.with_service(S::NAME, version)))
+}

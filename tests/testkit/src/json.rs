@@ -1,0 +1,58 @@
+//! Shows the values of a service in reports.
+
+use paxos_core::encoding::marks::printable;
+use serde::Serialize;
+use serde_json::Value;
+
+/// Values that print shorter than this are contrasted as a whole.
+const SHORT: usize = 60;
+
+/// A value as JSON; a text with the reason if it has no such form.
+pub(crate) fn json_of(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).unwrap_or_else(|why| format!("it has no JSON form: {why}").into())
+}
+
+/// A value as one line, shortened to 1,000 characters.
+pub(crate) fn shown(value: &impl Serialize) -> String {
+    printable(json_of(value))
+}
+
+/// One labelled line for each of two values. Of long values, it has the first part that differs.
+pub(crate) fn contrast<'a>(labels: [&str; 2], mut one: &'a Value, mut other: &'a Value) -> String {
+    let mut path = String::new();
+    while one.to_string().len().max(other.to_string().len()) > SHORT
+        && let Some((key, part, other_part)) = differing_part(one, other)
+    {
+        (path, one, other) = (format!("{path}.{key}"), part, other_part);
+    }
+    let place = if path.is_empty() { path } else { printable(format_args!("{path} = ")) };
+    let width = labels[0].len().max(labels[1].len()) + 1;
+    let line = |label, value: &Value| {
+        format!("\n  {:width$} {place}{}", format!("{label}:"), printable(value))
+    };
+    line(labels[0], one) + &line(labels[1], other)
+}
+
+/// Prefers a part with other elements: a `HashSet` has its own order in each replica.
+fn differing_part<'a>(one: &'a Value, other: &'a Value) -> Option<(String, &'a Value, &'a Value)> {
+    let mut parts: Vec<_> = match (one, other) {
+        (Value::Object(one), Value::Object(other)) if one.len() == other.len() => {
+            let pair =
+                |(key, part): (&'a String, &'a Value)| Some((key.clone(), part, other.get(key)?));
+            one.iter().map(pair).collect::<Option<_>>()?
+        }
+        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
+            (0..).zip(one.iter().zip(other)).map(|(at, it)| (at.to_string(), it.0, it.1)).collect()
+        }
+        _ => return None,
+    };
+    parts.retain(|(_, one, other)| one != other);
+    let has_other_elements = parts.iter().position(|it| sorted_text(it.1) != sorted_text(it.2));
+    parts.into_iter().nth(has_other_elements.unwrap_or(0))
+}
+
+fn sorted_text(value: &Value) -> Vec<u8> {
+    let mut bytes = value.to_string().into_bytes();
+    bytes.sort_unstable();
+    bytes
+}

@@ -1,0 +1,55 @@
+//! Tests for a replicated service. They need no network, no disk and no async test.
+//!
+//! | tool | finds |
+//! |---|---|
+//! | [`Local`] | what your unit tests assert about one replica |
+//! | [`check()`] | broken invariants, panics, results that differ between replicas, and types or fields that do not survive the encoding |
+//! | [`compatible`] | changes by which a new program misreads the data of an earlier one |
+//! | [`cluster()`] | mistakes of clients and leader tasks under crashes, pauses and partitions |
+//!
+//! ```
+//! # use paxos_actors::{Context, StateMachine};
+//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! struct Highest(u64);
+//!
+//! impl StateMachine for Highest {
+//!     type Command = u64;
+//!     type Reply = ();
+//!     type Query = ();
+//!     type Answer = u64;
+//!
+//!     fn apply(&mut self, _: &mut Context<'_>, bid: u64) {
+//!         self.0 = self.0.max(bid);
+//!     }
+//!
+//!     fn query(&self, (): ()) -> u64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! paxos_testkit::check::<Highest>()
+//!     .commands(|random, _| random.below(100))
+//!     .invariant(|highest| highest.0 < 100)
+//!     .seeds(0..20)
+//!     .run();
+//! ```
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod check;
+mod cluster;
+mod driver;
+mod finding;
+mod invariant;
+mod json;
+mod local;
+mod panics;
+mod recording;
+mod values;
+
+pub use check::{ServiceCheck, check};
+pub use cluster::{ClusterCheck, ClusterFault, OutsideWorld, cluster};
+pub use driver::Driver;
+pub use finding::{Finding, FindingKind};
+pub use local::Local;
+pub use paxos_core::Random;
+pub use recording::{compatible, try_compatible};

@@ -1,0 +1,203 @@
+//! A replica that a unit test drives by hand.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxos_core::{
+    Encoding, IdempotencyKey, Operation, Outcome, Rejection, SessionId, StateMachine, Time,
+};
+use serde::de::DeserializeOwned;
+
+use crate::driver::Driver;
+use crate::finding::{Finding, FindingKind, expect};
+use crate::values::{self, check_events, unreadable};
+
+/// The identity of the client, unless the test names one.
+const CLIENT: &str = "client/ada";
+
+/// Time continues after this many batches for one deadline, which may stay in the past for ever.
+const REPEATS_MAX: usize = 4096;
+
+/// One replica of a service, with sessions, timers and events, but without a cluster. Every value
+/// passes through the encoding, and a method panics if one does not survive that.
+///
+/// Time stands still, except in [`advance`](Self::advance).
+#[derive(Debug)]
+pub struct Local<S> {
+    driver: Driver<S>,
+    /// The session of each client, and the number of its last command.
+    sessions: BTreeMap<String, (SessionId, u64)>,
+}
+
+impl<S: StateMachine> Default for Local<S> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<S: StateMachine> Local<S> {
+    /// A new cluster with its first leader.
+    pub fn new() -> Self {
+        Local { driver: Driver::new(), sessions: BTreeMap::new() }
+    }
+
+    /// The state.
+    pub fn state(&self) -> &S {
+        self.driver.replica.machine()
+    }
+
+    /// Replicated time.
+    pub fn time(&self) -> Time {
+        self.driver.replica.time()
+    }
+
+    /// Runs a command as the client `client/ada`.
+    #[track_caller]
+    pub fn execute(&mut self, command: S::Command) -> S::Reply {
+        self.execute_as(CLIENT, command)
+    }
+
+    /// Runs a command in the session of the client with this identity, such as `admin/root`.
+    #[track_caller]
+    pub fn execute_as(&mut self, identity: &str, command: S::Command) -> S::Reply {
+        expect(self.run_batch(&[(identity, command)])).remove(0)
+    }
+
+    /// Runs a command with an idempotency key, as an HTTP request does. Its session ends with it.
+    #[track_caller]
+    pub fn execute_once(&mut self, key: &str, command: S::Command) -> S::Reply {
+        expect(self.run_once(key, &command))
+    }
+
+    /// Answers a query.
+    #[track_caller]
+    pub fn query(&self, query: S::Query) -> S::Answer {
+        let query = expect(values::request::<S, _>("query", &query));
+        expect(values::answer(&self.driver.replica, &query))
+    }
+
+    /// Removes the events of a topic so far, and returns them.
+    #[track_caller]
+    pub fn take_events<E: DeserializeOwned>(&mut self, topic: &str) -> Vec<E> {
+        let events = self.driver.events.extract_if(.., |event| event.topic == topic);
+        let decoded: Result<_, _> = events.map(|it| Encoding::decode_known(&it.bytes)).collect();
+        expect(decoded.map_err(|error| unreadable("An event", error)))
+    }
+
+    /// Lets time pass. Each timer runs at its deadline, and idle sessions expire.
+    pub fn advance(&mut self, duration: Duration) {
+        self.advance_up_to(duration, usize::MAX);
+    }
+
+    /// Lets another node lead.
+    pub fn change_leader(&mut self) {
+        self.driver.elect(self.driver.replica.date().unwrap_or(Driver::<S>::DATE));
+    }
+
+    /// Closes the session of a client. Its next command opens another one.
+    pub fn end_session(&mut self, identity: &str) {
+        if let Some((session, _)) = self.sessions.remove(identity) {
+            self.driver.operate(vec![(identity, Operation::Close { session })]);
+        }
+    }
+
+    /// Continues from a snapshot, as a node does after a restart.
+    #[track_caller]
+    pub fn restart(&mut self) {
+        self.driver.restart();
+    }
+
+    /// Continues as a new cluster from a backup, with this argument for
+    /// [`StateMachine::on_restore`].
+    #[track_caller]
+    pub fn restore_backup(&mut self, first_number: u64) {
+        self.driver.restore_backup(first_number);
+        self.change_leader();
+    }
+
+    /// The replica and its log.
+    pub fn driver(&mut self) -> &mut Driver<S> {
+        &mut self.driver
+    }
+
+    /// Stops early after this number of deadlines. Returns the time that has passed.
+    pub(crate) fn advance_up_to(&mut self, duration: Duration, deadlines: usize) -> Duration {
+        let start = self.time();
+        let end = start.after(duration);
+        let (mut previous, mut repeats) = (None, 0);
+        for _ in 0..deadlines {
+            let due = self.driver.replica.next_deadline();
+            repeats = if due == previous { repeats + 1 } else { 0 };
+            previous = due;
+            let due = due.filter(|due| *due <= end && repeats < REPEATS_MAX);
+            self.driver.stamp = self.driver.stamp.after(due.unwrap_or(end).since(self.time()));
+            self.driver.operate(Vec::new());
+            if due.is_none() {
+                break;
+            }
+        }
+        self.time().since(start)
+    }
+
+    /// Runs the commands of different clients in one slot.
+    pub(crate) fn run_batch(
+        &mut self,
+        commands: &[(&str, S::Command)],
+    ) -> Result<Vec<S::Reply>, Finding> {
+        let mut operations = Vec::new();
+        for (identity, command) in commands {
+            let command = values::request::<S, _>("command", command)?;
+            operations.push((*identity, self.in_session(identity, command)));
+        }
+        let outcomes = self.operate(operations)?;
+        let mut replies = Vec::new();
+        for (outcome, entry) in outcomes.into_iter().zip(commands) {
+            // As a client does, this repeats the command in a new session.
+            if let Outcome::Rejected(Rejection::SessionExpired { .. }) = outcome {
+                self.sessions.remove(entry.0);
+                replies.extend(self.run_batch(std::slice::from_ref(entry))?);
+            } else {
+                replies.push(reply::<S>(outcome)?);
+            }
+        }
+        Ok(replies)
+    }
+
+    pub(crate) fn run_once(
+        &mut self,
+        key: &str,
+        command: &S::Command,
+    ) -> Result<S::Reply, Finding> {
+        let command = values::request::<S, _>("command", command)?;
+        let operation = Operation::RunOnce { key: IdempotencyKey::new(key, b""), command };
+        reply::<S>(self.operate(vec![(CLIENT, operation)])?.remove(0))
+    }
+
+    fn operate(&mut self, operations: Vec<(&str, Operation)>) -> Result<Vec<Outcome>, Finding> {
+        let known = self.driver.events.len();
+        let outcomes = self.driver.operate(operations);
+        check_events(&self.driver.events[known..])?;
+        Ok(outcomes)
+    }
+
+    fn in_session(&mut self, identity: &str, command: Bytes) -> Operation {
+        let (session, sequence) = self.sessions.entry(identity.to_owned()).or_insert_with(|| {
+            match self.driver.operate(vec![(identity, Operation::Open)])[..] {
+                [Outcome::Opened(session)] => (session, 0),
+                _ => unreachable!("a session can always be opened"),
+            }
+        });
+        *sequence += 1;
+        Operation::Run { session: *session, sequence: *sequence, command }
+    }
+}
+
+fn reply<S: StateMachine>(outcome: Outcome) -> Result<S::Reply, Finding> {
+    match outcome {
+        Outcome::Replied(bytes) => values::result::<S, _>("reply", &bytes),
+        other => {
+            Err(Finding::new(FindingKind::Node, format!("The command has no reply: {other:?}")))
+        }
+    }
+}

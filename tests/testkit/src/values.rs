@@ -1,0 +1,75 @@
+//! Passes the values of a service through its encoding, as clients and nodes do.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use paxos_core::encoding::{ContentHash, marks};
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::service::values::{decode_request, decode_result, encode_request};
+use paxos_core::{Event, Replica, StateMachine};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::finding::{Finding, FindingKind};
+use crate::json::shown;
+
+pub(crate) fn hash(value: &impl Serialize) -> Result<ContentHash, Finding> {
+    ContentHash::of_value(value).map_err(|error| unreadable("A value", error))
+}
+
+/// Encodes a command or query, and checks that a node reads the same. `what` is its kind.
+pub(crate) fn request<S: StateMachine, T: Serialize + DeserializeOwned>(
+    what: &str,
+    value: &T,
+) -> Result<Bytes, Finding> {
+    let failed = |why: &dyn Display| unreadable(&format!("The {what} {}", shown(value)), why);
+    let bytes = encode_request::<S, T>(value, S::ENCODING).map_err(|error| failed(&error))?;
+    check_size(&bytes).map_err(|why| failed(&why))?;
+    let decoded = decode_request::<S, T>(&bytes).map_err(|error| failed(&error))?;
+    if hash(&decoded)? != hash(value)? {
+        return Err(failed(&format!("a node reads it as {}", shown(&decoded))));
+    }
+    Ok(bytes.into())
+}
+
+/// Decodes a reply or an answer. `what` is its kind.
+pub(crate) fn result<S: StateMachine, T: DeserializeOwned>(
+    what: &str,
+    bytes: &[u8],
+) -> Result<T, Finding> {
+    let failed = |why: &dyn Display| unreadable(&format!("The {what}"), why);
+    check_size(bytes).map_err(|why| failed(&why))?;
+    decode_result::<S, T>(bytes).map_err(|error| failed(&error))
+}
+
+pub(crate) fn answer<S: StateMachine>(
+    replica: &Replica<S>,
+    query: &[u8],
+) -> Result<S::Answer, Finding> {
+    result::<S, _>("answer", &replica.query(query).map_err(|why| unreadable("The query", why))?)
+}
+
+pub(crate) fn check_events(events: &[Event]) -> Result<(), Finding> {
+    events.iter().try_for_each(|event| match marks::failure_in(&event.bytes) {
+        Some(why) => Err(unreadable(&format!("The event of the topic {:?}", event.topic), why)),
+        None => Ok(()),
+    })
+}
+
+/// The replica that a node restores from a snapshot of this one.
+pub(crate) fn restored<S: StateMachine>(replica: &Replica<S>) -> Result<Replica<S>, Finding> {
+    let restored =
+        replica.verify_encoding().and_then(|()| Replica::restore_verified(&replica.snapshot()));
+    restored.map_err(|error| unreadable("The state", error.0))
+}
+
+fn check_size(bytes: &[u8]) -> Result<(), String> {
+    match bytes.len() {
+        ..=COMMAND_MAX => Ok(()),
+        size => Err(format!("its {size} bytes exceed the limit of {COMMAND_MAX}")),
+    }
+}
+
+pub(crate) fn unreadable(what: &str, why: impl Display) -> Finding {
+    Finding::new(FindingKind::Encoding, format!("{what} does not survive the encoding: {why}"))
+}
