@@ -60,6 +60,7 @@ class Workspace:
         command = ["cargo", "metadata", "--format-version=1", "--filter-platform=host-tuple"]
         metadata = json.loads(output_of(command, root))
         self._dependencies = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
+        self._features = {node["id"]: node["features"] for node in metadata["resolve"]["nodes"]}
         self._members = {
             package["name"]: package
             for package in metadata["packages"]
@@ -69,7 +70,8 @@ class Workspace:
     def document(self, package: str) -> Json:
         """Rustdoc's description of the library of a package."""
         target = self._library_target(package)
-        flags = self._dependency_flags(package)
+        features = self._features[self._members[package]["id"]]
+        flags = [*self._dependency_flags(package), *(f'--cfg=feature="{it}"' for it in features)]
         return rustdoc_json(target["name"], Path(target["src_path"]), flags)
 
     def example_flags(self, package: str) -> list[str]:

@@ -95,6 +95,17 @@ fn every_document_that_a_comment_names_exists() {
 }
 
 #[test]
+fn the_rust_code_of_every_document_is_compiled() {
+    let compiled = read("tests/manual/src/lib.rs");
+    let found = findings(&documents(), |path, text| {
+        let name = path.strip_prefix(root()).unwrap().display();
+        let is_missing = text.contains("```rust") && !compiled.contains(&format!("../{name}\""));
+        is_missing.then(|| "add it to tests/manual".to_owned()).into_iter().collect()
+    });
+    assert_none("code that is not compiled", &found);
+}
+
+#[test]
 fn broken_links_are_found() {
     let text = "[a](#manual) [b](#gone) [c](docs) [d](gone.md) [e](README.md#gone)";
     let found = broken_links(&root().join("README.md"), text);
