@@ -24,6 +24,12 @@ pub fn descendants() -> Vec<ProcessInfo> {
     }
 }
 
+/// The process group of this process, unless it began outside this container. Its id is 0 then,
+/// which `rustix::process::getpgrp` cannot return.
+pub fn own_group() -> Option<Pid> {
+    Pid::from_raw(nix::unistd::getpgrp().as_raw())
+}
+
 /// The running processes of a process group.
 pub fn in_group(group: Pid) -> Vec<ProcessInfo> {
     let group = group.as_raw_nonzero().get();
@@ -40,6 +46,6 @@ mod tests {
     #[test]
     fn this_process_is_in_its_group() {
         let this = system::process(getpid().as_raw_nonzero().get()).unwrap();
-        assert!(in_group(rustix::process::getpgrp()).contains(&this));
+        assert!(own_group().map_or(this.group == 0, |group| in_group(group).contains(&this)));
     }
 }

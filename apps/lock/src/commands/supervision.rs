@@ -9,14 +9,14 @@ use std::time::Duration;
 use lock::{Guard, Loss};
 use paxos_app::output::Output;
 use paxos_app::signals::is_ignored;
-use rustix::process::{Signal, getpgrp, kill_process_group};
+use rustix::process::{Signal, kill_current_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::commands::process_group::{Change, ProcessGroup};
 use crate::commands::process_info::ProcessInfo;
-use crate::commands::processes::{descendants, in_group};
+use crate::commands::processes::{descendants, in_group, own_group};
 use crate::commands::system::{self, adopt_orphans, reap_orphans};
 use crate::commands::terminal::{self, Terminal, has_job_control};
 
@@ -206,7 +206,7 @@ impl<'a> Supervision<'a> {
             // The user has pressed Ctrl-Z, or the command has stopped itself. The shell expects
             // that the whole job stops: this process, and the others of its pipeline.
             _ if self.take_terminal_back() => {
-                kill_process_group(getpgrp(), Signal::TSTP).ok();
+                kill_current_process_group(Signal::TSTP).ok();
             }
             _ => {}
         }
@@ -215,7 +215,7 @@ impl<'a> Supervision<'a> {
     /// Gives the terminal to the command from the beginning, unless others of a pipeline or a
     /// script may need it too. They share the process group of this process.
     fn give_terminal_at_start(&mut self) {
-        if in_group(getpgrp()).len() == 1
+        if own_group().is_some_and(|group| in_group(group).len() == 1)
             && let Some(terminal) = &self.terminal
         {
             // Fails if the terminal was closed.

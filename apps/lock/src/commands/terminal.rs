@@ -5,7 +5,8 @@ use std::fs::File;
 use std::io;
 
 use nix::sys::signal::{SigSet, Signal};
-use rustix::process::{Pid, getpgrp, getpid, getppid, getsid, kill_process};
+use nix::unistd::{getpgrp, getsid};
+use rustix::process::{Pid, getpid, getppid, kill_process};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
 use crate::commands::{processes, system};
@@ -29,7 +30,7 @@ impl Terminal {
     /// # Errors
     /// If the terminal was closed.
     fn is_mine(&self) -> io::Result<bool> {
-        Ok(tcgetpgrp(&self.file)? == getpgrp())
+        Ok(Some(tcgetpgrp(&self.file)?) == processes::own_group())
     }
 
     /// Makes a process group the foreground process group, if this one is. Returns whether the
@@ -48,14 +49,15 @@ impl Terminal {
     /// the command or has ended. Returns whether it did.
     pub fn take_back(&self) -> bool {
         let Ok(owner) = tcgetpgrp(&self.file) else { return false };
+        let Some(own) = processes::own_group() else { return false };
         let members = processes::in_group(owner);
         let descendants = processes::descendants();
         let is_of_command =
             members.is_empty() || members.iter().any(|process| descendants.contains(process));
-        if owner == getpgrp() || !is_of_command {
+        if owner == own || !is_of_command {
             return false;
         }
-        self.change(|file| tcsetpgrp(file, getpgrp()));
+        self.change(|file| tcsetpgrp(file, own));
         true
     }
 
@@ -88,7 +90,7 @@ pub fn suspend() {
 /// That is the case if an ancestor in the same session has another process group.
 pub fn has_job_control() -> bool {
     let Ok(session) = getsid(None) else { return false };
-    let (session, group) = (session.as_raw_nonzero().get(), getpgrp().as_raw_nonzero().get());
+    let (session, group) = (session.as_raw(), getpgrp().as_raw());
     let mut ancestor = getppid().and_then(|parent| system::process(parent.as_raw_nonzero().get()));
     while let Some(process) = ancestor {
         if process.session != session || process.group != group {

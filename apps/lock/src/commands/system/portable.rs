@@ -7,7 +7,8 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, getsid};
+use nix::unistd::{self, getsid};
+use rustix::process::Pid;
 
 use crate::commands::process_info::ProcessInfo;
 
@@ -49,13 +50,12 @@ fn parse(line: &str) -> Option<ProcessInfo> {
     let (id, parent, group) = (number()?, number()?, number()?);
     let state = fields.next()?.chars().next()?;
     let name = fields.collect::<Vec<_>>().join(" ");
-    Some(ProcessInfo { id, name, state, parent, group, session: session_of(id, group) })
+    Some(ProcessInfo { id, name, state, parent, group, session: session_of(id) })
 }
 
-/// 0 if it is not known. Threads of the kernel have neither a group nor a session.
-fn session_of(id: i32, group: i32) -> i32 {
-    let session = Pid::from_raw(id).filter(|_| group > 0).and_then(|id| getsid(Some(id)).ok());
-    session.map_or(0, |session| session.as_raw_nonzero().get())
+/// 0 if it is not known, or if it began outside this container.
+fn session_of(id: i32) -> i32 {
+    getsid(Some(unistd::Pid::from_raw(id))).map_or(0, unistd::Pid::as_raw)
 }
 
 #[cfg(test)]
