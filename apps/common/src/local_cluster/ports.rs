@@ -1,47 +1,76 @@
 //! Free ports for clusters on loopback.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 /// The ports to search. They are below the ephemeral range, so the operating system does not assign
 /// the port of a restarting node to another socket.
-const RANGE: std::ops::Range<u16> = 10_000..32_000;
+const RANGE: Range<u16> = 10_000..32_000;
+const WIDTH: u16 = RANGE.end - RANGE.start;
 
-/// The number of ports that this process has tried.
-static TRIED: AtomicU32 = AtomicU32::new(0);
+/// The number of ports that a process claims at once.
+const BLOCK: u16 = 50;
 
-/// Finds `count` addresses on loopback that are free for UDP and TCP. Each process starts at a
-/// random port and tries all others before it repeats one, so that concurrent searches rarely
-/// return the same port.
+/// Finds `count` addresses on loopback that are free for UDP and TCP. While this process runs, the
+/// search of no other process returns them, so a node that restarts finds its port free. This
+/// process tries all other ports before it repeats one.
 ///
 /// # Errors
 /// If fewer than `count` ports are free.
 pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
-    static START: OnceLock<u32> = OnceLock::new();
-    let random = getrandom::u32().map_err(io::Error::other)?;
-    let start = *START.get_or_init(|| random);
-    let width = u32::from(RANGE.end - RANGE.start);
-    let first = u32::from(RANGE.start);
-    // All sockets stay open until the search ends, so no port is returned twice.
-    let mut held = Vec::with_capacity(count);
-    for _ in 0..width {
-        if held.len() == count {
-            break;
-        }
-        let step = TRIED.fetch_add(1, Ordering::Relaxed) % width;
-        let port = first + (start % width + step) % width;
-        let Ok(port) = u16::try_from(port) else { continue };
-        let address = (Ipv4Addr::LOCALHOST, port);
-        if let (Ok(udp), Ok(tcp)) = (UdpSocket::bind(address), TcpListener::bind(address)) {
-            held.push((udp, tcp));
-        }
-    }
-    if held.len() < count {
+    static SEARCH: Mutex<Option<Search>> = Mutex::new(None);
+    let random = getrandom::u32().map_err(io::Error::other)? as u16;
+    let mut search = SEARCH.lock().unwrap_or_else(PoisonError::into_inner);
+    let found =
+        search.get_or_insert_with(|| Search::from(RANGE.start + random % WIDTH)).take(count);
+    if found.len() < count {
         return Err(io::Error::other("there are not enough free ports on loopback"));
     }
-    held.iter().map(|(udp, _)| Ok(udp.local_addr()?.to_string())).collect()
+    Ok(found.into_iter().map(|port| address(port).to_string()).collect())
+}
+
+/// A search that continues where it has stopped.
+struct Search {
+    next: u16,
+    /// A socket on the first port of a block claims the block.
+    claims: BTreeMap<u16, UdpSocket>,
+}
+
+impl Search {
+    fn from(next: u16) -> Self {
+        Search { next, claims: BTreeMap::new() }
+    }
+
+    /// At most `count` distinct free ports.
+    fn take(&mut self, count: usize) -> Vec<u16> {
+        let candidates = (0..WIDTH).filter_map(|_| {
+            let port = self.next;
+            self.next = if port + 1 == RANGE.end { RANGE.start } else { port + 1 };
+            (self.claim(port - port % BLOCK) && is_free(port)).then_some(port)
+        });
+        candidates.take(count).collect()
+    }
+
+    fn claim(&mut self, block: u16) -> bool {
+        match self.claims.entry(block) {
+            Entry::Occupied(_) => true,
+            Entry::Vacant(entry) => {
+                UdpSocket::bind(address(block)).map(|socket| entry.insert(socket)).is_ok()
+            }
+        }
+    }
+}
+
+fn is_free(port: u16) -> bool {
+    UdpSocket::bind(address(port)).is_ok() && TcpListener::bind(address(port)).is_ok()
+}
+
+fn address(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
 }
 
 #[cfg(test)]
@@ -56,5 +85,14 @@ mod tests {
         for address in addresses {
             UdpSocket::bind(address).unwrap();
         }
+    }
+
+    #[test]
+    fn another_search_avoids_the_ports_of_a_node_that_is_down() {
+        let mut first = Search::from(RANGE.end - 3);
+        let ports = first.take(6);
+        let others = Search::from(RANGE.end - 3).take(6);
+        assert_eq!((ports.len(), others.len()), (6, 6));
+        assert!(others.iter().all(|port| !ports.contains(port)), "{ports:?} {others:?}");
     }
 }
