@@ -49,7 +49,7 @@ fn dev_runs_three_nodes_for_commands_and_queries_and_keeps_their_data() {
     assert_eq!(query.wait().assert_ok(), r#"{"Value":4}"#);
 
     let admin = dir.join("admin");
-    call(&["members", "remove", "1", "--force", "--identity", path_text(&admin)]).assert_ok();
+    call(&["members", "remove", "1", "--identity", path_text(&admin)]).assert_ok();
     assert_eq!(call(&["command", INCR]).assert_ok(), r#"{"Ok":6}"#);
     assert!(!process.has_exited());
 }
