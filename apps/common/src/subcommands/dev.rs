@@ -124,8 +124,10 @@ impl DevCommand {
             && file.http.values().next().is_some_and(|address| address.port() != port)
         {
             let dir = self.dir.display();
-            let why =
-                format!("the cluster in {dir} has other ports: omit --port, or use another --dir");
+            let why = format!(
+                "the cluster in {dir} has other ports: omit --port, use another --dir, or remove \
+                 that folder with its data"
+            );
             return Err(Fault::usage(why).into());
         }
         let nodes = file.nodes.into_keys().filter(|node| node_folder(&self.dir, *node).exists());
@@ -136,7 +138,7 @@ impl DevCommand {
         let advice = match error {
             StartError::Lock(_) => "it seems to run already",
             StartError::Bind(_) | StartError::Http { .. } => {
-                "free its ports, or create another cluster with --dir and --port"
+                "free its ports, or use --port with a --dir that does not exist yet"
             }
             _ => "to begin with an empty one, remove that folder",
         };

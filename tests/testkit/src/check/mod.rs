@@ -10,6 +10,7 @@ mod diagnosis;
 mod replay;
 mod script;
 mod steps;
+mod timer;
 
 use std::path::Path;
 
@@ -104,6 +105,10 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
     #[track_caller]
     pub fn try_run(self) -> Result<(), Finding> {
         self.assert_complete();
+        self.check_seeds()
+    }
+
+    fn check_seeds(&self) -> Result<(), Finding> {
         let mut late = LateReplays::default();
         for &seed in &self.seeds {
             let source = StepSource::new(seed, 1..=self.steps);
@@ -124,16 +129,20 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
     /// # Panics
     /// If that run has a finding, or if the file cannot be written.
     #[track_caller]
+    #[expect(clippy::print_stderr, reason = "the test harness captures it")]
     pub fn record(self, path: impl AsRef<Path>) {
         self.assert_complete();
         let path = path.as_ref();
         if path.exists() {
+            eprintln!("{} exists, so nothing was recorded", path.display());
             return;
         }
         let seed = self.seeds[0];
         let source = StepSource::new(seed, RECORDED_STEPS..=RECORDED_STEPS);
         let script = Script::of(&self.generators, &source.steps());
         if let Err(mismatch) = compare(&script, &self.invariants) {
+            // A short run is shrunk much faster.
+            expect(self.check_seeds());
             panic!("{}", self.explain(source, mismatch));
         }
         if let Err(error) = recording::write::<S>(path, script.values()) {

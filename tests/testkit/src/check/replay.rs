@@ -3,9 +3,10 @@
 use paxos_core::encoding::ContentHash;
 use paxos_core::{Event, Outcome, Replica, StateMachine};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::script::{Action, Script};
+use super::timer::PendingTimer;
 use crate::driver::empty_replica;
 use crate::finding::{Finding, FindingKind};
 use crate::invariant::{Condition, check_invariants};
@@ -139,6 +140,7 @@ fn perform<S: StateMachine>(
         Action::Snapshot if mode.restarts => *replica = values::restored(replica)?,
         Action::Snapshot => {}
         Action::Apply(value) => {
+            let timer = PendingTimer::before(value, replica)?;
             let applied = replica.apply(replica.next(), value);
             let applied = applied.map_err(|error| values::unreadable("A command", error))?;
             for outcome in &applied.outcomes {
@@ -150,6 +152,7 @@ fn perform<S: StateMachine>(
                     )?);
                 }
             }
+            timer.map(|timer| timer.check(replica)).transpose()?;
             check_events(&applied.events)?;
             parts.push(events(&applied.events, mode)?);
         }
@@ -175,11 +178,7 @@ fn events(events: &[Event], mode: Mode) -> Result<Part, Finding> {
         (event.topic.clone(), bytes)
     };
     let hash = values::hash(&events.iter().map(content).collect::<Vec<_>>())?;
-    let listed = events.iter().filter(|_| mode.in_detail).map(|it| (&it.topic, &it.bytes[..]));
-    Ok(Part {
-        name: "list of events",
-        hash,
-        snapshot: None,
-        json: json_of(&Vec::from_iter(listed)),
-    })
+    let shown = |event: &Event| json!({ event.topic.as_str(): format!("{:x}", event.bytes) });
+    let json = events.iter().filter(|_| mode.in_detail).map(shown).collect();
+    Ok(Part { name: "list of events", hash, snapshot: None, json })
 }

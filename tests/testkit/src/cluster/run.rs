@@ -209,13 +209,15 @@ impl Run<'_> {
         loop {
             self.pass(POLL_INTERVAL).await?;
             while clients.try_join_next().is_some() {}
-            let missing = match clients.is_empty() {
-                true => self.unavailable().await.or_else(|| self.state.missed_goal()),
-                false => Some("the last step of a client has not returned.".to_owned()),
+            let is_late = Instant::now() >= deadline;
+            let missing = match (clients.is_empty(), self.state.missed_goal()) {
+                (false, _) => Some("the last step of a client has not returned.".to_owned()),
+                (true, Some(goal)) if !is_late => Some(goal),
+                (true, goal) => self.unavailable().await.or(goal),
             };
             match missing {
                 None => return Ok(()),
-                Some(missing) if Instant::now() >= deadline => {
+                Some(missing) if is_late => {
                     let seconds = RECOVERY_TIMEOUT.as_secs();
                     let problem = format!("{seconds} s after the last fault, {missing}");
                     return Err(Finding::new(FindingKind::NoProgress, problem));

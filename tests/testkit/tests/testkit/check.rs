@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use paxos_actors::{Context, RestoreError, StateMachine};
+use paxos_actors::{Context, RestoreError, StateMachine, Time};
 use paxos_testkit::{Finding, FindingKind, check};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -187,4 +187,39 @@ fn a_service_with_its_own_snapshots_passes() {
 #[should_panic(expected = "call `commands`")]
 fn a_check_without_commands_does_not_pass() {
     check::<Bank>().run();
+}
+
+/// Its timer takes `STEP` from the open work.
+#[derive(Default, Serialize, Deserialize)]
+struct Chores<const STEP: u8> {
+    open: u8,
+    since: Option<Time>,
+}
+
+impl<const STEP: u8> StateMachine for Chores<STEP> {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, context: &mut Context<'_>, (): ()) {
+        *self = Chores { open: 3, since: Some(context.time) };
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn next_deadline(&self) -> Option<Time> {
+        self.since.filter(|_| self.open > 0)
+    }
+
+    fn on_timer(&mut self, _: &mut Context<'_>) {
+        self.open -= STEP;
+    }
+}
+
+#[test]
+fn a_timer_that_changes_nothing_is_named_and_one_that_works_in_steps_passes() {
+    let stuck = check::<Chores<0>>().commands(|_, _| ()).try_run();
+    assert_finds(stuck, FindingKind::NoProgress, &["`on_timer`", r#""open":3"#]);
+    check::<Chores<1>>().commands(|_, _| ()).run();
 }

@@ -1,0 +1,44 @@
+//! Finds a timer that fires for ever.
+
+use paxos_core::encoding::ContentHash;
+use paxos_core::{Replica, StateMachine, Time, Value};
+
+use crate::finding::{Finding, FindingKind};
+use crate::json::shown;
+use crate::values::hash;
+
+/// The deadline and the state before a batch without commands.
+pub(super) struct PendingTimer {
+    deadline: Time,
+    state: ContentHash,
+}
+
+impl PendingTimer {
+    pub(super) fn before<S: StateMachine>(
+        value: &Value,
+        replica: &Replica<S>,
+    ) -> Result<Option<Self>, Finding> {
+        match (value, replica.machine().next_deadline()) {
+            (Value::Commands(batch), Some(deadline)) if batch.bytes.is_empty() => {
+                Ok(Some(PendingTimer { deadline, state: hash(replica.machine())? }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The deadline may stay if the state changes: `on_timer` can do its work in several calls.
+    pub(super) fn check<S: StateMachine>(self, replica: &Replica<S>) -> Result<(), Finding> {
+        let state = replica.machine();
+        let is_still_due =
+            self.deadline <= replica.time() && state.next_deadline() == Some(self.deadline);
+        if !is_still_due || hash(state)? != self.state {
+            return Ok(());
+        }
+        let problem = format!(
+            "`on_timer` has changed nothing, so its deadline stays in the past.\n  state: {}\n\
+             An idle cluster would write batches for ever. Move or clear the deadline there.",
+            shown(state)
+        );
+        Err(Finding::new(FindingKind::NoProgress, problem))
+    }
+}
