@@ -194,12 +194,11 @@ fn extended_entries() -> Vec<Vec<u8>> {
 
 /// The backups of release 24bdc03, without their headers.
 fn old_states() -> [Vec<u8>; 3] {
-    let files: [&[u8]; 3] = [
-        include_bytes!("../../../releases/24bdc03/counter/backup/state.snap"),
-        include_bytes!("../../../releases/24bdc03/lock/backup/state.snap"),
-        include_bytes!("../../../releases/24bdc03/chat/backup/state.snap"),
-    ];
-    files.map(|file| file[32..].to_vec())
+    let release = concat!(env!("CARGO_MANIFEST_DIR"), "/../releases/24bdc03");
+    ["counter", "lock", "chat"].map(|app| {
+        let file = std::fs::read(format!("{release}/{app}/backup/state.snap"));
+        file.expect("the repository has the data of the release").split_off(32)
+    })
 }
 
 /// Adds the first byte, which selects the service.
