@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::announcement::Announcement;
 use crate::divergence::Digests;
+use crate::key_limits::KeyLimitsChange;
 use crate::lease_setting::LeaseChange;
 use crate::migrated::MigratedBatch;
 use crate::version::{FrameworkVersion, VersionEnvelope};
@@ -73,6 +74,8 @@ pub enum ExtendedEntry {
     Announce(Announcement),
     /// A change of the length of leases. It switches the log like `Announce`.
     Lease(LeaseChange),
+    /// A change of the limits on idempotency keys. It switches the log like `Announce`.
+    KeyLimits(KeyLimitsChange),
 }
 
 impl ExtendedEntry {
@@ -80,7 +83,9 @@ impl ExtendedEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
-            Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) => FrameworkVersion::V2,
+            Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) | Self::KeyLimits(_) => {
+                FrameworkVersion::V2
+            }
         }
     }
 

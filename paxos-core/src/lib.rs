@@ -102,6 +102,7 @@ pub mod effect;
 pub mod encoding;
 mod extension;
 pub mod ids;
+mod key_limits;
 mod lease_setting;
 mod lease_tuner;
 pub mod local;
@@ -135,6 +136,7 @@ pub use effect::{
 pub use encoding::{Encoding, EncodingError};
 pub use extension::{ExtendedEntry, ExtendedMessage};
 pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
+pub use key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 pub use lease_setting::{LeaseChange, LeaseSetting};
 pub use lease_tuner::LeaseTuner;
 pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
@@ -166,7 +168,9 @@ pub use service::events::{Event, Position, TopicFilter};
 pub use service::rejection::Rejection;
 pub use service::replica::{AcceptedEncodings, Applied, Outcome, Replica};
 pub use service::snapshot_schedule::SnapshotSchedule;
-pub use service::state_machine::{Context, RestoreError, StateMachine};
+pub use service::state_machine::{
+    Context, RestoreError, ServiceVisitor, StateMachine, newest_version,
+};
 pub use status::Status;
 pub use upgrader::Upgrader;
 pub use value::{Batch, Proposal, Value};

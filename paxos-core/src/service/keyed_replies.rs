@@ -1,4 +1,7 @@
 //! The replicated replies to commands with an idempotency key, which make these commands run once.
+//!
+//! This is the table of [`FrameworkVersion::V1`](crate::FrameworkVersion::V1). After the switch it
+//! gets no new keys: they are stored compactly, within [`KeyLimits`](crate::KeyLimits).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -56,6 +59,19 @@ impl KeyedReplies {
     /// # Errors
     /// [`Rejection::InvalidKey`], [`Rejection::KeyReused`] and [`Rejection::TooManyKeys`].
     pub fn find(&self, identity: &str, key: &IdempotencyKey) -> Result<Option<Bytes>, Rejection> {
+        let is_full = self.replies.len() >= KEYS_MAX || self.bytes >= KEYED_BYTES_MAX;
+        match self.stored(identity, key)? {
+            None if is_full => Err(Rejection::TooManyKeys),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Like [`KeyedReplies::find`], without the limits of this table.
+    pub(crate) fn stored(
+        &self,
+        identity: &str,
+        key: &IdempotencyKey,
+    ) -> Result<Option<Bytes>, Rejection> {
         if !(1..=IdempotencyKey::BYTES_MAX).contains(&key.size()) {
             return Err(Rejection::InvalidKey);
         }
@@ -65,9 +81,6 @@ impl KeyedReplies {
                 true => Ok(Some(known.reply.clone())),
                 false => Err(Rejection::KeyReused),
             };
-        }
-        if self.replies.len() >= KEYS_MAX || self.bytes >= KEYED_BYTES_MAX {
-            return Err(Rejection::TooManyKeys);
         }
         Ok(None)
     }
@@ -86,7 +99,11 @@ impl KeyedReplies {
 
     /// Deletes the replies that are older than [`KEY_LIFETIME`].
     pub fn expire(&mut self, now: Time) {
-        while let Some(oldest) = self.replies.pop_front_if(|it| it.at.after(KEY_LIFETIME) <= now) {
+        self.expire_after(KEY_LIFETIME, now);
+    }
+
+    pub(crate) fn expire_after(&mut self, lifetime: Duration, now: Time) {
+        while let Some(oldest) = self.replies.pop_front_if(|it| it.at.after(lifetime) <= now) {
             self.bytes -= oldest.size();
             self.numbers.remove(&oldest.key);
             self.first += 1;

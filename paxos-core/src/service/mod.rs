@@ -5,6 +5,7 @@ pub mod batch;
 mod default_restore;
 pub mod event_buffer;
 pub mod events;
+mod key_table;
 pub mod keyed_replies;
 pub mod rejection;
 pub mod replica;

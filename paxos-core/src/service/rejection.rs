@@ -48,8 +48,8 @@ pub enum Rejection {
     KeyReused,
     /// The cluster stores too many replies to commands with an idempotency key.
     #[error(
-        "the cluster has no room for further idempotency keys, and keeps each for an hour: try \
-         again later, or send the command without a key"
+        "the cluster has no room for further idempotency keys of this client until old ones \
+         expire: try again later, or raise the limit with `keys set`"
     )]
     TooManyKeys,
     /// The bytes are not a valid command or query of the state machine.
@@ -58,7 +58,7 @@ pub enum Rejection {
     /// The command belongs to a version of the service that the cluster does not run yet.
     #[error(
         "this command needs version {needs} of the service, and the cluster runs version {runs}: \
-         restart every node with the new program first"
+         restart every node with the new program first, and without `hold_upgrade`"
     )]
     TooNew {
         /// The first version that has the command.

@@ -1,6 +1,7 @@
 //! Applies chosen values to the client sessions and the state machine.
 
 mod clock;
+mod keys;
 mod migrated;
 mod persistence;
 mod snapshot;
@@ -23,13 +24,14 @@ use crate::divergence::LogDigest;
 use crate::encoding::Encoding;
 use crate::encoding::survey::ContentHash;
 use crate::extension::ExtendedEntry;
-use crate::ids::{Ballot, IdempotencyKey, Origin, SessionId, Slot, Time};
+use crate::ids::{Ballot, Origin, SessionId, Slot, Time};
 use crate::lease_setting::LeaseSetting;
 use crate::local::{LocalMessage, Restored};
 use crate::membership::{Configurations, Reconfigure};
 use crate::payload;
 use crate::service::batch::{Commands, Decoded, Undecodable, encode};
 use crate::service::events::Event;
+use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
@@ -47,6 +49,7 @@ pub struct Replica<S> {
     machine: S,
     sessions: Sessions,
     keyed_replies: KeyedReplies,
+    keys: KeyTable,
     configurations: Configurations,
     framework: FrameworkVersion,
     /// The first slot that is not applied.
@@ -105,6 +108,7 @@ impl<S: StateMachine> Replica<S> {
             machine: S::default(),
             sessions: Sessions::default(),
             keyed_replies: KeyedReplies::default(),
+            keys: KeyTable::default(),
             configurations: genesis,
             framework: FrameworkVersion::V1,
             next: Slot::FIRST,
@@ -183,11 +187,13 @@ impl<S: StateMachine> Replica<S> {
         is_new.then_some(LocalMessage::ServiceDeadline { next: self.next, at })
     }
 
-    /// The earliest replicated time at which an unused session expires or the state machine has a
-    /// deadline. If no batch is proposed by then, the leader must propose one without commands.
+    /// The earliest replicated time at which an unused session expires, a full table of keys gets
+    /// room, or the state machine has a deadline. If no batch is proposed by then, the leader must
+    /// propose one without commands.
     pub fn next_deadline(&self) -> Option<Time> {
         let idle = self.configurations.at(self.next).sessions.idle;
-        self.sessions.next_deadline(idle).into_iter().chain(self.machine.next_deadline()).min()
+        let own = self.sessions.next_deadline(idle).into_iter().chain(self.keys.next_deadline());
+        own.chain(self.machine.next_deadline()).min()
     }
 
     /// The number of open sessions.
@@ -301,6 +307,10 @@ impl<S: StateMachine> Replica<S> {
                 self.extension.lease = self.extension.lease.changed(change);
                 self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
             }
+            ExtendedEntry::KeyLimits(change) => {
+                self.keys.change_limits(change);
+                self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
+            }
             ExtendedEntry::Upgrade(version) => {
                 let mut events = Vec::new();
                 self.advance_time(self.context(slot, "", &mut events), batch);
@@ -377,7 +387,8 @@ impl<S: StateMachine> Replica<S> {
             self.leader = batch.by;
             self.machine.on_leader_change(&mut context);
         }
-        self.keyed_replies.expire(now);
+        self.keyed_replies.expire_after(self.keys.limits().lifetime, now);
+        self.keys.expire(now);
         let idle = self.configurations.at(context.slot).sessions.idle;
         for session in self.sessions.expire(now, idle) {
             self.machine.on_session_end(&mut context, session);
@@ -452,26 +463,6 @@ impl<S: StateMachine> Replica<S> {
                 Ok(reply.into())
             }
         }
-    }
-
-    fn run_once(
-        &mut self,
-        context: &mut Context<'_>,
-        key: &IdempotencyKey,
-        bytes: &[u8],
-        command: S::Command,
-    ) -> Result<Bytes, Rejection> {
-        if let Some(reply) = self.keyed_replies.find(context.identity, key)? {
-            self.replayed.push(context.index as usize);
-            return Ok(reply);
-        }
-        let session = self.sessions.next_id();
-        context.session = session;
-        let reply = Bytes::from(self.execute(context, Encoding::of(bytes), command));
-        context.session = SessionId(0);
-        self.machine.on_session_end(context, session);
-        self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
-        Ok(reply)
     }
 
     /// Runs a command that had this encoding, and returns the encoded reply.

@@ -222,6 +222,16 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         Some(bytes.to_vec())
     }
 
+    /// Calls the visitor with the type that has the newest version of this service. Default: this
+    /// type.
+    ///
+    /// A library needs this if it has released a type and cannot change its commands. The newer
+    /// type encodes the state as this one does, and its commands begin with the same variants. A
+    /// node of this type then runs the newer one, but keeps its cluster at the present version.
+    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
+        visitor.visit::<Self>()
+    }
+
     /// Encodes the whole state in the form of this version of the service. If a service
     /// implements this, equal states must give equal bytes, also in programs of different versions.
     fn snapshot(&self, version: u32) -> Vec<u8> {
@@ -248,6 +258,29 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         };
         decoded.map_err(|error| RestoreError(error.to_string()))
     }
+}
+
+/// A function of the type of a service, for [`StateMachine::with_newest`].
+pub trait ServiceVisitor {
+    /// Its result.
+    type Output;
+
+    /// Calls the function.
+    fn visit<S: StateMachine>(self) -> Self::Output;
+}
+
+/// The [version](StateMachine::VERSION) of the [newest type](StateMachine::with_newest) of a
+/// service.
+pub fn newest_version<S: StateMachine>() -> u32 {
+    struct VersionOf;
+    impl ServiceVisitor for VersionOf {
+        type Output = u32;
+
+        fn visit<S: StateMachine>(self) -> u32 {
+            S::VERSION
+        }
+    }
+    S::with_newest(VersionOf)
 }
 
 /// The context of a call. It has the same contents on every node, and it publishes events.

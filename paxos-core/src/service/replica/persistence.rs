@@ -14,7 +14,7 @@ use crate::lease_setting::LeaseSetting;
 use crate::membership::Configurations;
 use crate::service::batch::Undecodable;
 use crate::service::default_restore;
-use crate::service::state_machine::{RestoreError, StateMachine};
+use crate::service::state_machine::{RestoreError, StateMachine, newest_version};
 use crate::value::Value;
 use crate::version::FrameworkVersion;
 
@@ -55,6 +55,7 @@ impl<S: StateMachine> Replica<S> {
             machine,
             framework: self.framework,
             extension: self.extension.clone(),
+            keys: Cow::Borrowed(&self.keys),
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
         };
         snapshot.encode()
@@ -121,7 +122,7 @@ impl<S: StateMachine> Replica<S> {
     pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let snapshot = Snapshot::decode(bytes)?;
         let membership = snapshot.configurations.at(snapshot.next);
-        if !membership.runs(S::NAME) || membership.service_version > S::VERSION {
+        if !membership.runs(S::NAME) || membership.service_version > newest_version::<S>() {
             let (service, version) = (&membership.service, membership.service_version);
             return Err(RestoreError(format!(
                 "it belongs to version {version} of the service {service}, and this program is \
@@ -134,6 +135,7 @@ impl<S: StateMachine> Replica<S> {
             machine: Self::restore_machine(&snapshot, membership.service_version)?,
             sessions: snapshot.sessions.into_owned(),
             keyed_replies: snapshot.keyed_replies.into_owned(),
+            keys: snapshot.keys.into_owned(),
             configurations: snapshot.configurations,
             framework: snapshot.framework,
             next: snapshot.next,

@@ -12,6 +12,7 @@ use crate::ids::{Ballot, Slot, Time};
 use crate::lease_setting::LeaseSetting;
 use crate::membership::Configurations;
 use crate::service::batch::encode;
+use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::sessions::Sessions;
 use crate::service::state_machine::RestoreError;
@@ -63,6 +64,9 @@ pub(super) struct Snapshot<'a> {
     /// The layout of a compact `machine`, if it is known. It follows the extension.
     #[serde(skip)]
     pub(super) layout: Option<TypeLayout>,
+    /// They follow the layout, unless the table is unused.
+    #[serde(skip)]
+    pub(super) keys: Cow<'a, KeyTable>,
 }
 
 /// The replicated state that [`FrameworkVersion::V2`] adds. It has its default before the switch.
@@ -87,7 +91,11 @@ impl<'a> Snapshot<'a> {
         match self.framework {
             FrameworkVersion::V1 => encode(self).into(),
             version => {
-                encode(&VersionEnvelope::new(version, (self, &self.extension, &self.layout))).into()
+                let parts = (self, &self.extension, &self.layout);
+                match self.keys.is_unused() {
+                    true => encode(&VersionEnvelope::new(version, parts)).into(),
+                    false => encode(&VersionEnvelope::new(version, (parts, &self.keys))).into(),
+                }
             }
         }
     }
@@ -107,8 +115,10 @@ impl<'a> Snapshot<'a> {
         if version == FrameworkVersion::V1 {
             return Ok(snapshot);
         }
-        let (extension, layout) = postcard::from_bytes(rest).map_err(invalid)?;
-        Ok(Snapshot { framework: version, extension, layout, ..snapshot })
+        let ((extension, layout), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+        let keys = if rest.is_empty() { Ok(Cow::default()) } else { postcard::from_bytes(rest) };
+        let keys = keys.map_err(invalid)?;
+        Ok(Snapshot { framework: version, extension, layout, keys, ..snapshot })
     }
 }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::RestoreError;
+use crate::ids::IdempotencyKey;
 use crate::ids::NodeId;
 use crate::membership::{ChangeError, Membership};
 use crate::service::batch::{Entry, Operation};
@@ -85,6 +86,35 @@ fn a_command_with_a_key_runs_once_across_a_snapshot_until_the_key_expires() {
     assert_eq!(again.outcomes, [Outcome::Replied(encode(&5u64))]);
     restored.apply(Slot(3), &add_once(expiry)).unwrap();
     assert_eq!(restored.machine(), &Sum(10));
+}
+
+#[test]
+fn keys_from_before_and_after_the_switch_run_once_for_the_lifetime_that_is_set() {
+    let entry = |at, entry: ExtendedEntry| {
+        Value::Commands(Batch { stamp: Time(at), by: Ballot::ZERO, bytes: entry.encode() })
+    };
+    let add_once = |at, keys: &[&str]| {
+        let key = |key: &&str| IdempotencyKey::new(key, b"add 1");
+        let operation = |it| Operation::RunOnce { key: key(it), command: encode(&1u64) };
+        batch(at, keys.iter().map(operation).collect())
+    };
+    let lifetime = 2 * KEY_LIFETIME;
+    let change = crate::KeyLimitsChange { lifetime: Some(lifetime), bytes: None };
+    let mut replica = new();
+    for (value, sum) in [
+        (add_once(1, &["old"]), 1),
+        (entry(2, ExtendedEntry::Upgrade(FrameworkVersion::V2)), 1),
+        (add_once(3, &["old", "new"]), 2),
+        (entry(4, ExtendedEntry::KeyLimits(change)), 2),
+        (add_once(5, &["old", "new"]), 2),
+        (add_once(Time(0).after(lifetime).0, &["old"]), 2),
+        (add_once(Time(2).after(lifetime).0, &["new"]), 2),
+        (add_once(Time(3).after(lifetime).0, &["new"]), 3),
+    ] {
+        replica.apply(replica.next(), &value).unwrap();
+        replica = Replica::restore(&replica.snapshot()).unwrap();
+        assert_eq!(replica.machine(), &Sum(sum));
+    }
 }
 
 fn without_three(base: Slot, number: u64) -> Value {

@@ -1,0 +1,57 @@
+//! Runs commands with an idempotency key once.
+
+use bytes::Bytes;
+
+use super::Replica;
+use crate::encoding::Encoding;
+use crate::ids::{IdempotencyKey, SessionId};
+use crate::key_limits::{KeyLimits, KeyUsage};
+use crate::service::rejection::Rejection;
+use crate::service::state_machine::{Context, StateMachine};
+
+impl<S: StateMachine> Replica<S> {
+    /// The limits on idempotency keys that the applied slots have set.
+    pub fn key_limits(&self) -> KeyLimits {
+        self.keys.limits()
+    }
+
+    /// How full the table of idempotency keys is. This visits every identity that has keys.
+    pub fn key_usage(&self) -> KeyUsage {
+        self.keys.usage()
+    }
+
+    pub(super) fn run_once(
+        &mut self,
+        context: &mut Context<'_>,
+        key: &IdempotencyKey,
+        bytes: &[u8],
+        command: S::Command,
+    ) -> Result<Bytes, Rejection> {
+        if let Some(reply) = self.reply_to(context.identity, key)? {
+            self.replayed.push(context.index as usize);
+            return Ok(reply);
+        }
+        let session = self.sessions.next_id();
+        context.session = session;
+        let reply = Bytes::from(self.execute(context, Encoding::of(bytes), command));
+        context.session = SessionId(0);
+        self.machine.on_session_end(context, session);
+        if self.is_extended() {
+            self.keys.keep(context.time, context.identity, key, &reply);
+        } else {
+            self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
+        }
+        Ok(reply)
+    }
+
+    /// Keys from before the switch stay in their table until they expire.
+    fn reply_to(&self, identity: &str, key: &IdempotencyKey) -> Result<Option<Bytes>, Rejection> {
+        if !self.is_extended() {
+            return self.keyed_replies.find(identity, key);
+        }
+        match self.keyed_replies.stored(identity, key)? {
+            None => self.keys.find(identity, key),
+            reply => Ok(reply),
+        }
+    }
+}
