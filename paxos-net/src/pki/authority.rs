@@ -18,6 +18,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::pki::certs::{self, CertsError};
 use crate::pki::credentials::{self, Credentials, Serial};
+use crate::pki::host_name::HostName;
 use crate::pki::identity::{Identity, IdentityRole, server_name};
 use crate::pki::leaf::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, EARLIER_FILE, KEY_FILE, Leaf,
@@ -154,18 +155,45 @@ impl Authority {
     /// # Errors
     /// [`CertsError::Identity`] if the name is invalid in a certificate.
     pub fn issue_for(&self, identity: &Identity, life: Duration) -> Result<Leaf, CertsError> {
+        self.issue_with_names(identity, life, &[])
+    }
+
+    /// [`Authority::issue_for`] for a node that HTTPS clients call by these host names or IP
+    /// addresses. The certificates of clients and admins contain no names.
+    ///
+    /// # Errors
+    /// [`CertsError::Identity`] if the name is invalid in a certificate.
+    pub fn issue_with_names(
+        &self,
+        identity: &Identity,
+        life: Duration,
+        names: &[HostName],
+    ) -> Result<Leaf, CertsError> {
         let key = KeyPair::generate_for(self.issuer().key().algorithm())?;
-        let certificate = self.certificate(identity, life, &key)?;
+        let certificate = self.certificate(identity, life, names, &key)?;
         Ok(Leaf { certificate, key: key.serialize_pem(), authority: self.trusted()? })
     }
 
-    /// Replaces the certificate in a folder by a new one for the same identity and key, which is
-    /// valid for `life`. Running nodes use it without a restart.
+    /// Replaces the certificate in a folder by a new one for the same identity, key and names,
+    /// which is valid for `life`. Running nodes use it without a restart.
     ///
     /// # Errors
     /// [`CertsError::Revoked`], since someone else may have the key. [`CertsError::Io`],
     /// [`CertsError::Credentials`] and [`CertsError::Unusable`] for invalid files.
     pub fn renew(&self, folder: &Path, life: Duration) -> Result<(), CertsError> {
+        self.renew_with_names(folder, life, &Credentials::load(folder)?.host_names())
+    }
+
+    /// [`Authority::renew`], with these names instead of the earlier ones.
+    ///
+    /// # Errors
+    /// As for [`Authority::renew`].
+    pub fn renew_with_names(
+        &self,
+        folder: &Path,
+        life: Duration,
+        names: &[HostName],
+    ) -> Result<(), CertsError> {
         let credentials = Credentials::load(folder)?;
         if self.has_revoked(&credentials) {
             return Err(CertsError::Revoked { path: folder.to_owned() });
@@ -174,7 +202,7 @@ impl Authority {
             CertsError::Unusable { path: folder.to_owned(), error: error.to_string() }
         })?;
         self.update_trust(folder)?;
-        let certificate = self.certificate(credentials.identity(), life, &key)?;
+        let certificate = self.certificate(credentials.identity(), life, names, &key)?;
         // If the key is stolen, the earlier certificates have to be revoked too.
         let path = folder.join(CERTIFICATE_FILE);
         let earlier = folder.join(EARLIER_FILE);
@@ -250,6 +278,7 @@ impl Authority {
         &self,
         identity: &Identity,
         life: Duration,
+        names: &[HostName],
         key: &KeyPair,
     ) -> Result<String, CertsError> {
         let uri = identity.to_string();
@@ -263,6 +292,9 @@ impl Authority {
         if let IdentityRole::Peer(node) = identity.role {
             let name = server_name(identity.cluster, node);
             params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
+            for name in names.iter().collect::<BTreeSet<_>>() {
+                params.subject_alt_names.push(name.entry()?);
+            }
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         Ok(params.signed_by(key, self.issuer())?.pem())

@@ -18,6 +18,7 @@ use thiserror::Error;
 use tokio::task::spawn_blocking;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
+use crate::pki::host_name::HostName;
 use crate::pki::identity::{Identity, IdentityError};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
 
@@ -260,6 +261,11 @@ impl Credentials {
     /// The identity in the certificate.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// The names by which HTTPS clients can call the node with this certificate.
+    pub fn host_names(&self) -> Vec<HostName> {
+        HostName::all_in(&self.chain[0])
     }
 
     /// The serial number and the end of the certificate.

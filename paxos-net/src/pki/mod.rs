@@ -4,5 +4,6 @@
 pub mod authority;
 pub mod certs;
 pub mod credentials;
+pub(crate) mod host_name;
 pub mod identity;
 mod leaf;

@@ -29,6 +29,7 @@ pub struct HttpsCertificate {
 pub struct HttpsClient {
     identity: Identity,
     certificate: CertificateDer<'static>,
+    intermediates: Vec<CertificateDer<'static>>,
     server: watch::Receiver<(Arc<CertifiedKey>, Verifier)>,
     is_trusted: bool,
 }
@@ -71,11 +72,19 @@ impl HttpsCertificate {
 
     /// The client that has shown this certificate in its handshake. `None` if it has no identity.
     pub fn client(&self, certificate: &CertificateDer<'static>) -> Option<HttpsClient> {
+        self.client_with_chain(std::slice::from_ref(certificate))
+    }
+
+    /// Like [`HttpsCertificate::client`], for a certificate that is followed by those of
+    /// intermediate authorities.
+    pub fn client_with_chain(&self, chain: &[CertificateDer<'static>]) -> Option<HttpsClient> {
+        let (certificate, intermediates) = chain.split_first()?;
         let identity = Identity::of_certificate(certificate).ok()?;
         let mut server = self.current.subscribe();
         // The credentials may have been replaced during the handshake.
         server.mark_changed();
-        Some(HttpsClient { identity, certificate: certificate.clone(), server, is_trusted: false })
+        let (certificate, intermediates) = (certificate.clone(), intermediates.to_vec());
+        Some(HttpsClient { identity, certificate, intermediates, server, is_trusted: false })
     }
 
     fn verifier(&self) -> Verifier {
@@ -93,7 +102,11 @@ impl HttpsClient {
     pub fn is_trusted(&mut self) -> bool {
         let server = self.server.borrow_and_update();
         if server.has_changed() {
-            let verified = server.1.verify_client_cert(&self.certificate, &[], UnixTime::now());
+            let verified = server.1.verify_client_cert(
+                &self.certificate,
+                &self.intermediates,
+                UnixTime::now(),
+            );
             self.is_trusted = verified.is_ok();
         }
         self.is_trusted
