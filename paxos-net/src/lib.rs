@@ -79,14 +79,15 @@ pub use endpoint::{BindError, Endpoint, EndpointConfig, TransportOptions};
 pub use pki::authority::Authority;
 pub use pki::certs::{CertsError, Leaf};
 pub use pki::credentials::{CertificateReport, Credentials, CredentialsError, Serial};
+pub use pki::host_name::{HostName, InvalidHostName};
 pub use pki::identity::{Identity, IdentityError, IdentityRole, is_admin};
 pub use transport::congestion::CongestionControl;
 pub use transport::limits::Limits;
 pub use transport::network::{Entropy, Network, Sockets};
 pub use wire::codec::{Codec, Protocol};
 pub use wire::extension::{
-    ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails, ReceivedHeartbeat,
-    Versions,
+    CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
+    ReceivedHeartbeat, Versions,
 };
 
 #[doc(hidden)]

@@ -21,6 +21,18 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
 }
 
+/// The state of a cluster at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Observation {
+    /// The leader and the nodes.
+    #[serde(flatten)]
+    pub status: ClusterStatus,
+    /// Why this node leads: how it lost the leader before it, or how it was elected.
+    pub reason: Option<String>,
+    /// The latest 40 leader changes that the nodes have recorded, in order of time.
+    pub changes: Vec<ObservedChange>,
+}
+
 /// The state of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct NodeStatus {

@@ -8,14 +8,18 @@ mod cluster_file;
 mod cluster_status;
 mod delays;
 mod error;
+mod failover;
+mod key_limits;
 mod lease;
 mod local;
 mod nodes;
 mod observer;
+mod overview;
 mod pool;
 mod read;
 mod renewal;
 mod sessions;
+mod setting;
 #[cfg(test)]
 mod tests;
 mod typed;
@@ -52,11 +56,13 @@ use self::sessions::{Session, SessionPool};
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
 
-pub use self::cluster_status::{ClusterStatus, NodeStatus, ObservedChange};
+pub use self::cluster_status::{ClusterStatus, NodeStatus, Observation, ObservedChange};
 pub use self::error::ClientError;
+pub use self::failover::Failover;
 pub use self::lease::LeaseStatus;
 pub use self::local::LocalNode;
-pub use self::observer::{ClusterObserver, Observation};
+pub use self::observer::ClusterObserver;
+pub use self::overview::Overview;
 pub use self::read::{Read, ReadSource};
 pub use self::watcher::{Watched, Watcher};
 

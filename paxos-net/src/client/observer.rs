@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxos_core::{Ballot, NodeId};
-use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::calls::{ALL_NODES_TIMEOUT, ask_over, unreachable};
-use super::cluster_status::{ClusterStatus, ObservedChange};
+use super::calls::{ALL_NODES_TIMEOUT, ask_extended_over, ask_over, unreachable};
+use super::cluster_status::{ClusterStatus, Observation, ObservedChange};
 use super::error::ClientError;
+use super::failover::Failover;
+use super::overview::Overview;
 use super::wire::Wire;
 use super::{Client, unexpected};
+use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails};
 use crate::wire::protocol::{Call, ChangeRecord, NodeReport, Response};
 
 /// Time limit for the answer of a node, or four round trips if that is longer. An observation also
@@ -30,18 +32,6 @@ pub struct ClusterObserver {
     first_wait: Duration,
 }
 
-/// The state of a cluster at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Observation {
-    /// The leader and the nodes.
-    #[serde(flatten)]
-    pub status: ClusterStatus,
-    /// Why this node leads: how it lost the leader before it, or how it was elected.
-    pub reason: Option<String>,
-    /// The latest 40 leader changes that the nodes have recorded, in order of time.
-    pub changes: Vec<ObservedChange>,
-}
-
 #[derive(Default)]
 struct ObservedNode {
     wire: Option<Wire>,
@@ -50,6 +40,8 @@ struct ObservedNode {
     /// The leader that the node reported when it was asked for its leader changes.
     leader: Option<Ballot>,
     changes: Vec<ChangeRecord>,
+    /// The newest details, unless its program reports none.
+    details: Option<NodeDetails>,
 }
 
 impl ClusterObserver {
@@ -93,6 +85,15 @@ impl ClusterObserver {
         Observation { reason: reason.map(|change| change.why.clone()), status, changes }
     }
 
+    /// Like [`ClusterObserver::observe`], with a headline and one entry for each failover.
+    pub async fn overview(&mut self) -> Overview {
+        let observation = self.observe().await;
+        let details =
+            self.nodes.iter().filter_map(|(id, node)| Some((id.0, node.details.as_ref()?)));
+        let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
+        Overview::new(observation, &details.collect(), Failover::all(records))
+    }
+
     fn changes(&self) -> Vec<ObservedChange> {
         let records = |(number, node): (&NodeId, &ObservedNode)| {
             let number = *number;
@@ -116,8 +117,14 @@ impl ObservedNode {
             None => self.connect(client, number, wait).await?,
         };
         let deadline = || Instant::now() + NODE_TIMEOUT.max(4 * wire.round_trip());
-        let Response::Status(report) = ask_over(&wire, Call::Status, deadline()).await? else {
-            return Err(unexpected());
+        let (status, details) = tokio::join!(
+            ask_over(&wire, Call::Status, deadline()),
+            ask_extended_over(&wire, ExtendedCall::Details, deadline())
+        );
+        let Response::Status(report) = status? else { return Err(unexpected()) };
+        self.details = match details {
+            Ok(ExtendedResponse::Details(details)) => Some(details),
+            _ => None,
         };
         if report.status.leader != self.leader || self.changes.is_empty() {
             let response = ask_over(&wire, Call::Changes, deadline()).await?;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, LeaseChange, Measurements, NodeId, Slot, Time,
-    VersionEnvelope,
+    ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Measurements,
+    NodeId, Slot, Time, VersionEnvelope,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,15 +32,18 @@ pub enum ExtendedCall {
     ChangeLease(LeaseChange),
     /// Return the [`HeartbeatPage`] that begins with this number.
     Heartbeats(u64),
+    /// Propose a change of the limits on idempotency keys, with the rules of `ChangeLease`.
+    ChangeKeyLimits(KeyLimitsChange),
 }
 
 impl ExtendedCall {
     /// The first version that has this call.
     pub fn since(&self) -> FrameworkVersion {
         match self {
-            ExtendedCall::Details | ExtendedCall::ChangeLease(_) | ExtendedCall::Heartbeats(_) => {
-                FrameworkVersion::V2
-            }
+            ExtendedCall::Details
+            | ExtendedCall::ChangeLease(_)
+            | ExtendedCall::Heartbeats(_)
+            | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
         }
     }
 }
@@ -110,6 +113,24 @@ pub struct NodeDetails {
     /// Its view of the network; `None` if its program does not measure it.
     #[serde(default)]
     pub network: Option<Box<NetworkDetails>>,
+    /// Its idempotency keys, up to a second ago; `None` on a witness. The limits in it reflect the
+    /// slots below [`NetworkDetails::lease_next`].
+    #[serde(default)]
+    pub keys: Option<Box<KeyUsage>>,
+    /// Its commands of the last second; `None` on a witness.
+    #[serde(default)]
+    pub commands: Option<CommandRate>,
+}
+
+/// How many commands a node applies, and how long they take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CommandRate {
+    /// Applied commands per second.
+    pub per_second: u64,
+    /// The mean time from the proposal of a batch until it was applied; `None` without proposals.
+    pub latency: Option<Duration>,
 }
 
 /// The links of a node, and the settings that decide how it uses them.
@@ -145,6 +166,8 @@ impl NodeDetails {
             refused_by: BTreeMap::new(),
             alarms: Vec::new(),
             network: None,
+            keys: None,
+            commands: None,
         }
     }
 }

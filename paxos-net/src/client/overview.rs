@@ -1,0 +1,130 @@
+//! What the live displays show of a cluster.
+
+use std::collections::BTreeMap;
+
+use paxos_core::{ElectionPolicy, NodeId};
+use serde::Serialize;
+
+use super::cluster_status::{ClusterStatus, NodeStatus, Observation};
+use super::failover::Failover;
+use crate::wire::extension::{CommandRate, NetworkDetails, NodeDetails};
+
+/// An [`Observation`], and what a person wants to know first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The leader, the nodes and their records.
+    #[serde(flatten)]
+    pub observation: Observation,
+    /// The health, then the load: "2 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms".
+    pub headline: String,
+    /// The commands that the leader has applied in the last second, if it reports them.
+    pub commands_per_second: Option<u64>,
+    /// Their mean time from the proposal until they were applied, in microseconds.
+    pub latency_us: Option<u64>,
+    /// For each node, the peers that its failure detector suspects.
+    pub suspects: BTreeMap<u64, Vec<u64>>,
+    /// The latest changes of the leader, oldest first.
+    pub failovers: Vec<Failover>,
+}
+
+impl Overview {
+    pub(super) fn new(
+        observation: Observation,
+        details: &BTreeMap<u64, &NodeDetails>,
+        failovers: Vec<Failover>,
+    ) -> Self {
+        let status = &observation.status;
+        let rate = status.leader.and_then(|leader| details.get(&leader)?.commands);
+        // A node of release 056cc99 reports no detector, so that of another node counts.
+        let network = |node: &NodeStatus| {
+            details
+                .get(&node.node)
+                .into_iter()
+                .chain(details.values())
+                .find_map(|it| it.network.as_ref())
+        };
+        let suspects = status.nodes.iter().map(|node| {
+            let level = network(node).map_or(1000, |network| suspected_from(network));
+            let suspected = node.suspicion.iter().filter(|(_, it)| **it >= level);
+            (node.node, suspected.map(|(NodeId(peer), _)| *peer).collect())
+        });
+        Overview {
+            headline: headline(status, rate),
+            commands_per_second: rate.map(|rate| rate.per_second),
+            latency_us: rate.and_then(|rate| rate.latency).map(|it| it.as_micros() as u64),
+            suspects: suspects.collect(),
+            failovers,
+            observation,
+        }
+    }
+}
+
+/// The level from which the detector of a node suspects a peer, in thousandths.
+fn suspected_from(network: &NetworkDetails) -> u64 {
+    let is_phi = match network.settings.get("detector").filter(|name| !name.is_empty()) {
+        Some(name) => name == "\"phi\"",
+        None => network.election.policy == ElectionPolicy::Phi,
+    };
+    if is_phi { network.election.phi.threshold_milli.into() } else { 1000 }
+}
+
+fn headline(status: &ClusterStatus, rate: Option<CommandRate>) -> String {
+    let up = status.nodes.iter().filter(|node| node.up).count();
+    let health = format!("{up} of {} up", status.nodes.len());
+    // A leader without a quorum is about to resign, and completes no command.
+    let Some(leader) = status.nodes.iter().find(|node| node.state == "leads") else {
+        return format!("{health}, no leader");
+    };
+    let mut text = format!("{health}, node {} leads", leader.node);
+    text.extend(rate.map(|rate| format!(", {} commands/s", rate.per_second)));
+    let latency = rate.filter(|rate| rate.per_second > 0).and_then(|rate| rate.latency);
+    text.extend(latency.map(|it| format!(", latency {:.1} ms", it.as_secs_f64() * 1e3)));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::wire::extension::Versions;
+
+    fn overview(states: [&'static str; 3], policy: ElectionPolicy) -> Overview {
+        let nodes = (1..).zip(states).map(|(node, state)| NodeStatus {
+            node,
+            state,
+            up: state != "down",
+            suspicion: [(NodeId(7), 200), (NodeId(8), 1500), (NodeId(9), 8000)].into(),
+            ..NodeStatus::default()
+        });
+        let status = ClusterStatus { leader: Some(2), nodes: nodes.collect() };
+        let mut network = NetworkDetails::default();
+        network.election.policy = policy;
+        let details = NodeDetails {
+            commands: Some(CommandRate {
+                per_second: 1200,
+                latency: Some(Duration::from_micros(1340)),
+            }),
+            network: Some(network.into()),
+            ..NodeDetails::new(Versions::of_this_program(1))
+        };
+        let observation = Observation { status, ..Observation::default() };
+        Overview::new(observation, &[(2, &details)].into(), Vec::new())
+    }
+
+    #[test]
+    fn the_headline_gives_health_first() {
+        let headline = |states| overview(states, ElectionPolicy::Fixed).headline;
+        let working = "2 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms";
+        assert_eq!(headline(["down", "leads", "voter"]), working);
+        assert_eq!(headline(["down", "cut off", "down"]), "1 of 3 up, no leader");
+    }
+
+    #[test]
+    fn a_peer_is_suspected_from_the_threshold_of_the_detector_on() {
+        let suspects = |policy| overview(["voter", "leads", "voter"], policy).suspects[&1].clone();
+        assert_eq!(suspects(ElectionPolicy::Fixed), [8, 9]);
+        assert_eq!(suspects(ElectionPolicy::Phi), [9]);
+    }
+}
