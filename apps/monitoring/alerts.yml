@@ -28,10 +28,19 @@ groups:
         annotations:
           summary: "One of 100 writes of {{ $labels.instance }} takes over 100 ms: check its disk"
       - alert: PaxosNodeBehind
-        expr: scalar(max(paxos_applied_slots_total)) - paxos_applied_slots_total > 10000
+        # The nodes are read at different times, so only an earlier value of the others counts.
+        expr: >-
+          (max by (job) (paxos_applied_slots_total offset 2m)
+            - on (job) group_right paxos_applied_slots_total) > 0
+          unless on (job, instance) paxos_is_witness == 1
         for: 5m
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value }} slots behind and does not catch up"
+          summary: "{{ $labels.instance }} lacks {{ $value }} slots that are over 2 minutes old"
+      - alert: PaxosKeysNearlyFull
+        expr: max by (job) (paxos_idempotency_key_share_ratio) >= 0.8
+        for: 1m
+        annotations:
+          summary: "A client has nearly used up its share of idempotency keys: see `keys show`"
       - alert: PaxosLeaderChanges
         expr: max by (job) (sum by (job, instance) (increase(paxos_leader_changes_total[10m]))) > 5
         annotations:

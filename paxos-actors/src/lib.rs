@@ -93,9 +93,11 @@ pub use runtime::{clock, messages};
 
 pub use bootstrap::{
     CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
-    create_node_folder, init, init_from, init_from_with, init_with, node_folder,
+    create_node_folder, create_node_folder_at, init, init_from, init_from_with, init_with,
+    node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
+pub use config::public_url::{PublicUrl, WebOrigin};
 pub use config::settings::{NodeSettings, TimerMode};
 pub use config::start_error::StartError;
 pub use legacy::{Migration, MigrationError, MigrationReport};

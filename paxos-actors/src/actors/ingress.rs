@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{
-    ElectionMessage, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseChange, LocalMessage,
-    Message, NodeId, PeerRun, Synced, Time,
+    ElectionMessage, ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseChange,
+    LocalMessage, Message, NodeId, PeerRun, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
@@ -22,7 +22,7 @@ use super::heartbeat_log::HeartbeatLog;
 use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{GatewayInput, LogInput, PeerDate};
-use crate::runtime::network::lease_proposal;
+use crate::runtime::network::setting_proposal;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -92,13 +92,26 @@ impl Ingress {
         Ok(Some(run))
     }
 
-    fn check_lease_change(&self, caller: &Caller, change: LeaseChange) -> Result<(), Refused> {
+    /// Proposes the change of a setting, if the caller may ask for it.
+    fn change_setting(&self, caller: &Caller, change: &ExtendedEntry) -> ExtendedResponse {
+        if let Err(refused) = self.check_change(caller, change) {
+            return ExtendedResponse::Refused(refused);
+        }
+        tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "setting");
+        self.router.send_local(setting_proposal(change));
+        ExtendedResponse::Proposed
+    }
+
+    fn check_change(&self, caller: &Caller, change: &ExtendedEntry) -> Result<(), Refused> {
         if !is_admin(&caller.identity) {
             return Err(Refused::NotAllowed { identity: caller.identity.to_string() });
         }
         let is_valid = match change {
-            LeaseChange::Fix(length) => length.is_zero() || LEASE_LIMITS.contains(&length),
-            other => other == LeaseChange::Follow,
+            ExtendedEntry::Lease(LeaseChange::Fix(length)) => {
+                length.is_zero() || LEASE_LIMITS.contains(length)
+            }
+            ExtendedEntry::KeyLimits(change) => change.is_valid(),
+            other => *other == ExtendedEntry::Lease(LeaseChange::Follow),
         };
         if !is_valid || self.router.upgrades.required() < FrameworkVersion::V2 {
             return Err(Refused::Unsupported);
@@ -196,16 +209,16 @@ impl Service for Ingress {
                 let mut details = self.router.upgrades.details(peers);
                 details.alarms = self.router.health.alarms();
                 details.network = Some(Box::new(self.router.network.details.lock().clone()));
+                details.commands = self.router.load.throughput.lock().rate;
+                details.keys = self.router.health.keys.lock().clone().map(Box::new);
                 ExtendedResponse::Details(details)
             }
-            ExtendedCall::ChangeLease(change) => match self.check_lease_change(caller, change) {
-                Ok(()) => {
-                    tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "lease");
-                    self.router.send_local(lease_proposal(change));
-                    ExtendedResponse::Proposed
-                }
-                Err(refused) => ExtendedResponse::Refused(refused),
-            },
+            ExtendedCall::ChangeLease(change) => {
+                self.change_setting(caller, &ExtendedEntry::Lease(change))
+            }
+            ExtendedCall::ChangeKeyLimits(change) => {
+                self.change_setting(caller, &ExtendedEntry::KeyLimits(change))
+            }
             ExtendedCall::Heartbeats(first) => {
                 let page = self.heartbeats.lock().page(self.router.clock.now(), first);
                 ExtendedResponse::Heartbeats(page)

@@ -5,6 +5,7 @@ pub(crate) mod folders;
 pub(crate) mod gateway_options;
 mod node_sections;
 pub(crate) mod old_keys;
+pub(crate) mod public_url;
 pub(crate) mod setting_ranges;
 pub(crate) mod settings;
 pub(crate) mod start_error;

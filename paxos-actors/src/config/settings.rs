@@ -10,6 +10,7 @@ use paxos_net::{CongestionControl, TransportOptions};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+use crate::config::public_url::{PublicUrl, WebOrigin};
 use crate::config::start_error::StartError;
 
 /// The maximum size of the file in bytes.
@@ -29,8 +30,8 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NodeSettings {
-    /// The node does not agree to a higher version of the framework. So all nodes can run a new
-    /// release and still go back. Default: false.
+    /// The node does not agree to a higher version of the framework or the service. So all nodes
+    /// can run a new release and still go back. Default: false.
     pub hold_upgrade: bool,
     /// Whether the node leads if its role allows it. Default: it does, unless it had
     /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
@@ -54,6 +55,12 @@ pub struct NodeSettings {
     /// less. Default: 2 MiB.
     #[serde(deserialize_with = "socket_buffer_bytes")]
     pub socket_buffer_bytes: Option<usize>,
+    /// The URL at which a proxy offers the HTTP server of this node. It can have a path.
+    pub http_public_url: Option<PublicUrl>,
+    /// Pages of these origins may call the HTTP server (CORS). Default: none.
+    pub http_allowed_origins: Vec<WebOrigin>,
+    /// Whether callers on a loopback address need the token too. Default: with `http_public_url`.
+    pub http_requires_token: Option<bool>,
 }
 
 /// How a node determines the timers that wait for the network.

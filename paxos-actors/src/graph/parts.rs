@@ -39,9 +39,11 @@ pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
 
 pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) -> Election {
     let options = config.cluster.election.clone();
+    // The leader raises the version of the service only if all nodes offer a higher one.
+    let offered = if config.settings.hold_upgrade { 1 } else { config.service.offered };
     let mut election =
         Election::new(config.me, run.incarnation, options, run.first_configurations(), seed, now)
-            .with_service_version(config.service.version)
+            .with_service_version(offered)
             .beside_proposer(run.hosted.leads);
     if let Some(choice) = config.settings.detector {
         election = election.with_detector_choice(choice);

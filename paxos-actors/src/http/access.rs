@@ -9,6 +9,8 @@
 //!   come from the page of this server, and contain the page's token, which other sites cannot
 //!   read.
 //! - No answer allows other sites to read it (there are no CORS headers).
+//!
+//! The settings of a node can exempt the public URL of a proxy, and further origins.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -25,7 +27,9 @@ use base64::prelude::BASE64_STANDARD;
 use paxos_net::https::{HttpsCertificate, HttpsClient};
 
 use super::HttpError;
+use super::proxy::Proxy;
 use super::token::{TokenFile, is_equal};
+use crate::config::settings::NodeSettings;
 
 /// The identity of all callers without a client certificate. It is the same at every node, so that
 /// a caller can repeat a request at another one.
@@ -38,7 +42,10 @@ const PAGE_TOKEN: HeaderName = HeaderName::from_static("x-page-token");
 pub(super) struct Access {
     /// Whether only programs of this host can connect.
     is_local: bool,
-    /// What callers of other hosts must send if they have no client certificate.
+    /// Whether callers need a certificate or the token.
+    pub(super) needs_credentials: bool,
+    pub(super) proxy: Proxy,
+    /// What callers without a client certificate send.
     pub(super) token: TokenFile,
     /// What requests of the page contain. Chosen at random at every start.
     page_token: String,
@@ -49,12 +56,22 @@ pub(super) type CertifiedClient = RefCell<HttpsClient>;
 
 impl Access {
     /// The rules for a server on this address.
-    pub(super) fn new(address: SocketAddr, folder: &Path) -> Result<Self, String> {
-        let token = TokenFile::open(folder)?;
+    pub(super) fn new(
+        address: SocketAddr,
+        folder: &Path,
+        settings: &NodeSettings,
+    ) -> Result<Self, String> {
+        let (token, is_local) = (TokenFile::open(folder)?, address.ip().is_loopback());
+        let is_required =
+            settings.http_requires_token.unwrap_or(settings.http_public_url.is_some());
+        if is_local && is_required {
+            token.require()?;
+        }
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| error.to_string())?;
         let page_token = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Access { is_local: address.ip().is_loopback(), token, page_token })
+        let (needs_credentials, proxy) = (is_required || !is_local, Proxy::new(settings));
+        Ok(Access { is_local, needs_credentials, proxy, token, page_token })
     }
 
     pub(super) fn is_local(&self) -> bool {
@@ -70,30 +87,34 @@ impl Access {
     pub(super) fn check(&self, request: &ServiceRequest) -> Result<(), HttpError> {
         let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = header(HOST).unwrap_or_default();
-        if self.is_local && !names_this_host(host) {
+        if self.is_local && !names_this_host(host) && !self.proxy.has_host(host) {
             return Err(HttpError::forbidden(format!(
-                "{host:?} is not a name of this host: use localhost or 127.0.0.1"
+                "{host:?} is not a name of this host: use localhost or 127.0.0.1, or set \
+                 `http_public_url` for a proxy"
             )));
         }
         if let Some(client) = request.conn_data::<CertifiedClient>() {
             if !client.borrow_mut().is_trusted() {
                 return Err(HttpError::revoked());
             }
-        } else if !self.is_local {
+        } else if self.needs_credentials {
             let sent = header(AUTHORIZATION).and_then(sent_token);
             if !sent.is_some_and(|sent| self.token.accepts(&sent)) {
                 return Err(HttpError::unauthorized());
             }
+        } else {
+            self.proxy.warn_if_forwarded(request);
         }
         if let Some(origin) = header(ORIGIN)
             && !request.method().is_safe()
+            && !self.proxy.trusts(origin)
         {
             let own = format!("{}://{host}", if self.is_local { "http" } else { "https" });
             let sent = header(PAGE_TOKEN).unwrap_or_default();
             if !origin.eq_ignore_ascii_case(&own) || !is_equal(sent, &self.page_token) {
                 return Err(HttpError::forbidden(format!(
                     "a browser may send changes only from the page of this server, not from \
-                     {origin:?}"
+                     {origin:?}: see `http_allowed_origins`"
                 )));
             }
         }
@@ -135,7 +156,7 @@ pub(super) fn is_probe(request: &ServiceRequest) -> bool {
 pub(super) fn remember_client(server: &HttpsCertificate, stream: &dyn Any, data: &mut Extensions) {
     let stream = stream.downcast_ref::<TlsStream<TcpStream>>();
     let chain = stream.and_then(|stream| stream.get_ref().1.peer_certificates());
-    if let Some(client) = chain.and_then(|chain| server.client(chain.first()?)) {
+    if let Some(client) = chain.and_then(|chain| server.client_with_chain(chain)) {
         data.insert(CertifiedClient::new(client));
     }
 }

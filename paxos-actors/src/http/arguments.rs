@@ -61,8 +61,24 @@ pub(super) fn decode<T: DeserializeOwned>(
     request: &HttpRequest,
     is_strict: bool,
 ) -> Result<T, HttpError> {
-    let json = json_of(request)?;
-    let mut parser = serde_json::Deserializer::from_slice(&json);
+    decode_json("body", &json_of(request)?, is_strict)
+}
+
+/// Reads JSON as `POST /v1/command` does: an unknown field is an error, and an integer can be a
+/// string. `what` names the JSON in errors.
+///
+/// # Errors
+/// A message that names the field.
+pub fn parse_json<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, HttpError> {
+    decode_json(what, json.as_bytes(), true)
+}
+
+fn decode_json<T: DeserializeOwned>(
+    part: &str,
+    json: &[u8],
+    is_strict: bool,
+) -> Result<T, HttpError> {
+    let mut parser = serde_json::Deserializer::from_slice(json);
     let mut unknown = None;
     let value = serde_ignored::deserialize(&mut parser, |path| {
         unknown.get_or_insert_with(|| unknown_field(&path));
@@ -75,16 +91,16 @@ pub(super) fn decode<T: DeserializeOwned>(
     };
     // The tree is slower. It accepts further forms, and its errors name the field.
     match is_strict {
-        _ if !fits_tree(&json) => Err(invalid("body", &why)),
-        true => read_all("body", parse(&json)?),
-        false => read("body", parse(&json)?),
+        _ if !fits_tree(json) => Err(invalid(part, &why)),
+        true => read_all(part, parse(part, json)?),
+        false => read(part, parse(part, json)?),
     }
 }
 
 fn merged<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, HttpError> {
     let is_ignored = request.method() == Method::GET && !has_json_type(request);
     let json = if is_ignored { Bytes::from_static(b"{}") } else { json_of(request)? };
-    match fits_tree(&json).then(|| parse(&json)).transpose()? {
+    match fits_tree(&json).then(|| parse("body", &json)).transpose()? {
         Some(InputTree::Object(fields)) => read_all("request", with_parameters(request, fields)?),
         _ if request.query_string().is_empty() => {
             check_url(request).and_then(|()| decode(request, true))
@@ -136,16 +152,17 @@ fn json_of(request: &HttpRequest) -> Result<Bytes, HttpError> {
     if json.is_empty() || json.trim_ascii() == b"{}" {
         return Ok(Bytes::from_static(b"{}"));
     }
-    // A page of another site can send this type only after a preflight request, which fails.
-    if !has_json_type(request) {
+    // A page of another site can send this type and these methods only after a preflight request,
+    // which fails.
+    if !has_json_type(request) && !matches!(*request.method(), Method::PUT | Method::DELETE) {
         let message = "send the header `Content-Type: application/json`";
         return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
     Ok(body.slice_ref(json))
 }
 
-fn parse(json: &[u8]) -> Result<InputTree, HttpError> {
-    serde_json::from_slice(json).map_err(|error| invalid("body", &error.to_string()))
+fn parse(part: &str, json: &[u8]) -> Result<InputTree, HttpError> {
+    serde_json::from_slice(json).map_err(|error| invalid(part, &error.to_string()))
 }
 
 /// Like [`read`], and an unknown field is an error: it may be a misspelt condition.

@@ -15,13 +15,13 @@ use super::access::CertifiedClient;
 use super::{HttpError, ServerState, body};
 
 /// The header that makes a repeated command run once.
-const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
 /// Maximum length of that header. The rest of a key is for the number of the command.
-const KEY_MAX: usize = IdempotencyKey::BYTES_MAX - 15;
+pub(super) const KEY_MAX: usize = IdempotencyKey::BYTES_MAX - 15;
 
 /// The header with which a client continues a stream of events.
-const LAST_EVENT_ID: &str = "Last-Event-ID";
+pub(super) const LAST_EVENT_ID: &str = "Last-Event-ID";
 
 /// The sender of a request. Handlers use the cluster in its name.
 ///
@@ -80,8 +80,8 @@ pub struct ReadParameter {
 
 impl HttpCaller {
     /// Runs a command exactly once. If the request has an `Idempotency-Key` header and is repeated
-    /// within an hour, also at another node, the command does not run again, and the reply is the
-    /// first one.
+    /// within the [lifetime of keys](paxos_core::KeyLimits), also at another node, the command does
+    /// not run again, and the reply is the first one.
     ///
     /// A handler can run several commands. After the same replies, it must run them in the same
     /// order.
@@ -106,7 +106,7 @@ impl HttpCaller {
     }
 
     /// Whether [`HttpCaller::execute`] has returned the stored reply of an earlier attempt. Such a
-    /// reply can be up to an hour old. The answer then has the header `Idempotent-Replayed: true`.
+    /// reply can be as old as its key. The answer then has the header `Idempotent-Replayed: true`.
     pub fn is_replayed(&self) -> bool {
         self.request.extensions().contains::<Replayed>()
     }

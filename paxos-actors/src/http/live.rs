@@ -6,13 +6,14 @@ use actix_web::HttpResponse;
 use actix_web::web::Data;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use paxos_net::client::{Client, ClusterObserver};
-use serde::Deserialize;
+use paxos_net::client::{Client, ClusterObserver, Overview};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use utoipa::IntoParams;
 
 use super::events::IfCutOff;
+use super::status_schema::StatusSchema;
 use super::{Arguments, HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
 /// The interval between two events of the stream.
@@ -28,14 +29,29 @@ pub(super) struct Follow {
     follow: bool,
 }
 
+#[derive(Serialize)]
+struct OverviewOfNode {
+    /// The node that answers. A proxy can pass the requests of one page to several nodes.
+    node: u64,
+    #[serde(flatten)]
+    overview: Overview,
+}
+
 /// The leader, the state of every node, and the latest leader changes.
-#[utoipa::path(get, path = "/v1/status", params(Follow), responses((status = 200)))]
+#[utoipa::path(
+    get,
+    path = "/v1/status",
+    tag = "node",
+    params(Follow),
+    responses((status = 200, body = StatusSchema))
+)]
 pub(super) async fn status(
     caller: HttpCaller,
     query: Arguments<Follow>,
 ) -> Result<HttpResponse, HttpError> {
     if !query.follow {
-        return Ok(answer(observer(caller.server(), caller.client()).observe().await));
+        let overview = observer(caller.server(), caller.client()).overview().await;
+        return Ok(answer(OverviewOfNode { node: caller.node().0, overview }));
     }
     let events = unfold(subscribe(caller.server()), async |mut latest| {
         latest.changed().await.ok()?;
@@ -69,8 +85,9 @@ async fn observe(server: Data<ServerState>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let overview = observer.overview().await;
         // A reader that reconnects needs only the next event, so the id has no meaning.
-        let event = ServerEvent::new(0, &observer.observe().await);
+        let event = ServerEvent::new(0, &OverviewOfNode { node: server.node.0, overview });
         let mut is_observed = server.live.is_observed.lock();
         if server.live.latest.receiver_count() == 0 {
             *is_observed = false;

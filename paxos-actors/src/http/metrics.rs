@@ -6,10 +6,12 @@ use std::time::SystemTime;
 use actix_web::http::StatusCode;
 use metrics::{counter, gauge, histogram, with_local_recorder};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
+use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
 use tokio::time::Instant;
 
+use super::metric_help::describe_all;
 use crate::runtime::load::Durations;
 use crate::runtime::router::SharedRouter;
 
@@ -34,6 +36,7 @@ impl Metrics {
         let builder = PrometheusBuilder::new().set_buckets_for_metric(seconds, &BUCKETS);
         let recorder = builder.expect("there are buckets").build_recorder();
         let durations = with_local_recorder(&recorder, || {
+            describe_all();
             let commit = histogram!("paxos_commit_duration_seconds");
             let write = histogram!("paxos_log_write_duration_seconds");
             Durations {
@@ -64,8 +67,10 @@ impl Metrics {
         // With a new recorder, the figures of former peers are not repeated.
         let recorder = PrometheusBuilder::new().build_recorder();
         with_local_recorder(&recorder, || {
+            describe_all();
             self.describe_cluster(report);
             self.describe_log(report);
+            self.describe_keys();
             self.describe_network(report);
         });
         recorder.handle().render() + &self.recorder.handle().render()
@@ -99,6 +104,8 @@ impl Metrics {
             |name, next: paxos_core::Slot| counter!(name).absolute(next.0.saturating_sub(1));
         slots("paxos_chosen_slots_total", status.next);
         slots("paxos_applied_slots_total", report.next);
+        counter!("paxos_applied_commands_total").absolute(load.throughput.lock().commands);
+        gauge!("paxos_is_witness").set(f64::from(!report.hosts.contains(&RoleKind::Learner)));
         let lag = status.next.0.saturating_sub(report.next.0);
         gauge!("paxos_unapplied_slots").set(lag as f64);
         let unsaved = report.next.0.saturating_sub(status.snapshot_end.0);
@@ -112,6 +119,13 @@ impl Metrics {
         gauge!("paxos_waiting_requests").set(load.waiting.load(Ordering::Relaxed) as f64);
         gauge!("paxos_sessions").set(load.sessions.load(Ordering::Relaxed) as f64);
         gauge!("paxos_log_has_space").set(f64::from(load.space.load(Ordering::Relaxed) == 0));
+    }
+
+    fn describe_keys(&self) {
+        let usage = self.router.health.keys.lock().clone().unwrap_or_default();
+        gauge!("paxos_idempotency_keys").set(usage.keys as f64);
+        gauge!("paxos_idempotency_key_bytes").set(usage.bytes as f64);
+        gauge!("paxos_idempotency_key_share_ratio").set(usage.percent_of_share() as f64 / 100.0);
     }
 
     /// The links to other nodes, and everything that was refused or dropped.

@@ -23,7 +23,8 @@
 //! On a loopback address, every program of the host may call. On any other address the server
 //! speaks only TLS, with the certificate of the node, and requires a client certificate of the
 //! cluster or the token in the file `http-token` in the folder of the node. The two probes need
-//! neither. `access.rs` has the rules for browsers.
+//! neither. `access.rs` has the rules for browsers. For a proxy, see
+//! [`NodeSettings::http_public_url`].
 //!
 //! # Limits
 //!
@@ -40,11 +41,15 @@ mod input;
 mod json;
 mod live;
 mod methods;
+mod metric_help;
 mod metrics;
+mod openapi;
 mod page;
+mod proxy;
 mod routes;
 mod server_event;
 mod state;
+mod status_schema;
 mod token;
 mod versioned;
 
@@ -66,18 +71,20 @@ use tokio::sync::{Semaphore, watch};
 use utoipa::openapi::OpenApi;
 
 pub(crate) use access::names_this_host;
-pub use arguments::Arguments;
+pub use arguments::{Arguments, parse_json};
 pub use caller::{HttpCaller, ReadParameter};
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
 pub use server_event::ServerEvent;
 pub use versioned::Versioned;
 
+use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
 use access::Access;
 use methods::PathMethods;
 use metrics::Metrics;
+use openapi::Description;
 use page::PageFiles;
 pub(crate) use routes::ServiceCalls;
 use state::{LiveStatus, ServerState};
@@ -142,6 +149,7 @@ pub(crate) struct ServerConfig<'a> {
     pub(crate) routes: Vec<Routes>,
     /// The folder of the node.
     pub(crate) folder: &'a Path,
+    pub(crate) settings: &'a NodeSettings,
     pub(crate) credentials: &'a Credentials,
 }
 
@@ -153,10 +161,10 @@ impl Server {
         client: &Client,
         endpoint: LocalNode,
     ) -> Result<Self, StartError> {
-        let ServerConfig { address, service, routes, folder, credentials } = config;
+        let ServerConfig { address, service, routes, folder, settings, credentials } = config;
         let connections = connections_max();
         let failed = |reason: String| StartError::Http { address, reason };
-        let access = Access::new(address, folder).map_err(failed)?;
+        let access = Access::new(address, folder, settings).map_err(failed)?;
         // Probes need no certificate, so `Access` decides, not the handshake.
         let certificate = || HttpsCertificate::new(credentials, true);
         let https = (!access.is_local()).then(certificate).transpose();
@@ -178,8 +186,10 @@ impl Server {
         });
         let data = web::Data::from(shared.clone());
         let page = web::Data::new(page);
-        let description = web::Data::new(service.describe(&routes));
+        let description = service.describe(&routes);
         let paths = web::Data::new(PathMethods::of(&description));
+        let public_url = settings.http_public_url.as_ref();
+        let description = web::Data::new(Description::new(&description, public_url));
         let server = HttpServer::new(move || {
             let add = |config: &mut web::ServiceConfig| {
                 routes.iter().for_each(|routes| (routes.add)(config));
@@ -192,6 +202,7 @@ impl Server {
                 .app_data(web::Data::new(service))
                 .configure(json::configure)
                 .wrap(from_fn(admit))
+                .wrap(data.access.proxy.cors())
                 .configure(routes::add)
                 .configure(add)
                 .default_service(web::to(methods::unknown))
@@ -269,6 +280,10 @@ async fn admit(
     mut request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
+    if let Some(redirect) = server.access.proxy.strip_path(&mut request) {
+        let unread = request.take_payload();
+        return Ok(body::close_after(request.into_response(redirect), unread));
+    }
     let is_head = paths.redirect_head(&mut request);
     let mut response = match server.access.check(&request) {
         Ok(()) => match body::receive(&mut request, &server.body_memory).await {

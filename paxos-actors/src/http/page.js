@@ -6,6 +6,14 @@ const { node, token } = document.querySelector("meta[name=server]").dataset;
 // The node that serves this page.
 export const me = Number(node);
 
+// The URL of the server. Below a proxy, it can have a path.
+const base = new URL("..", import.meta.url).href.replace(/\/$/, "");
+
+// The URL of a path of this server, such as "/v1/status".
+export function urlOf(path) {
+  return path.startsWith("/") ? base + path : path;
+}
+
 const LOST_AFTER_MS = 2000;
 const CUT_OFF_MS = 3000;
 const PROBE_TIMEOUT_MS = 1000;
@@ -14,7 +22,7 @@ const HISTORY_MS = 60_000;
 const SLOTS_SHOWN = 16;
 const CHANGES_SHOWN = 8;
 const MESSAGES_SHOWN = 3; // For each link and state.
-const SUSPICION_SHOWN = 100; // In thousandths. Smaller ones are normal.
+const ROWS_SHOWN = 20; // On one page of a list.
 const REPEATS = 20;
 const REPEAT_DELAY_MS = 500;
 const ANSWER_TIMEOUT_MS = 10_000;
@@ -61,7 +69,7 @@ function limitMs(floorMs, roundTrips) {
 
 // Reads from this node. Fails with the message of the node.
 export async function get(path) {
-  return answerOf(await fetch(path, { signal: AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24)) }));
+  return answerOf(await fetch(urlOf(path), { signal: AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24)) }));
 }
 
 // Sends a change. It runs once, although it is repeated if the cluster is busy or has no leader.
@@ -69,16 +77,61 @@ export async function send(method, path, body = {}, key = crypto.randomUUID()) {
   const headers = { "Content-Type": "application/json", "X-Page-Token": token, "Idempotency-Key": key };
   for (let repeat = 1; ; repeat += 1) {
     const signal = AbortSignal.timeout(limitMs(ANSWER_TIMEOUT_MS, 24));
-    const response = await fetch(path, { method, headers, signal, body: JSON.stringify(body) });
-    if (![429, 503, 504].includes(response.status) || repeat === REPEATS) return answerOf(response);
+    const response = await fetch(urlOf(path), { method, headers, signal, body: JSON.stringify(body) });
+    if (![429, 502, 503, 504].includes(response.status) || repeat === REPEATS) return answerOf(response);
     await new Promise((resolve) => setTimeout(resolve, REPEAT_DELAY_MS));
   }
 }
 
 async function answerOf(response) {
-  const answer = await response.json();
-  if (!response.ok) throw Object.assign(new Error(answer.error), { status: response.status });
-  return answer;
+  const text = await response.text();
+  if (response.ok) return JSON.parse(text, exactly);
+  // The error of a proxy is no JSON.
+  const isJson = response.headers.get("Content-Type")?.includes("json");
+  const message = isJson ? JSON.parse(text).error : `The server answers with status ${response.status}.`;
+  throw Object.assign(new Error(message), { status: response.status });
+}
+
+// An integer above 2^53 becomes a BigInt, because a number would be rounded.
+function exactly(_, value, context) {
+  const isRounded = Number.isInteger(value) && !Number.isSafeInteger(value);
+  return isRounded && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
+}
+
+// Adds a search and buttons for paging to a section. `load(query)` reads and shows one page, and
+// returns `{ last, more }`: its last name, and whether further ones follow. Returns the function that
+// loads the current page.
+export function addPaging(section, load) {
+  const starts = [""]; // The name after which each page begins, up to the current one.
+  let last = "";
+  const search = element("input", { type: "search", placeholder: "Name begins with", size: 16 });
+  search.setAttribute("aria-label", "Search: the name begins with");
+  const [back, forward] = ["Previous", "Next"].map((title) => element("button", { disabled: true }, title));
+  // One request at a time, so that an old answer cannot replace a newer one.
+  let loading = Promise.resolve();
+  const show = () => (loading = loading.catch(() => {}).then(async () => {
+    const query = new URLSearchParams({ read: "stale", limit: ROWS_SHOWN, prefix: search.value, after: starts.at(-1) });
+    const page = await load(query);
+    last = page.last;
+    [back.disabled, forward.disabled] = [starts.length === 1, !page.more];
+  }));
+  const turn = (change) => () => {
+    change();
+    back.disabled = forward.disabled = true;
+    show().catch(() => {});
+  };
+  search.oninput = turn(() => starts.splice(1));
+  back.onclick = turn(() => starts.pop());
+  forward.onclick = turn(() => starts.push(last));
+  section.append(element("div", { className: "row" }, search, back, forward));
+  return show;
+}
+
+// Gives each cell the title of its column. A phone shows the cells of a row below each other.
+export function withTitles(row, table) {
+  const titles = table.tHead.rows[0].cells;
+  for (const cell of row.cells) cell.dataset.title = titles[cell.cellIndex].textContent;
+  return row;
 }
 
 // Calls `show` now and after each interval, unless the page is hidden. Errors are ignored: the next
@@ -102,17 +155,23 @@ export function onStatus(listener) {
 let stream = null;
 let lastEvent = Date.now();
 let lastState = null;
+let lastStateAt = null;
 const pages = new Map(); // The last known address of the page of each node.
 let cutOffSince = null;
 let isLeaving = false;
 
 function connect() {
   lastEvent = Date.now();
-  stream = new EventSource("/v1/status?follow");
+  stream = new EventSource(urlOf("/v1/status?follow"));
   // If the node has refused the stream, the timer below moves the page. That limits the rate of moves.
-  stream.onerror = () => lastState && leave(`Node ${me} does not answer.`);
+  stream.onerror = () => {
+    if (!lastState) return;
+    showAge();
+    leave(`Node ${lastState.node} does not answer.`);
+  };
   stream.onmessage = (event) => {
-    lastEvent = Date.now();
+    lastEvent = lastStateAt = Date.now();
+    document.body.classList.remove("old");
     const state = JSON.parse(event.data);
     for (const one of state.nodes) if (one.http) pages.set(one.node, one.http);
     show(state);
@@ -126,8 +185,25 @@ setInterval(() => {
   // Before its first event, the node connects to peers whose distance the page does not know.
   const isStarting = lastState === null && stream.readyState === EventSource.OPEN;
   const limit = limitMs(isStarting ? ANSWER_TIMEOUT_MS : LOST_AFTER_MS, 8);
-  if (!document.hidden && Date.now() - lastEvent > limit) leave(`Node ${me} does not answer.`);
+  if (document.hidden || Date.now() - lastEvent <= limit) return;
+  showAge();
+  leave(`Node ${lastState?.node ?? me} does not answer.`);
 }, 500);
+
+// Greys the page, and says how old its data is. No node is shown as leading or working any more.
+function showAge() {
+  document.body.classList.add("old");
+  if (lastState === null) return setText(byId("leader"), "No data");
+  const nodes = lastState.nodes.map((one) => ({ ...one, state: "unknown", links: {} }));
+  show({ ...lastState, leader: null, suspects: {}, nodes, headline: `No data for ${secondsSince(lastStateAt)} s` });
+}
+
+const secondsSince = (time) => Math.floor((Date.now() - time) / 1000);
+
+// Changes only a text that differs, so that it can be selected and is read aloud once.
+function setText(target, text) {
+  if (target.textContent !== text) target.textContent = text;
+}
 
 // A browser allows few connections to a server, so hidden pages have none.
 document.addEventListener("visibilitychange", () => {
@@ -136,20 +212,19 @@ document.addEventListener("visibilitychange", () => {
 });
 
 function warn(text) {
-  const warning = byId("warning");
-  if (warning.textContent !== text) warning.textContent = text;
-  warning.hidden = !text;
+  setText(byId("warning"), text);
+  byId("warning").hidden = !text;
 }
 
 function checkQuorum(state) {
-  const { reached, needed, total } = state.nodes.find((one) => one.node === me)?.reach ?? {};
+  const { reached, needed, total } = state.nodes.find((one) => one.node === state.node)?.reach ?? {};
   if (!(reached < needed)) {
     cutOffSince = null;
     remember("left", "");
     return warn("");
   }
   cutOffSince ??= Date.now();
-  const text = `Node ${me} is cut off: it reaches ${reached} of ${total} nodes and needs ${needed}.`;
+  const text = `Node ${state.node} is cut off: it reaches ${reached} of ${total} nodes and needs ${needed}.`;
   if (Date.now() - cutOffSince > limitMs(CUT_OFF_MS, 10)) leave(text, false);
   else warn(`${text} What this page shows may be old.`);
 }
@@ -160,13 +235,15 @@ async function leave(reason, canStay = true) {
   if (isLeaving) return;
   isLeaving = true;
   const left = recall("left").split(" ");
-  const isOther = ([other, url]) => other !== me && url !== location.origin && !left.includes(`${other}`);
+  const isOther = ([other, url]) => other !== me && url !== base && !left.includes(`${other}`);
   const candidates = [...pages].filter(isOther).map(([, url]) => url);
-  if (canStay) candidates.push(location.origin);
+  if (canStay) candidates.push(base);
   warn(`${reason} Looking for another node.`);
   const probe = async (url) => {
     const signal = AbortSignal.timeout(limitMs(PROBE_TIMEOUT_MS, 5));
-    await fetch(`${url}/livez`, { mode: "no-cors", cache: "no-store", signal });
+    const answer = await fetch(`${url}/livez`, { mode: "no-cors", cache: "no-store", signal });
+    // A proxy also answers if all nodes are down. Its error page would replace this page.
+    if (answer.status >= 500) throw new Error("no node works");
     return url;
   };
   const found = await Promise.any(candidates.map(probe)).catch(() => null);
@@ -175,7 +252,7 @@ async function leave(reason, canStay = true) {
   } else {
     stream.close();
     if (!canStay) remember("left", [...left, me].join(" ").trim());
-    if (found === location.origin) location.reload();
+    if (found === base) location.reload();
     else location.replace(`${found}/${location.hash}`);
   }
 }
@@ -186,35 +263,30 @@ const leaders = []; // Each leader of the last minute, and since when.
 const rows = new Map();
 
 function show(state) {
-  const { leader, nodes, reason, changes } = state;
-  const ballot = nodes.find((one) => one.node === leader)?.ballot;
-  const why = reason ? `: ${reason}` : "";
-  const text = leader ? `Node ${leader} leads with ballot ${ballot}${why}` : "There is no leader";
-  const line = byId("leader");
-  // Screen readers read each change.
-  if (line.textContent !== text) line.textContent = text;
+  const { leader, nodes, suspects, headline, failovers } = state;
+  // Screen readers read each change of the health, but not of the load.
+  const [up, leads, ...load] = headline.split(", ");
+  setText(byId("leader"), leads ? `${up}, ${leads}` : up);
+  setText(byId("load"), load.join(", "));
+  byId("leader").className = nodes.every((one) => one.up) && nodes.some((one) => one.state === "leads") ? "" : "alarm";
   showRing(leader, nodes);
-  showNodes(leader, nodes);
+  showNodes(leader, nodes, suspects);
   showLeaders(leader);
-  const latest = changes.slice(-CHANGES_SHOWN).reverse();
-  byId("changes").replaceChildren(...latest.map((change) => element("li", {}, describe(change))));
+  const lines = failovers.slice(-CHANGES_SHOWN).reverse().map(describe);
+  if (lines.join("") !== byId("changes").textContent) {
+    byId("changes").replaceChildren(...lines.map((line) => element("li", {}, line)));
+  }
 }
 
-function describe({ at_ms, node, leader, ballot, why, detect_ms, elect_ms, ready_ms }) {
-  const time = new Date(at_ms).toLocaleTimeString();
-  const what = leader ? `node ${leader} leads with ballot ${ballot}` : "no leader";
-  const parts = [[detect_ms, "detected"], [elect_ms, "elected"], [ready_ms, "ready"]];
-  const took = parts.filter(([ms]) => ms !== undefined).map(([ms, name]) => `, ${name} after ${ms} ms`);
-  return `${time} node ${node}: ${what}: ${why}${took.join("")}`;
+function describe({ at_ms, text }) {
+  return `${new Date(at_ms).toLocaleTimeString()} ${text}`;
 }
 
-// Changes only what differs, so that text can be selected and read aloud.
-function showNodes(leader, nodes) {
+function showNodes(leader, nodes, suspects) {
   const last = Math.max(...nodes.map((one) => one.chosen ?? 0));
   for (const one of nodes) {
     if (!rows.has(one.node)) rows.set(one.node, addRow(one.node));
     const { cells, slots } = rows.get(one.node);
-    const suspected = Object.entries(one.suspicion).filter(([, level]) => level >= SUSPICION_SHOWN);
     const applied = one.applied === null ? "" : one.applied.toLocaleString("en");
     const texts = [
       one.state,
@@ -222,11 +294,9 @@ function showNodes(leader, nodes) {
       one.gaps ? `${one.gaps} missing` : "",
       one.node === leader ? "" : milliseconds(one.links[leader]?.rtt_us),
       milliseconds(one.write_us),
-      suspected.map(([peer, level]) => `${peer}: ${(level / 1000).toFixed(1)}`).join(", "),
+      (suspects[one.node] ?? []).join(", "),
     ];
-    for (const [index, text] of texts.entries()) {
-      if (cells[index].textContent !== text) cells[index].textContent = text;
-    }
+    for (const [index, text] of texts.entries()) setText(cells[index], text);
     for (const [index, cell] of slots.entries()) {
       const slot = last - SLOTS_SHOWN + 1 + index;
       cell.hidden = slot < 1 || one.chosen === null;
@@ -234,7 +304,7 @@ function showNodes(leader, nodes) {
     }
   }
   const reasons = nodes.filter((one) => one.why).map((one) => `Node ${one.node}: ${one.why}.`).join(" ");
-  if (byId("reasons").textContent !== reasons) byId("reasons").textContent = reasons;
+  setText(byId("reasons"), reasons);
   for (const [node, { row }] of rows) if (!nodes.some((one) => one.node === node)) row.remove();
 }
 
@@ -248,11 +318,11 @@ function addRow(node) {
     element("th", { scope: "row" }, `${node}`),
     element("td", {}, state),
     element("td", { className: "number" }, applied),
-    element("td", {}, shown, " ", gaps),
+    element("td", { className: "marks" }, shown, " ", gaps),
     element("td", { className: "number" }, roundTrip),
     element("td", { className: "number" }, write),
     element("td", {}, suspects));
-  byId("nodes").append(row);
+  byId("nodes").append(withTitles(row, byId("nodes").parentElement));
   return { row, cells, slots };
 }
 
@@ -313,7 +383,7 @@ function showRing(leader, nodes) {
     ring.replaceChildren(...links, svg("g", { id: "messages" }), ...circles);
   }
   for (const one of nodes) {
-    const isDown = ["down", "cut off"].includes(one.state);
+    const isDown = ["down", "cut off", "unknown"].includes(one.state);
     const group = byId(`node-${one.node}`);
     group.setAttribute("class", `node ${isDown ? "down" : one.node === leader ? "leads" : ""}`);
     group.querySelector(".label").textContent = one.state;

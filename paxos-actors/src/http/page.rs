@@ -11,10 +11,13 @@ const HTML: &str = include_str!("page.html");
 /// The script of the page. Scripts of services import it.
 const SCRIPT: &str = include_str!("page.js");
 
-/// Only scripts of this server run. The page connects to other nodes to find one that works.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'unsafe-inline'; \
-                      img-src data:; connect-src http: https:; base-uri 'none'; \
-                      form-action 'none'; frame-ancestors 'none'";
+/// Only scripts of this server run, and the import map with this hash. The map lets scripts import
+/// `/page/0.js` also below the path of a proxy. The page connects to other nodes to find one that
+/// works.
+const POLICY: &str = "default-src 'none'; \
+                      script-src 'self' 'sha256-9GuPLq6OMuzlpncEGTa26B78Kfok9QqGmB4krcjR2Fs='; \
+                      style-src 'unsafe-inline'; img-src data:; connect-src http: https:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The files of the page.
 pub(super) struct PageFiles {
@@ -27,7 +30,7 @@ impl PageFiles {
     pub(super) fn new(service: &str, node: u64, token: &str, routes: &[Routes]) -> Self {
         let added = routes.iter().filter_map(|routes| routes.page);
         let scripts: Vec<_> = [SCRIPT].into_iter().chain(added).collect();
-        let tag = |number| format!("<script type=\"module\" src=\"/page/{number}.js\"></script>\n");
+        let tag = |number| format!("<script type=\"module\" src=\"page/{number}.js\"></script>\n");
         let tags: String = (0..scripts.len()).map(tag).collect();
         let html = HTML
             .replace("{service}", service)

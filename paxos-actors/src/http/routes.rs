@@ -13,6 +13,7 @@ use utoipa::{OpenApi as _, ToSchema};
 
 use super::arguments::{decode, parameters};
 use super::json::{answer, answer_from};
+use super::openapi::Description;
 use super::state::check_quorum;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
@@ -104,8 +105,8 @@ pub(super) fn add(config: &mut ServiceConfig) {
 #[utoipa::path(
     post,
     path = "/v1/command",
+    tag = "node",
     request_body(content = Value, description = "the command, in the JSON form of its type"),
-    params(("Idempotency-Key" = Option<String>, Header, description = "makes repeats safe")),
     responses((status = 200, body = Reply<Value>))
 )]
 async fn command(
@@ -120,6 +121,7 @@ async fn command(
 #[utoipa::path(
     post,
     path = "/v1/query",
+    tag = "node",
     request_body(content = Value, description = "the query, in the JSON form of its type"),
     params(("read" = Option<String>, Query, description = "linearizable, lease or stale")),
     responses((status = 200, body = Answer<Value>))
@@ -129,26 +131,26 @@ async fn query(caller: HttpCaller, service: Data<ServiceCalls>) -> Result<HttpRe
     (service.query)(caller, read).await
 }
 
-async fn openapi(description: Data<OpenApi>) -> Json<Data<OpenApi>> {
+async fn openapi(description: Data<Description>) -> Json<Data<Description>> {
     Json(description)
 }
 
 /// The figures of the node, in the text format of Prometheus.
-#[utoipa::path(get, path = "/metrics", responses((status = 200, body = String)))]
+#[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
 async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
     let text = server.metrics.render(&server.report().await?);
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))
 }
 
 /// Answers 200 while the actors of the node work.
-#[utoipa::path(get, path = "/livez", responses((status = 200, body = Health)))]
+#[utoipa::path(get, path = "/livez", tag = "node", responses((status = 200, body = Health)))]
 async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     server.report_if_working().await?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }
 
 /// Answers 200 while the node reaches a quorum.
-#[utoipa::path(get, path = "/readyz", responses((status = 200, body = Health), (status = 503)))]
+#[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     check_quorum(&server.report_if_working().await?)?;
     Ok(Json(Versioned::of(Health { status: "ok" })))

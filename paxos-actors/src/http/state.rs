@@ -110,7 +110,7 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
         sleep(UPKEEP_INTERVAL).await;
         let Some(server) = server.upgrade() else { return };
         server.metrics.run_upkeep();
-        if !server.access.is_local() {
+        if server.access.needs_credentials {
             let server = server.clone();
             spawn_blocking(move || server.access.token.reload()).await.ok();
         }

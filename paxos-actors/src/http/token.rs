@@ -35,6 +35,18 @@ impl TokenFile {
         Ok(file)
     }
 
+    /// Fails without a token, because the server would refuse every caller.
+    pub(super) fn require(&self) -> Result<(), String> {
+        match &*self.contents.read() {
+            Ok(Some(_)) => Ok(()),
+            _ => Err(format!(
+                "the settings require a token, and {} is missing: create it, for example with \
+                 `openssl rand -hex 32`, and use the same one on all nodes",
+                self.path.display()
+            )),
+        }
+    }
+
     /// Reads the file again. It can block.
     pub(super) fn reload(&self) {
         self.store(read(&self.path));

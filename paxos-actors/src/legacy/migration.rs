@@ -41,7 +41,8 @@ const GROUP_BYTES: u64 = 1 << 20;
 pub struct Migration {
     cluster_file: PathBuf,
     node: NodeId,
-    folder: Option<PathBuf>,
+    /// `None`: the data directory in `node-N` beside the cluster file.
+    data: Option<PathBuf>,
     allow_foreign_commands: bool,
 }
 
@@ -59,12 +60,17 @@ impl Migration {
     /// The migration of a node whose folder is `node-N` beside the cluster file.
     pub fn new(cluster_file: impl AsRef<Path>, node: NodeId) -> Self {
         let cluster_file = cluster_file.as_ref().to_owned();
-        Migration { cluster_file, node, folder: None, allow_foreign_commands: false }
+        Migration { cluster_file, node, data: None, allow_foreign_commands: false }
     }
 
     /// Uses another folder with the data directory of the node.
     pub fn folder(self, folder: impl Into<PathBuf>) -> Self {
-        Migration { folder: Some(folder.into()), ..self }
+        self.data_dir(folder.into().join(DATA))
+    }
+
+    /// Uses this data directory, which can be outside the folder of the node.
+    pub fn data_dir(self, data: impl Into<PathBuf>) -> Self {
+        Migration { data: Some(data.into()), ..self }
     }
 
     /// Treats commands that the service cannot decode as rejected, as release 24bdc03 did. By
@@ -91,7 +97,7 @@ impl Migration {
             );
         }
         let parent = self.cluster_file.parent().unwrap_or(Path::new("."));
-        let data = self.folder.clone().unwrap_or_else(|| node_folder(parent, self.node)).join(DATA);
+        let data = self.data.clone().unwrap_or_else(|| node_folder(parent, self.node).join(DATA));
         let _lock = DirectoryLock::acquire(&data).map_err(StartError::from)?;
         let mut disk = Directory::new(&data);
         match log::read_identity(&mut disk, file.cluster, self.node) {

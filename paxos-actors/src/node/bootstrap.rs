@@ -12,10 +12,11 @@ use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     ClusterId, Configurations, ElectionOptions, ElectionPolicy, FrameworkVersion, Member,
     MemberRole, Membership, NodeId, Quorums, Record, Replica, RestoreError, SessionLimits, Slot,
-    StateMachine, format_duration,
+    StateMachine, format_duration, newest_version,
 };
+use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::CertsError;
-use paxos_net::{Authority, Identity, IdentityRole};
+use paxos_net::{Authority, HostName, Identity, IdentityRole};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
@@ -375,8 +376,9 @@ pub fn init_from_with<S: StateMachine>(
     if runs != S::NAME {
         return Err(InitError::OtherService { runs, program: S::NAME });
     }
-    if version > S::VERSION {
-        return Err(InitError::OldProgram { version, supports: S::VERSION });
+    let supports = newest_version::<S>();
+    if version > supports {
+        return Err(InitError::OldProgram { version, supports });
     }
     let mut replica = Replica::<S>::restore_verified(state)?;
     if let Some(conflict) = replica.type_conflict() {
@@ -490,10 +492,27 @@ pub fn create_node_folder(
     authority: &Authority,
     identity: &DataIdentity,
 ) -> Result<(), InitError> {
+    let member = identity.genesis.members.get(&identity.node);
+    create_node_folder_at(folder, authority, identity, member.map_or("", |it| &it.address))
+}
+
+/// Like [`create_node_folder`]. The certificate contains the host of `address`, also if the node is
+/// not in the first membership.
+///
+/// # Errors
+/// See [`InitError`]. An existing folder is never changed.
+pub fn create_node_folder_at(
+    folder: &Path,
+    authority: &Authority,
+    identity: &DataIdentity,
+    address: &str,
+) -> Result<(), InitError> {
     if folder.exists() {
         return Err(InitError::Folder { path: folder.to_owned() });
     }
-    authority.issue(&Identity::peer(identity.cluster, identity.node))?.save(folder)?;
+    let (peer, host) =
+        (Identity::peer(identity.cluster, identity.node), HostName::of_address(address));
+    authority.issue_with_names(&peer, LEAF_LIFE, host.as_slice())?.save(folder)?;
     log::format(&mut Directory::create(folder.join(DATA))?, identity)?;
     Ok(())
 }

@@ -37,6 +37,12 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|launch| launch.config.folder = folder.into())
     }
 
+    /// Uses this data directory instead of `data` in the folder of the node. Move that directory
+    /// there first: a node never creates one.
+    pub fn data_dir(self, data: impl Into<PathBuf>) -> Self {
+        self.with(|launch| launch.data = Some(data.into()))
+    }
+
     /// Listens on this address instead of the one in the cluster file.
     pub fn bind(self, address: SocketAddr) -> Self {
         self.with(|launch| launch.config.bind = Some(address))

@@ -7,7 +7,7 @@ use paxos_core::NodeId;
 use paxos_net::Network;
 
 use crate::config::cluster_file::ClusterFile;
-use crate::config::folders::node_folder;
+use crate::config::folders::{DATA, node_folder};
 use crate::config::start_error::StartError;
 #[cfg(feature = "http")]
 use crate::http::Routes;
@@ -71,8 +71,16 @@ impl NodeConfig {
     /// # Errors
     /// See [`StartError`]. In particular, it fails if the node is running.
     pub fn inspect(&self) -> Result<Inspection, StartError> {
+        self.inspect_in(&self.folder.join(DATA))
+    }
+
+    /// [`NodeConfig::inspect`] for a node with another data directory.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn inspect_in(&self, data: &Path) -> Result<Inspection, StartError> {
         self.address()?;
-        environment::inspect(&self.folder, self.cluster.cluster, self.node)
+        environment::inspect(data, self.cluster.cluster, self.node)
     }
 
     /// Describes the snapshots in the node's folder, oldest first. With `whole`, it reads them
@@ -81,8 +89,20 @@ impl NodeConfig {
     /// # Errors
     /// See [`StartError`].
     pub fn snapshots(&self, whole: bool) -> Result<Vec<SnapshotReport>, StartError> {
+        self.snapshots_in(&self.folder.join(DATA), whole)
+    }
+
+    /// [`NodeConfig::snapshots`] for a node with another data directory.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn snapshots_in(
+        &self,
+        data: &Path,
+        whole: bool,
+    ) -> Result<Vec<SnapshotReport>, StartError> {
         self.address()?;
-        environment::snapshot_reports(&self.folder, self.cluster.cluster, whole)
+        environment::snapshot_reports(data, self.cluster.cluster, whole)
     }
 
     /// The address at which other nodes and clients reach this node.

@@ -72,7 +72,8 @@ impl<S: StateMachine> Node<S> {
         config: NodeConfig,
         settings: NodeSettings,
     ) -> Result<Self, StartError> {
-        let running = RunningNode::start_on(AnyService::of::<S>(), environment, config, settings)?;
+        let running =
+            RunningNode::start_on(AnyService::newest_of::<S>(), environment, config, settings)?;
         Ok(Node::of(running))
     }
 

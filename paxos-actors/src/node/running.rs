@@ -1,6 +1,7 @@
 //! Starts and stops a node of any service.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
 use super::renewal;
+use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::graph::{Graph, GraphConfig};
@@ -45,6 +47,8 @@ pub(super) struct Launch {
     #[cfg(feature = "http")]
     calls: ServiceCalls,
     pub(super) config: NodeConfig,
+    /// `None`: the data directory in the folder.
+    pub(super) data: Option<PathBuf>,
     /// `None`: those in the folder.
     pub(super) settings: Option<NodeSettings>,
     pub(super) detector: Option<ElectionChange<Election>>,
@@ -57,10 +61,11 @@ type ElectionChange<R> = Arc<dyn Fn(Election) -> R + Send + Sync>;
 impl Launch {
     pub(super) fn of<S: StateMachine>(config: NodeConfig) -> Self {
         Launch {
-            service: AnyService::of::<S>(),
+            service: AnyService::newest_of::<S>(),
             #[cfg(feature = "http")]
             calls: ServiceCalls::of::<S>(),
             config,
+            data: None,
             settings: None,
             detector: None,
             policy: None,
@@ -76,7 +81,7 @@ impl Launch {
     }
 
     fn environment(&self) -> Result<Environment, StartError> {
-        let Launch { config, detector, policy, observer, .. } = self.clone();
+        let Launch { config, data, detector, policy, observer, .. } = self.clone();
         config.address()?;
         if detector.is_some() && config.cluster.election.policy == ElectionPolicy::External {
             return Err(StartError::TwoDetectors);
@@ -90,7 +95,8 @@ impl Launch {
                 None => Box::new(election),
             }
         });
-        let environment = Environment::of_folder(&config.folder)?;
+        let data = data.unwrap_or_else(|| config.folder.join(DATA));
+        let environment = Environment::of_folders(&config.folder, &data)?;
         Ok(Environment { network: config.network, observer, election, ..environment })
     }
 }
@@ -118,8 +124,8 @@ impl RunningNode {
             let settings = settings.map_or_else(|| NodeSettings::load(&config.folder), Ok)?;
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
-            let mut node = Self::start_on(service, environment, config, settings)?;
-            match node.serve_http(&launch, &credentials) {
+            let mut node = Self::start_on(service, environment, config, settings.clone())?;
+            match node.serve_http(&launch, &settings, &credentials) {
                 Ok(https) => {
                     renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);
                     Ok(node)
@@ -215,13 +221,21 @@ impl RunningNode {
     fn serve_http(
         &mut self,
         Launch { calls, config, .. }: &Launch,
+        settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
         let Some(address) = config.http else { return Ok(None) };
         let Graph { actors, listener, description, .. } = &mut self.graph;
         let (service, routes) = (*calls, config.routes.clone());
         let server = http::Server::start(
-            http::ServerConfig { address, service, routes, folder: &config.folder, credentials },
+            http::ServerConfig {
+                address,
+                service,
+                routes,
+                folder: &config.folder,
+                settings,
+                credentials,
+            },
             actors.router.clone(),
             &listener.client,
             listener.endpoint.local_node(""),
@@ -230,7 +244,9 @@ impl RunningNode {
         let url = server.url(host);
         description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.
-        if !server.is_local() || http::names_this_host(host) {
+        if let Some(public) = &settings.http_public_url {
+            actors.router.http.set(public.to_string()).ok();
+        } else if !server.is_local() || http::names_this_host(host) {
             actors.router.http.set(url).ok();
         }
         Ok(self.http.insert(server).certificate())
@@ -246,6 +262,7 @@ impl RunningNode {
     fn serve_http(
         &mut self,
         launch: &Launch,
+        _: &NodeSettings,
         _: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
         let reason = "this program lacks the feature `http` of paxos-actors: enable it, or remove \

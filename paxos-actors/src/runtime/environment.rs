@@ -58,13 +58,17 @@ impl Environment {
     /// # Errors
     /// See [`StartError`].
     pub fn of_folder(folder: &Path) -> Result<Self, StartError> {
-        let data = folder.join(DATA);
+        Self::of_folders(folder, &folder.join(DATA))
+    }
+
+    /// The same with a data directory outside the folder of the node.
+    pub(crate) fn of_folders(folder: &Path, data: &Path) -> Result<Self, StartError> {
         let (credentials, lock) =
-            (Credentials::load(folder)?, require_directory(DirectoryLock::acquire(&data))?);
+            (Credentials::load(folder)?, require_directory(DirectoryLock::acquire(data))?);
         Ok(Environment {
             credentials,
             lock: Some(lock),
-            disk: Box::new(Directory::new(&data)),
+            disk: Box::new(Directory::new(data)),
             snapshots: Box::new(Directory::new(data.join(SNAPSHOTS))),
             writes: Writes::Thread,
             clock: Clock::Machine,
@@ -75,28 +79,26 @@ impl Environment {
     }
 }
 
-/// Opens the log in a node's folder for reading. The node must not be running.
+/// Opens the log in a data directory for reading. The node must not be running.
 pub(crate) fn inspect(
-    folder: &Path,
+    data: &Path,
     cluster: ClusterId,
     node: NodeId,
 ) -> Result<Inspection, StartError> {
-    let data = folder.join(DATA);
-    let lock = require_directory(DirectoryLock::acquire_to_read(&data))?;
+    let lock = require_directory(DirectoryLock::acquire_to_read(data))?;
     Ok(Inspection::begin(Box::new(Directory::new(data)), lock, cluster, node)?)
 }
 
-/// Describes the snapshots in a node's folder. With `whole`, it verifies their checksums.
+/// Describes the snapshots in a data directory. With `whole`, it verifies their checksums.
 pub(crate) fn snapshot_reports(
-    folder: &Path,
+    data: &Path,
     cluster: ClusterId,
     whole: bool,
 ) -> Result<Vec<SnapshotReport>, StartError> {
-    let path = folder.join(DATA);
-    if !path.exists() {
-        return Err(StartError::Open(OpenError::MissingData { path }));
+    if !data.exists() {
+        return Err(StartError::Open(OpenError::MissingData { path: data.to_owned() }));
     }
-    let disk = Box::new(Directory::new(path.join(SNAPSHOTS)));
+    let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
     Ok(Snapshots::inspect(disk, cluster, whole).map_err(SnapshotError::Disk)?)
 }
 

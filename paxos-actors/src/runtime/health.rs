@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use paxos_core::{AcceptedEncodings, DiskCondition, DivergenceCheck};
+use paxos_core::{AcceptedEncodings, DiskCondition, DivergenceCheck, KeyUsage};
 
 /// The alarm while [`ReplicaHealth::is_blocked`].
 pub(crate) const BLOCKED: &str = "a call into the service does not return, so this node applies \
@@ -16,6 +16,8 @@ pub(crate) struct ReplicaHealth {
     pub(crate) unreadable_snapshot: Mutex<Option<String>>,
     /// `None` on a witness.
     pub(crate) encodings: Mutex<Option<AcceptedEncodings>>,
+    /// `None` on a witness.
+    pub(crate) keys: Mutex<Option<KeyUsage>>,
     pub(crate) disk: Mutex<DiskCondition>,
     /// Counts the steps of the apply actor. It is odd while the actor works.
     steps: AtomicU64,
@@ -28,6 +30,7 @@ impl ReplicaHealth {
             divergence: Mutex::new(divergence),
             unreadable_snapshot: Mutex::default(),
             encodings: Mutex::default(),
+            keys: Mutex::default(),
             disk: Mutex::default(),
             steps: AtomicU64::new(0),
             is_blocked: AtomicBool::new(false),

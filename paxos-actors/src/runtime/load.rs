@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
+use crate::runtime::throughput::Throughput;
+
 /// After this long without a write, the average time of writes is forgotten.
 const WRITE_TIME_KEPT: Duration = Duration::from_secs(60);
 
@@ -42,6 +44,7 @@ pub struct Load {
     pub waiting: AtomicUsize,
     /// The number of open client sessions.
     pub sessions: AtomicUsize,
+    pub(crate) throughput: Mutex<Throughput>,
     /// The number of leader changes for each reason.
     leader_changes: Mutex<LeaderChanges>,
     /// Collects durations for the metrics, once the node serves HTTP.
@@ -86,6 +89,7 @@ impl Load {
 
     /// Adds the time from the proposal of a batch until it is applied.
     pub fn add_commit(&self, took: Duration) {
+        self.throughput.lock().add_batch(took);
         if let Some(durations) = self.durations.get() {
             (durations.commit)(took);
         }

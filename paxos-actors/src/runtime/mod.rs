@@ -13,4 +13,5 @@ pub(crate) mod peers;
 pub(crate) mod router;
 pub(crate) mod service;
 mod system;
+pub(crate) mod throughput;
 pub(crate) mod upgrades;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
 use paxos_core::{
-    ExtendedEntry, ExtendedInput, LeaseChange, LeaseSetting, LinkMeasurement, LocalMessage,
-    Proposal,
+    ExtendedEntry, ExtendedInput, LeaseSetting, LinkMeasurement, LocalMessage, Proposal,
 };
 use paxos_net::NetworkDetails;
 
@@ -60,9 +59,9 @@ impl NetworkState {
     }
 }
 
-/// The message that makes the proposer of this node propose a change of the lease.
-pub(crate) fn lease_proposal(change: LeaseChange) -> LocalMessage {
-    let proposal = Proposal::Commands(ExtendedEntry::Lease(change).encode());
+/// The message that makes the proposer of this node propose the change of a setting.
+pub(crate) fn setting_proposal(entry: &ExtendedEntry) -> LocalMessage {
+    let proposal = Proposal::Commands(entry.encode());
     // No gateway waits for the result, and no ticket of a gateway is 0.
     LocalMessage::Propose { ticket: 0, proposal }
 }

@@ -35,6 +35,9 @@ const ANSWER_DELAY_MAX: Duration = Duration::from_millis(10);
 /// Waking its thread for every slot would slow down followers.
 const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 
+/// A warning about idempotency keys is repeated after this time.
+const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// A snapshot that failed for lack of disk space is created or fetched again after this time.
 const SPACE_RETRY: Duration = Duration::from_secs(10);
 
@@ -59,6 +62,8 @@ pub struct ApplyActor {
     advanced: (Time, Time),
     /// The highest ballot of this node of which a batch is applied.
     own_ballot: Ballot,
+    /// The earliest time for the next warning about idempotency keys.
+    key_warning_at: Time,
     router: SharedRouter,
 }
 
@@ -74,7 +79,9 @@ impl ApplyActor {
     ) -> Self {
         *router.health.encodings.lock() = Some(replica.accepted_encodings());
         *router.network.lease.lock() = Some(replica.lease());
+        *router.health.keys.lock() = Some(replica.key_usage());
         ApplyActor {
+            key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
             replica,
             is_small: snapshot_schedule.newest_bytes() <= SMALL_SNAPSHOT,
@@ -141,6 +148,8 @@ impl ApplyActor {
         self.router.health.divergence.lock().on_applied(self.replica.log_digest());
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
+        let commands = outcomes.iter().filter(|it| matches!(it, Outcome::Replied(_))).count();
+        self.router.load.throughput.lock().commands += commands as u64;
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
         self.save_if_due();
@@ -179,6 +188,7 @@ impl ApplyActor {
         self.router.health.divergence.lock().on_restored(replica.log_digest());
         *self.router.network.lease.lock() = Some(replica.lease());
         self.replica = replica;
+        self.report_keys();
         self.snapshot_schedule.restored();
         self.is_small = false;
         self.watches.restored(next);
@@ -189,6 +199,15 @@ impl ApplyActor {
     fn report_progress(&self, batches: Vec<AppliedBatch>) {
         self.router.load.sessions.store(self.replica.sessions(), Ordering::Relaxed);
         self.router.gateway.do_send(GatewayInput::Applied(batches, self.replica.next()));
+    }
+
+    fn report_keys(&mut self) {
+        let (usage, now) = (self.replica.key_usage(), self.router.clock.now());
+        if let Some(warning) = usage.warning().filter(|_| now >= self.key_warning_at) {
+            self.key_warning_at = now.after(KEY_WARNING_INTERVAL);
+            tracing::warn!("{warning}: `keys set` changes the limits");
+        }
+        *self.router.health.keys.lock() = Some(usage);
     }
 
     fn report_deadline(&mut self) {
@@ -227,7 +246,7 @@ impl ApplyActor {
 
     /// Handles effects of the learner. Returns the results of this node's batches.
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
-        let version = self.replica.framework_version();
+        let (version, key_limits) = (self.replica.framework_version(), self.replica.key_limits());
         let mut batches = Vec::new();
         for effect in effects {
             match effect {
@@ -238,6 +257,9 @@ impl ApplyActor {
         }
         if self.replica.framework_version() != version {
             self.router.upgrades.on_applied(self.replica.framework_version());
+        }
+        if self.replica.key_limits() != key_limits {
+            self.report_keys();
         }
         if self.replica.time() != self.advanced.0 {
             self.advanced = (self.replica.time(), self.router.clock.now());
@@ -302,8 +324,11 @@ impl Actor for ApplyActor {
     fn started(&mut self, context: &mut Context<Self>) {
         self.save_if_due();
         self.report_deadline();
+        self.router.load.throughput.lock().sample(self.router.clock.now());
         context.run_interval(CLEANUP_INTERVAL, |actor, _| {
             actor.remove_expired();
+            actor.report_keys();
+            actor.router.load.throughput.lock().sample(actor.router.clock.now());
             // Ticks continue when a full disk has space again.
             actor.report_deadline();
         });

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use paxos_core::{
-    ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseTuner, LinkMeasurement, Measurements,
-    NodeId, Slot, Time, format_duration,
+    ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseTuner, LinkMeasurement,
+    Measurements, NodeId, Slot, Time, format_duration,
 };
 use paxos_net::Links;
 
 use super::request_table::Paths;
 use crate::config::settings::{NodeSettings, TimerMode};
-use crate::runtime::network::lease_proposal;
+use crate::runtime::network::setting_proposal;
 use crate::runtime::router::{LogCapacity, Router};
 
 /// How often a node sends its priority.
@@ -119,7 +119,7 @@ impl LinkMonitor {
             && router.log_capacity() == LogCapacity::Open;
         let quorum = quorum.filter(|_| may_propose);
         if let Some(change) = self.tuner.propose(router.clock.now(), setting, quorum) {
-            router.send_local(lease_proposal(change));
+            router.send_local(setting_proposal(&ExtendedEntry::Lease(change)));
         }
     }
 }

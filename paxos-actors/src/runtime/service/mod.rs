@@ -7,9 +7,9 @@ mod timed;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::{
-    AcceptedEncodings, Applied, Configurations, FrameworkVersion, LeaseSetting, LocalMessage,
-    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, Slot, StateDigest,
-    StateMachine, Time, Undecodable, Value,
+    AcceptedEncodings, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage,
+    LeaseSetting, LocalMessage, LogDigest, Rejection, Replica, RestoreError, Restored,
+    ServiceTypes, ServiceVisitor, Slot, StateDigest, StateMachine, Time, Undecodable, Value,
 };
 
 pub use self::logged_command::LoggedCommand;
@@ -27,6 +27,8 @@ type Restoration = Result<BoxedReplica, RestoreError>;
 pub(crate) struct AnyService {
     pub(crate) name: &'static str,
     pub(crate) version: u32,
+    /// The version to which the node lets its cluster rise.
+    pub(crate) offered: u32,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
@@ -35,10 +37,11 @@ pub(crate) struct AnyService {
 }
 
 impl AnyService {
-    pub(crate) fn of<S: StateMachine>() -> Self {
+    fn of<S: StateMachine>() -> Self {
         AnyService {
             name: S::NAME,
             version: S::VERSION,
+            offered: S::VERSION,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
             check_command: |command, version| {
@@ -51,6 +54,20 @@ impl AnyService {
             },
             restore_verified: |bytes| Ok(Box::new(Replica::<Timed<S>>::restore_verified(bytes)?)),
         }
+    }
+
+    /// The service of a program that has the type `S`. It runs the newest type, because other
+    /// programs may have created its cluster.
+    pub(crate) fn newest_of<S: StateMachine>() -> Self {
+        struct Erase;
+        impl ServiceVisitor for Erase {
+            type Output = AnyService;
+
+            fn visit<S: StateMachine>(self) -> AnyService {
+                AnyService::of::<S>()
+            }
+        }
+        AnyService { offered: S::VERSION, ..S::with_newest(Erase) }
     }
 
     /// Checks that this program can run the service of a cluster.
@@ -104,6 +121,8 @@ pub(crate) trait AnyReplica: Send {
     fn log_digest(&self) -> LogDigest;
     fn state_digest(&self) -> StateDigest;
     fn lease(&self) -> LeaseSetting;
+    fn key_limits(&self) -> KeyLimits;
+    fn key_usage(&self) -> KeyUsage;
     fn accepted_encodings(&self) -> AcceptedEncodings;
     fn type_conflict(&self) -> Option<String>;
     fn replayed(&self) -> &[usize];
@@ -152,6 +171,14 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn lease(&self) -> LeaseSetting {
         Replica::lease(self)
+    }
+
+    fn key_limits(&self) -> KeyLimits {
+        Replica::key_limits(self)
+    }
+
+    fn key_usage(&self) -> KeyUsage {
+        Replica::key_usage(self)
     }
 
     fn accepted_encodings(&self) -> AcceptedEncodings {

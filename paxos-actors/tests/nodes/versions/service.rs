@@ -163,6 +163,24 @@ async fn a_leader_refuses_a_command_it_cannot_decode_and_the_session_continues()
     node.stop().await;
 }
 
+/// A single node needs no answers, so it would raise the version as soon as it leads.
+#[actix_rt::test]
+async fn a_node_that_holds_the_upgrade_can_go_back_to_the_old_service() {
+    let home = tempfile::tempdir().unwrap();
+    let folder = home.path().join("cluster");
+    init::<Old>(&InitOptions::new(&folder, addresses(1))).unwrap();
+    std::fs::write(folder.join("node-1/settings.toml"), "hold_upgrade = true").unwrap();
+    let node: Node<New<true>> = start(&folder, 1).await.unwrap();
+    for _ in 0..50 {
+        answered(async || propose(&node, NewCommand::Add(1)).await).await;
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    node.stop().await;
+    let node: Node<Old> = start(&folder, 1).await.unwrap();
+    assert_eq!(answered(async || query(&node).await).await, 50);
+    node.stop().await;
+}
+
 /// Adds 1 again and again until it is stopped. Returns the possible sums: each acknowledged command
 /// counts, and one with an unknown outcome may count.
 fn start_load(client: Client) -> (Arc<AtomicBool>, JoinHandle<RangeInclusive<u64>>) {

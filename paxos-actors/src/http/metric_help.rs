@@ -1,0 +1,47 @@
+//! The `# HELP` lines of the metrics.
+
+use metrics::describe_gauge;
+
+const HELP: [(&str, &str); 33] = [
+    ("paxos_leader", "The id of the leader; 0 if the node knows none."),
+    ("paxos_is_leader", "1 if this node leads."),
+    ("paxos_leader_changes_total", "Leader changes, by their reason."),
+    ("paxos_reached_weight", "The votes that this node reaches, including its own."),
+    ("paxos_needed_weight", "The votes that a quorum needs."),
+    ("paxos_suspicion_level", "How much the failure detector suspects each peer."),
+    ("paxos_false_suspicions_total", "Suspected leaders that had not failed."),
+    ("paxos_alarms_total", "Problems that no node can repair; the log describes them."),
+    ("paxos_certificate_days_left", "Days until the certificate of the node expires."),
+    ("paxos_chosen_slots_total", "Slots that the node knows to be chosen."),
+    ("paxos_applied_slots_total", "Slots that the state machine has applied."),
+    ("paxos_unapplied_slots", "Slots that are chosen and not applied yet."),
+    ("paxos_slots_in_flight", "Slots that are proposed and not chosen yet."),
+    ("paxos_slots_since_snapshot", "Applied slots that no snapshot covers."),
+    ("paxos_snapshot_age_seconds", "Time since the last snapshot or the start."),
+    ("paxos_commit_duration_seconds", "Time from the proposal of a batch until it is applied."),
+    ("paxos_log_write_duration_seconds", "Time of one write to the log, with its sync."),
+    ("paxos_log_has_space", "0 if the disk is full or almost full."),
+    ("paxos_queue_bytes", "Bytes that wait in a queue."),
+    ("paxos_waiting_requests", "Requests that wait at the gateway."),
+    ("paxos_sessions", "Open client sessions."),
+    ("paxos_link_up", "1 if the link to a peer is connected."),
+    ("paxos_link_sent_total", "Messages sent to a peer."),
+    ("paxos_link_dropped_total", "Messages for a peer that were dropped."),
+    ("paxos_round_trip_seconds", "The round trip to a peer."),
+    ("paxos_messages_dropped_total", "Messages that were invalid or met a full queue or disk."),
+    ("paxos_refused_total", "Refused connections and requests, by their reason."),
+    ("paxos_http_responses_total", "HTTP responses by status."),
+    ("paxos_is_witness", "1 if this node stores no state."),
+    ("paxos_applied_commands_total", "Commands that this process has applied."),
+    ("paxos_idempotency_keys", "Stored idempotency keys."),
+    ("paxos_idempotency_key_bytes", "The memory of these keys and their replies."),
+    ("paxos_idempotency_key_share_ratio", "How much of its share the largest identity uses."),
+];
+
+/// Describes all metrics to the current recorder. It keeps descriptions by name, whatever the kind
+/// of the metric, and prints only those of its own metrics.
+pub(super) fn describe_all() {
+    for (name, help) in HELP {
+        describe_gauge!(name, help);
+    }
+}

@@ -1,0 +1,188 @@
+//! Completes the description of a service with what holds for all its paths.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::openapi::OpenApi;
+
+use super::caller::{IDEMPOTENCY_KEY, KEY_MAX, LAST_EVENT_ID};
+use crate::config::public_url::PublicUrl;
+
+const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
+
+const PROBES: [&str; 2] = ["/livez", "/readyz"];
+
+/// The errors that every path can have. `error.rs` relates them to exit codes.
+const ERRORS: [(&str, &str); 12] = [
+    ("400", "An argument is not valid. The message names it."),
+    ("401", "The request has neither a client certificate nor the token."),
+    ("403", "The caller may not send this request."),
+    ("404", "There is no such path."),
+    ("408", "The body did not arrive in time."),
+    ("409", "The service has rejected the command, which changed nothing."),
+    ("413", "The body or the command is too large."),
+    ("415", "The body is not `application/json`."),
+    ("429", "The cluster is busy, or has no room for the key. Repeat after `Retry-After` seconds."),
+    ("500", "An internal error. The log of the node has the reason."),
+    ("503", "The node reaches no quorum. Ask another one, or wait."),
+    ("507", "The disks of the nodes are full."),
+];
+
+const UNKNOWN_OUTCOME: &str = "The outcome is unknown. Repeat with the same `Idempotency-Key`.";
+
+/// The answer to `GET /v1/openapi.json`.
+#[derive(Serialize)]
+pub(super) struct Description(Value);
+
+impl Description {
+    /// Adds keys, errors, streams and common fields to the paths. What a path describes itself
+    /// stays.
+    pub(super) fn new(paths: &OpenApi, public_url: Option<&PublicUrl>) -> Self {
+        let mut api = serde_json::to_value(paths).expect("plain data always encodes");
+        let schemas = api["components"]["schemas"].clone();
+        for (path, item) in api["paths"].as_object_mut().into_iter().flatten() {
+            for method in METHODS {
+                if let Some(operation) = item.get_mut(method) {
+                    complete(operation, method != "get" && path != "/v1/query", &schemas);
+                    if PROBES.contains(&path.as_str()) {
+                        operation["security"] = json!([{}]);
+                    }
+                }
+            }
+        }
+        for (name, schema) in common_schemas() {
+            api["components"]["schemas"][name] = schema;
+        }
+        api["components"]["securitySchemes"]["token"] = json!({
+            "type": "http",
+            "scheme": "bearer",
+            "description": "The file `http-token` of the node. A client certificate replaces it.",
+        });
+        api["security"] = json!([{ "token": [] }, {}]);
+        api["servers"] = json!([{ "url": public_url.map_or("/".to_owned(), ToString::to_string) }]);
+        Description(api)
+    }
+}
+
+fn complete(operation: &mut Value, is_command: bool, schemas: &Value) {
+    let is_read = parameter(operation, "read").is_some();
+    if let Some(schema) = parameter(operation, "read").and_then(|it| it.get_mut("schema"))
+        && is_text(schema)
+    {
+        *schema = reference("ReadLevel");
+    }
+    if let Some(schema) = operation.pointer_mut("/responses/200/content/application~1json/schema")
+        && resolved(schema, schemas)["type"] == "object"
+    {
+        let common = reference(if is_read { "ReadFields" } else { "AnswerFields" });
+        *schema = json!({ "allOf": [schema.take(), common] });
+    }
+    if let Some(schema) = operation.pointer("/requestBody/content/application~1json/schema") {
+        let schema = resolved(schema, schemas);
+        if schema["type"] == "object" && schema.get("required").is_none() {
+            operation["requestBody"]["required"] = false.into();
+        }
+    }
+    if parameter(operation, "follow").is_some() {
+        describe_stream(operation);
+    }
+    if is_command {
+        describe_key(operation);
+    }
+    for (status, description) in
+        ERRORS.into_iter().chain(is_command.then_some(("504", UNKNOWN_OUTCOME)))
+    {
+        let response = &mut operation["responses"][status];
+        set_default(&mut response["description"], description.into());
+        let content = json!({ "application/json": { "schema": reference("HttpError") } });
+        set_default(&mut response["content"], content);
+    }
+    operation["responses"]["429"]["headers"]["Retry-After"] =
+        json!({ "schema": { "type": "integer" } });
+    for (_, response) in operation["responses"].as_object_mut().into_iter().flatten() {
+        set_default(&mut response["description"], "The answer.".into());
+    }
+}
+
+fn describe_stream(operation: &mut Value) {
+    let description = "With `follow`: continue after the event with this id, also at another node.";
+    add_header(operation, LAST_EVENT_ID, description, json!({ "type": "string" }));
+    if let Some(answer) = operation.pointer_mut("/responses/200") {
+        let events = json!({ "schema": { "type": "string" } });
+        set_default(&mut answer["content"]["text/event-stream"], events);
+    }
+}
+
+fn describe_key(operation: &mut Value) {
+    let description =
+        "A request that is repeated with the same key runs once, also at another node.";
+    let schema = json!({ "type": "string", "minLength": 1, "maxLength": KEY_MAX });
+    add_header(operation, IDEMPOTENCY_KEY, description, schema);
+    if let Some(answer) = operation.pointer_mut("/responses/200") {
+        answer["headers"]["Idempotent-Replayed"] = json!({
+            "description": "`true` if this is the stored answer to an earlier attempt.",
+            "schema": { "type": "string" },
+        });
+    }
+}
+
+fn add_header(operation: &mut Value, name: &str, description: &str, schema: Value) {
+    if parameter(operation, name).is_some() {
+        return;
+    }
+    set_default(&mut operation["parameters"], json!([]));
+    let header = json!({
+        "name": name,
+        "in": "header",
+        "required": false,
+        "description": description,
+        "schema": schema,
+    });
+    if let Some(parameters) = operation["parameters"].as_array_mut() {
+        parameters.push(header);
+    }
+}
+
+fn common_schemas() -> [(&'static str, Value); 4] {
+    let number =
+        |description| json!({ "type": "integer", "format": "int64", "description": description });
+    let version = number("The version of the JSON format: 1.");
+    let object = |properties| json!({ "type": "object", "properties": properties });
+    let mut error = object(json!({ "v": version, "error": { "type": "string" } }));
+    error["required"] = json!(["v", "error"]);
+    let read_fields = json!({
+        "v": version,
+        "read": reference("ReadLevel"),
+        "slot": number("The last slot in the state that was read."),
+        "behind_ms": number("For a stale read: the maximum age of that state, if it is known."),
+    });
+    [
+        ("HttpError", error),
+        ("AnswerFields", object(json!({ "v": version }))),
+        ("ReadFields", object(read_fields)),
+        ("ReadLevel", json!({ "type": "string", "enum": ["linearizable", "lease", "stale"] })),
+    ]
+}
+
+fn parameter<'a>(operation: &'a mut Value, name: &str) -> Option<&'a mut Value> {
+    let mut parameters = operation.get_mut("parameters")?.as_array_mut()?.iter_mut();
+    parameters.find(|it| it["name"].as_str().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+}
+
+fn is_text(schema: &Value) -> bool {
+    schema["type"] == "string" || schema["type"][0] == "string"
+}
+
+fn reference(name: &str) -> Value {
+    json!({ "$ref": format!("#/components/schemas/{name}") })
+}
+
+fn resolved<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {
+    let name = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+    name.map_or(schema, |name| &schemas[name])
+}
+
+fn set_default(value: &mut Value, default: Value) {
+    if value.is_null() || *value == "" {
+        *value = default;
+    }
+}

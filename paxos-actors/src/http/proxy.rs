@@ -1,0 +1,89 @@
+//! What a server does for a proxy in front of it, and for the pages of other origins.
+
+use std::sync::Once;
+
+use actix_cors::Cors;
+use actix_web::HttpResponse;
+use actix_web::dev::ServiceRequest;
+use actix_web::http::Uri;
+use actix_web::http::header::LOCATION;
+use actix_web::middleware::Condition;
+
+use crate::config::public_url::{PublicUrl, WebOrigin};
+use crate::config::settings::NodeSettings;
+
+/// The headers that show a proxy.
+const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+
+/// How long a browser may keep the answer to a preflight request, in seconds.
+const PREFLIGHT_MAX_AGE_S: usize = 600;
+
+/// The public URL and the allowed origins of a server.
+pub(super) struct Proxy {
+    url: Option<PublicUrl>,
+    origins: Vec<WebOrigin>,
+    /// Whether the operator has decided that callers need no token.
+    is_open_on_purpose: bool,
+    warned: Once,
+}
+
+impl Proxy {
+    pub(super) fn new(settings: &NodeSettings) -> Self {
+        Proxy {
+            url: settings.http_public_url.clone(),
+            origins: settings.http_allowed_origins.clone(),
+            is_open_on_purpose: settings.http_requires_token == Some(false),
+            warned: Once::new(),
+        }
+    }
+
+    pub(super) fn has_host(&self, host: &str) -> bool {
+        self.url.as_ref().is_some_and(|url| url.origin().has_host(host))
+    }
+
+    /// Whether pages of this origin may send changes. A proxy passes the requests of one page to
+    /// several nodes, so these need no token of the page.
+    pub(super) fn trusts(&self, origin: &str) -> bool {
+        let mut trusted = self.url.iter().map(PublicUrl::origin).chain(&self.origins);
+        trusted.any(|trusted| trusted.as_str().eq_ignore_ascii_case(origin))
+    }
+
+    /// Answers preflight requests, and lets the allowed origins read answers.
+    pub(super) fn cors(&self) -> Condition<Cors> {
+        let cors = Cors::default()
+            .allow_any_method()
+            .allow_any_header()
+            .expose_headers(["idempotent-replayed", "retry-after"])
+            .max_age(PREFLIGHT_MAX_AGE_S);
+        let cors = self.origins.iter().fold(cors, |cors, it| cors.allowed_origin(it.as_str()));
+        Condition::new(!self.origins.is_empty(), cors)
+    }
+
+    /// Removes the path of the public URL from a request, unless the proxy has done that. Returns a
+    /// redirect for that path alone, because the links of the page need a slash after it.
+    pub(super) fn strip_path(&self, request: &mut ServiceRequest) -> Option<HttpResponse> {
+        let prefix = self.url.as_ref().map(PublicUrl::path).filter(|path| !path.is_empty())?;
+        if request.path() == prefix {
+            let location = (LOCATION, format!("{prefix}/"));
+            return Some(HttpResponse::PermanentRedirect().insert_header(location).finish());
+        }
+        let rest = request.uri().path_and_query()?.as_str().strip_prefix(prefix)?;
+        let uri: Uri = rest.parse().ok().filter(|_| rest.starts_with('/'))?;
+        request.match_info_mut().get_mut().update(&uri);
+        request.head_mut().uri = uri;
+        None
+    }
+
+    /// Warns once if a proxy passes requests to a port that needs no token.
+    pub(super) fn warn_if_forwarded(&self, request: &ServiceRequest) {
+        let is_forwarded = || FORWARDED.iter().any(|name| request.headers().contains_key(*name));
+        if !self.is_open_on_purpose && is_forwarded() {
+            self.warned.call_once(|| {
+                tracing::warn!(
+                    "a proxy passes requests to the HTTP port, which needs no token: set \
+                     `http_requires_token` in settings.toml"
+                );
+            });
+        }
+    }
+}
