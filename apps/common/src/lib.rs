@@ -11,11 +11,12 @@
 //! | `cli/` | [`app`] | entry point: command line in, exit code out |
 //! | | [`options`], [`policy`] | options that select a cluster, a certificate, a read guarantee and a policy |
 //! | | [`output`], [`timeline`], [`timestamp`] | results on stdout |
-//! | | [`logging`], [`stderr`] | logs and messages on stderr |
+//! | | [`logging`], [`stderr`], [`outage`] | logs and messages on stderr |
+//! | | [`escape`] | text that cannot control a terminal |
 //! | | [`exit`] | exit codes, and the mapping from errors to them |
 //! | | [`signals`] | shutdown by a signal or by the end of stdin |
 //! | `local_cluster/` | [`children`], [`ports`] | a cluster of child processes |
-//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
+//! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`keys`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
 //! | | [`versions`] | the text of `--version` |
 //! | | [`dash`] | a live picture of a cluster in the terminal |
 //! | `demo/` | [`demo`] | the steps that all demos share, and a demo that its user controls |
@@ -28,11 +29,14 @@ mod local_cluster;
 mod program;
 mod subcommands;
 
-pub use cli::{app, exit, logging, options, output, policy, signals, stderr, timeline, timestamp};
+pub use cli::{
+    app, escape, exit, logging, options, outage, output, policy, signals, stderr, timeline,
+    timestamp,
+};
 pub use local_cluster::{children, ports};
 pub use program::{Program, main};
 pub use subcommands::{
-    backup, certs, commands, dash, doctor, init, leader, lease, log, members, migrate, serve,
+    backup, certs, commands, dash, doctor, init, keys, leader, lease, log, members, migrate, serve,
     snapshot, status, versions,
 };
 

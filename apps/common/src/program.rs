@@ -18,6 +18,7 @@ use crate::cli::{app, logging};
 use crate::subcommands::call::{RunCommand, RunQuery};
 use crate::subcommands::commands::{ClusterCommand, ExtendedCommand};
 use crate::subcommands::dev::DevCommand;
+use crate::subcommands::man_pages::ManPagesCommand;
 use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
 use crate::subcommands::versions::long_version;
@@ -43,6 +44,12 @@ const QUERY_EXAMPLES: &str = r#"Examples:
   {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
   {app} query '"Count"' --read stale
   {app} query -o json"#;
+
+const MAN_PAGES_EXAMPLES: &str = "\
+Examples:
+  {app} man-pages ~/.local/share/man/man1
+  {app} man-pages /usr/local/share/man/man1
+  {app} man-pages pages && man -l pages/{app}-serve.1";
 
 /// Runs a whole program for the service `S`. [`Program`] adds options and subcommands.
 ///
@@ -86,6 +93,9 @@ enum BuiltIn {
     Cluster(ClusterCommand),
     #[command(flatten)]
     Extended(ExtendedCommand),
+    /// Write a manual page for each command
+    #[command(after_help = MAN_PAGES_EXAMPLES)]
+    ManPages(ManPagesCommand),
 }
 
 #[derive(Subcommand)]
@@ -229,6 +239,7 @@ impl<S: StateMachine> Program<S> {
             }
             BuiltIn::Cluster(command) => command.run_as(preset, &self.nodes, output, line),
             BuiltIn::Extended(command) => command.run::<S>(output),
+            BuiltIn::ManPages(command) => command.run(line()),
         }
     }
 }

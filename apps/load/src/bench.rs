@@ -88,6 +88,11 @@ pub struct Bench {
 
 #[derive(Serialize)]
 struct BenchReport {
+    /// The id of the measured cluster.
+    cluster: String,
+    /// Its cluster file; `None` for temporary nodes.
+    cluster_file: Option<String>,
+    nodes: Vec<String>,
     clients: u64,
     connections: u64,
     payload: usize,
@@ -176,7 +181,11 @@ impl Bench {
         closing.collect::<JoinSet<_>>().join_all().await;
         let observed = load.observed();
         let LatencySummary { count, quantiles } = observed.latency.summary();
+        let file = self.common.names_cluster().then(|| self.common.cluster_path());
         let report = BenchReport {
+            cluster: cluster.config.cluster.to_string(),
+            cluster_file: file.map(|file| file.display().to_string()),
+            nodes: cluster.config.nodes.values().cloned().collect(),
             clients: self.clients,
             connections,
             payload: self.payload,
@@ -211,10 +220,11 @@ impl fmt::Display for BenchReport {
             None => ("incr", "increments"),
         };
         let latency = LatencySummary { count: self.operations, quantiles: self.latency };
-        writeln!(
-            f,
-            "{clients} clients, {connections} connections, payload {payload} bytes, {seconds:.1} s"
-        )?;
+        write!(f, "{clients} clients, {connections} connections, payload {payload} bytes, ")?;
+        match &self.cluster_file {
+            Some(file) => writeln!(f, "{seconds:.1} s, on {} of {file}", self.nodes.join(" "))?,
+            None => writeln!(f, "{seconds:.1} s, on {} temporary local nodes", self.nodes.len())?,
+        }
         write!(f, "{}\n{throughput:.0} {operations}/s", table(&[(row, latency)]))?;
         if self.busy + self.failed > 0 {
             write!(f, ", {} busy, {} failed", self.busy, self.failed)?;
@@ -326,6 +336,9 @@ mod tests {
         let (clients, connections, payload, seconds) = (64, 1, 0, 10.0);
         let (operations, throughput, busy, failed) = (1000, 100.0, 0, 2);
         let report = BenchReport {
+            cluster: "feed".to_owned(),
+            cluster_file: Some("D/cluster.toml".to_owned()),
+            nodes: vec!["h1:7400".to_owned()],
             clients,
             connections,
             payload,
@@ -338,7 +351,9 @@ mod tests {
             failed,
         };
         let text = report.to_string();
-        assert!(text.starts_with("64 clients, 1 connections, payload 0 bytes, 10.0 s\nms "));
+        let first =
+            "64 clients, 1 connections, payload 0 bytes, 10.0 s, on h1:7400 of D/cluster.toml";
+        assert!(text.starts_with(&format!("{first}\nms ")), "{text}");
         assert!(text.ends_with("\n100 increments/s, 0 busy, 2 failed"), "{text}");
         let json = paxos_app::output::json(&report).unwrap();
         let end = r#""throughput":100.0,"p50_us":1500,"p99_us":2000,"p999_us":3000,"max_us":4000,"#;

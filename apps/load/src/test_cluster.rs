@@ -9,7 +9,7 @@ use paxos_core::StateMachine;
 use paxos_net::client::ClientConfig;
 
 /// Timeout for the first election in a cluster that the command starts.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster under test. Dropping it stops the nodes that it started.
 pub struct TestCluster {

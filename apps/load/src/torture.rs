@@ -1,5 +1,6 @@
 //! `torture`: increments one counter while leaders are killed, and checks the result.
 
+use std::cell::Cell;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use paxos_app::policy::PolicyOptions;
-use paxos_app::signals::{stdin_closed, unless_stopped};
+use paxos_app::signals::{Signals, stdin_closed};
 use paxos_app::timeline::{Timeline, grouped};
 use paxos_core::parse_duration;
 use serde::Serialize;
@@ -46,7 +47,8 @@ Examples:
 /// or replace members meanwhile. With --kill-leader-every, the operations are spread over at least
 /// five periods. An operation is retried for one minute, or longer with --timeout.
 /// Exit 1 if an acknowledged increment is lost or counted twice. With --kill-leader-every, also if
-/// there were fewer than three kills or the leader never changed.
+/// there were fewer than three kills or the leader never changed. Ctrl-C ends the load early and
+/// checks the result; a second one stops at once.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Torture {
@@ -97,7 +99,18 @@ impl Torture {
     /// Wrong usage, any error that stopped the test, or a failed check.
     pub fn run<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
         self.check_options()?;
-        block_on(unless_stopped(self.test::<S>(output)))
+        block_on(async {
+            let (mut signals, signal) = (Signals::catch()?, Cell::new(None));
+            let second_signal = async {
+                signal.set(Some(signals.next().await));
+                output.message("checking the result; a second signal stops at once");
+                signals.next().await
+            };
+            tokio::select! {
+                exit = self.test::<S>(output, &signal) => exit,
+                exit = second_signal => Ok(exit),
+            }
+        })
     }
 
     fn check_options(&self) -> Result<(), Fault> {
@@ -114,7 +127,12 @@ impl Torture {
         self.common.require_cluster_option()
     }
 
-    async fn test<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
+    /// `signal` gets a value if the user ends the load early.
+    async fn test<S: CountingService>(
+        &self,
+        output: &Output,
+        signal: &Cell<Option<Exit>>,
+    ) -> anyhow::Result<Exit> {
         let timeline = Timeline::start(output);
         let mut cluster = TestCluster::open::<S>(&self.common, &self.policy).await?;
         if let Some(children) = &cluster.children {
@@ -136,7 +154,9 @@ impl Torture {
             .as_mut()
             .map(|children| LeaderKiller::new(children, &timeline, self.kill_leader_every));
         let mut next_report = Instant::now() + PROGRESS_INTERVAL;
-        while !clients.are_done()? && !stdin.as_ref().is_some_and(JoinHandle::is_finished) {
+        let is_stopped =
+            || signal.get().is_some() || stdin.as_ref().is_some_and(JoinHandle::is_finished);
+        while !clients.are_done()? && !is_stopped() {
             if let Some(killer) = &mut killer {
                 clients.set_kills(killer.step().await?);
             }
@@ -166,17 +186,23 @@ impl Torture {
             reads: totals.read_latency.summary(),
         };
         output.result(&report, &report)?;
-        match self.failures(&report, totals.failed, &reads).as_slice() {
-            [] => Ok(Exit::Done),
+        match self.failures(&report, totals.failed, &reads, signal.get().is_some()).as_slice() {
+            [] => Ok(signal.get().unwrap_or(Exit::Done)),
             failures => Err(Fault::new(Exit::CheckFailed, failures.join("; ")).into()),
         }
     }
 
     /// The failed checks, in words.
-    fn failures(&self, report: &TortureReport, failed: u64, reads: &[u64]) -> Vec<String> {
+    fn failures(
+        &self,
+        report: &TortureReport,
+        failed: u64,
+        reads: &[u64],
+        is_short: bool,
+    ) -> Vec<String> {
         let LeaderKills { kills, leader_changes } = report.kills;
         let (done, all) = (reads.len() as u64, self.clients);
-        let killing = self.kill_leader_every.is_some();
+        let killing = self.kill_leader_every.is_some() && !is_short;
         let differs = "the counter differs from the acknowledged increments: the final reads";
         let few = format!("only {kills} kills: at least {KILLS_MIN} needed");
         let checks = [
@@ -264,7 +290,7 @@ mod tests {
         let killing = parse(&["--clients", "1", "--kill-leader-every", "2s"]).unwrap();
         let calm = parse(&["--clients", "1"]).unwrap();
         let failures = |torture: &Torture, kills, leader_changes, failed| {
-            torture.failures(&report(kills, leader_changes), failed, &[3]).len()
+            torture.failures(&report(kills, leader_changes), failed, &[3], false).len()
         };
         assert_eq!(failures(&killing, 3, 1, 0), 0);
         assert_eq!(failures(&killing, 2, 1, 0), 1);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command, CommandFactory, Parser};
 use tokio::time::{sleep, timeout};
 
+use crate::cli::escape::escape_error;
 use crate::cli::exit::Exit;
 use crate::cli::stderr;
 
@@ -47,17 +48,22 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
     let name = command.get_name().to_owned();
     let line = match parse(command, words).and_then(|matches| read(&matches)) {
         Ok(line) => line,
-        Err(error) => {
-            error.print().ok();
-            let exit = if error.use_stderr() { Exit::Usage } else { Exit::Done };
-            return exit.into();
+        Err(error) if error.use_stderr() => {
+            // With its colors, clap would also print the control characters of a wrong value.
+            stderr::write(escape_error(&error.render().to_string()));
+            stderr::flush();
+            return Exit::Usage.into();
+        }
+        Err(help) => {
+            help.print().ok();
+            return Exit::Done.into();
         }
     };
     let code = run(line).map(Into::into).unwrap_or_else(|error| {
         let exit = Exit::of(&error);
         // The reader closed the pipe on purpose, as `head` does. That is not worth a message.
         if exit != Exit::ClosedPipe {
-            stderr::write(format!("{name}: {}\n", describe(&error)));
+            stderr::write(escape_error(&format!("{name}: {}\n", describe(&error))));
         }
         exit.into()
     });
@@ -68,7 +74,7 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
 /// The default hook would block if stderr is a full pipe.
 fn set_panic_hook() {
     panic::set_hook(Box::new(|panic| {
-        stderr::write(format!("{panic}\n{}\n", Backtrace::capture()));
+        stderr::write(escape_error(&format!("{panic}\n{}\n", Backtrace::capture())));
         stderr::flush();
     }));
 }

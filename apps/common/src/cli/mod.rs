@@ -2,11 +2,14 @@
 //! signals and exit codes.
 
 pub mod app;
+pub mod escape;
 pub mod exit;
 pub mod logging;
 pub mod options;
+pub mod outage;
 pub mod output;
 pub mod policy;
+pub(crate) mod progress;
 pub mod signals;
 pub mod stderr;
 pub(crate) mod system;

@@ -9,8 +9,9 @@ use std::time::{Duration, SystemTime};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use paxos_actors::bootstrap::DATA;
 use paxos_actors::http::WithSource;
-use paxos_actors::{ClusterFile, NodeConfig, StartError};
+use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, StartError};
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError, ReadSource};
 use paxos_net::credentials::Credentials;
@@ -34,6 +35,10 @@ pub const CLIENT_FOLDER: &str = "client";
 
 /// The folder of the admin's certificate beside the cluster file.
 const ADMIN_FOLDER: &str = "admin";
+
+/// The variables that describe the node of this host. They do not apply to the nodes of a demo.
+pub(crate) const NODE_VARIABLES: [&str; 4] =
+    ["PAXOS_NODE_FOLDER", "PAXOS_DATA_DIR", "PAXOS_BIND", "PAXOS_HTTP"];
 
 /// The service of this program.
 static SERVICE: OnceLock<&str> = OnceLock::new();
@@ -73,14 +78,19 @@ impl ClusterOption {
 pub struct NodeOptions {
     /// The number of the node, as in the cluster file
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(env = "PAXOS_NODE")]
     pub node: u64,
 
     #[command(flatten)]
     at: ClusterOption,
 
     /// The node's folder [default: node-N/ beside the cluster file]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "PAXOS_NODE_FOLDER")]
     identity: Option<PathBuf>,
+
+    /// The node's data directory; move it there first [default: data/ in the node's folder]
+    #[arg(long, value_name = "DIR", env = "PAXOS_DATA_DIR")]
+    data_dir: Option<PathBuf>,
 }
 
 impl NodeOptions {
@@ -92,6 +102,16 @@ impl NodeOptions {
         NodeConfig::load(&self.at.path(), NodeId(self.node), self.identity.clone())
     }
 
+    /// The data directory of the node with this configuration.
+    pub fn data_dir(&self, config: &NodeConfig) -> PathBuf {
+        self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA))
+    }
+
+    /// Gives a node the data directory of these options, if they name one.
+    pub(crate) fn with_data_dir<S: StateMachine>(&self, node: NodeBuilder<S>) -> NodeBuilder<S> {
+        self.data_dir.iter().fold(node, NodeBuilder::data_dir)
+    }
+
     /// The path of the cluster file.
     pub(crate) fn cluster_path(&self) -> PathBuf {
         self.at.path()
@@ -99,11 +119,10 @@ impl NodeOptions {
 
     /// These options as a part of a command line.
     pub(crate) fn words(&self) -> String {
-        let words = format!("--cluster {} --node {}", self.at.path().display(), self.node);
-        match &self.identity {
-            Some(folder) => format!("{words} --identity {}", folder.display()),
-            None => words,
-        }
+        let mut words = format!("--cluster {} --node {}", self.at.path().display(), self.node);
+        words.extend(self.identity.iter().map(|it| format!(" --identity {}", it.display())));
+        words.extend(self.data_dir.iter().map(|it| format!(" --data-dir {}", it.display())));
+        words
     }
 }
 

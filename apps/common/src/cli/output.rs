@@ -8,6 +8,7 @@ use clap::{ArgAction, Args, ValueEnum};
 use paxos_actors::http::Versioned;
 use serde::Serialize;
 
+use crate::cli::escape::{escape_json, escape_text};
 use crate::cli::stderr;
 
 #[doc(hidden)]
@@ -28,6 +29,7 @@ pub struct Output {
 
     /// Format of the log on stderr: text, or JSON with one object per line
     #[arg(long, value_enum, value_name = "text|json", default_value = "text")]
+    #[arg(env = "PAXOS_LOG_FORMAT")]
     #[arg(hide_possible_values = true, global = true, help_heading = "Output")]
     pub log: OutputFormat,
 
@@ -52,14 +54,15 @@ impl Output {
         self.form == OutputFormat::Text
     }
 
-    /// Writes one result to stdout: `text`, or `body` as a JSON object with `"v":1`.
+    /// Writes one result to stdout: `text`, or `body` as a JSON object with `"v":1`. Both get
+    /// [escapes](crate::escape) for control characters; [`write_line`] adds none.
     ///
     /// # Errors
     /// If stdout cannot be written, for example because the pipe is closed.
     pub fn result(&self, text: impl Display, body: &impl Serialize) -> io::Result<()> {
         match self.form {
-            OutputFormat::Text => write_line(&text.to_string()),
-            OutputFormat::Json => write_line(&json(body)?),
+            OutputFormat::Text => write_line(&escape_text(&text.to_string())),
+            OutputFormat::Json => write_line(&escape_json(&json(body)?)),
         }
     }
 
@@ -70,7 +73,7 @@ impl Output {
     pub fn note(&self, text: impl Display, body: &impl Serialize) -> io::Result<()> {
         match self.form {
             OutputFormat::Text => self.message(text),
-            OutputFormat::Json => write_line(&json(body)?)?,
+            OutputFormat::Json => write_line(&escape_json(&json(body)?))?,
         }
         Ok(())
     }
@@ -78,7 +81,7 @@ impl Output {
     /// Writes a message to stderr, unless `--quiet` is given.
     pub fn message(&self, text: impl Display) {
         if !self.quiet {
-            stderr::write(format!("{text}\n"));
+            stderr::write(format!("{}\n", escape_text(&text.to_string())));
         }
     }
 }

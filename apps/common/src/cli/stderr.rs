@@ -8,6 +8,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use crate::cli::escape::escape_log;
+
 /// Maximum number of texts that wait for stderr. Further ones are dropped and counted.
 const QUEUE_MAX: usize = 4096;
 
@@ -71,7 +73,7 @@ pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        write(text);
+        write(escape_log(&String::from_utf8_lossy(text)));
         Ok(text.len())
     }
 

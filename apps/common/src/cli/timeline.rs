@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::time::{Duration, Instant};
 
+use crate::cli::escape::escape_text;
 use crate::cli::output::{Output, write_line};
 
 /// Prints events to stdout, each with the time since the start. Prints nothing with `-o json`, so
@@ -25,7 +26,8 @@ impl Timeline {
     /// # Errors
     /// If stdout cannot be written, for example because the pipe is closed.
     pub fn print(&self, event: impl Display) -> io::Result<()> {
-        if self.shown { write_line(&with_timestamp(self.start.elapsed(), event)) } else { Ok(()) }
+        let line = with_timestamp(self.start.elapsed(), event);
+        if self.shown { write_line(&escape_text(&line)) } else { Ok(()) }
     }
 }
 

@@ -18,13 +18,13 @@ use crate::subcommands::status::table;
 
 pub use crate::local_cluster::action::{ActionKind, DemoAction};
 
-/// Time limit for an election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for an election. Like the next one, it allows for a very slow machine.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for nodes to catch up.
-pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Each part of a demo that runs load lasts at least this long, so that progress is visible.
 const PART_MIN: Duration = Duration::from_millis(1500);
-/// Each part of a demo that runs load lasts at most this long, also on slow machines.
+/// Each part of a demo that runs load lasts at most this long, if it has made any progress.
 pub const PART_MAX: Duration = Duration::from_secs(20);
 /// The interval between two progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -137,7 +137,8 @@ impl DemoCluster {
     ) -> anyhow::Result<()> {
         let start = Instant::now();
         let mut reported = Instant::now();
-        while start.elapsed() < PART_MAX {
+        let first = count();
+        while start.elapsed() < if count() == first { ELECTION_TIMEOUT } else { PART_MAX } {
             let count = count();
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 reported = Instant::now();
@@ -187,7 +188,7 @@ impl DemoCluster {
         operations: &str,
     ) -> anyhow::Result<()> {
         let start = Instant::now();
-        while count() == before && start.elapsed() < PART_MAX {
+        while count() == before && start.elapsed() < ELECTION_TIMEOUT {
             sleep(POLL_INTERVAL).await;
         }
         let millis = killed.at.elapsed().as_millis();

@@ -24,10 +24,11 @@ use tokio::time::timeout;
 
 use crate::cli::app::poll;
 use crate::cli::options::CLIENT_FOLDER;
+use crate::cli::options::NODE_VARIABLES;
 use crate::local_cluster::ports::free_addresses;
 
 /// Time limit for a node to become ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(15);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `drop` waits for killed processes to exit.
@@ -288,7 +289,11 @@ impl Children {
 
     fn spawn(&self, node: NodeId) -> anyhow::Result<Child> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(node))?;
-        Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        for name in NODE_VARIABLES {
+            command.env_remove(name);
+        }
+        command
             .arg("serve")
             .arg("--cluster")
             .arg(self.cluster_path())

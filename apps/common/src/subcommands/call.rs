@@ -3,12 +3,12 @@
 use std::io::{self, Read as _};
 
 use clap::Args;
-use paxos_actors::http::BODY_MAX;
-use paxos_core::encoding::marks::printable;
+use paxos_actors::http::{BODY_MAX, parse_json};
 use paxos_core::{IdempotencyKey, StateMachine};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::cli::escape::escape_json;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, ReadOption, print_read};
 use crate::cli::output::Output;
@@ -20,7 +20,7 @@ pub(crate) struct RunCommand {
     #[arg(allow_negative_numbers = true)]
     json: String,
 
-    /// Run the command once, even if it is repeated with this key within an hour
+    /// Run the command once, even if it is repeated with this key; `keys show` says for how long
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
 
@@ -96,17 +96,11 @@ fn read(argument: &str) -> Result<String, Fault> {
 
 /// An unknown field is an error: it may be a misspelt condition.
 fn decode<T: DeserializeOwned>(text: &str, what: &str) -> Result<T, Fault> {
-    let invalid =
-        |why: String| Fault::usage(format!("the {what} is not valid: {}", printable(why)));
-    let mut json = serde_json::Deserializer::from_str(text);
-    let mut unknown = None;
-    let value = serde_ignored::deserialize(&mut json, |path| unknown = Some(path.to_string()));
-    let value = value.and_then(|value| json.end().map(|()| value)).map_err(|error| {
-        let hint =
-            if error.is_syntax() { r#"; write JSON, such as '"text"' or '{"a":1}'"# } else { "" };
-        invalid(format!("{error}{hint}"))
-    })?;
-    unknown.map_or(Ok(value), |field| Err(invalid(format!("unknown field `{field}`"))))
+    parse_json(what, text).map_err(|error| {
+        let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
+        let hint = if is_json { "" } else { r#"; write JSON, such as '"text"' or '{"a":1}'"# };
+        Fault::usage(format!("{error}{hint}"))
+    })
 }
 
 /// The same JSON, whatever its blanks and the order of its keys. The encoded command is not always
@@ -120,20 +114,7 @@ fn normalized(json: &str) -> serde_json::Result<String> {
 fn text_of(value: &impl Serialize, what: &str) -> Result<String, Fault> {
     let json = serde_json::to_string(value)
         .map_err(|error| Fault::new(Exit::Internal, format!("{what} has no JSON form: {error}")))?;
-    Ok(for_terminal(&json))
-}
-
-/// The same JSON, with escapes for the characters that control a terminal or the text direction.
-fn for_terminal(json: &str) -> String {
-    let sets_direction = |c| {
-        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
-            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    let escaped = |c: char| match c.is_control() || sets_direction(c) {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.to_string(),
-    };
-    json.chars().map(escaped).collect()
+    Ok(escape_json(&json).into_owned())
 }
 
 #[cfg(test)]
@@ -152,6 +133,7 @@ mod tests {
     fn json_is_obeyed_or_refused_by_name() {
         let set = |text| decode::<Set>(text, "command").map_err(|error| error.to_string());
         assert_eq!(set(" {\"value\":9}\r\n"), Ok(Set { value: 9, if_value: None }));
+        assert_eq!(set(r#"{"value":"9"}"#), Ok(Set { value: 9, if_value: None }));
         for (text, reason) in [
             (r#"{"value":9,"ifValue":7}"#, "unknown field `ifValue`"),
             (r#"{"value":9}{"value":8}"#, "trailing characters"),

@@ -11,7 +11,9 @@ use paxos_actors::{ClusterFile, node_folder};
 use paxos_core::NodeId;
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::{self, CERTIFICATE_FILE, CertsError};
-use paxos_net::{Authority, CertificateReport, Credentials, Identity, Serial};
+use paxos_net::{
+    Authority, CertificateReport, Credentials, HostName, Identity, IdentityRole, Serial,
+};
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};
@@ -33,12 +35,12 @@ const NEW_EXAMPLES: &str = "\
 Examples:
   {app} certs new client alice --cluster D/cluster.toml
   {app} certs new admin bob --days 30
-  {app} certs new node 3";
+  {app} certs new node 3 --names counter.example.org";
 
 const RENEW_EXAMPLES: &str = "\
 Examples:
   {app} certs renew --all --cluster D/cluster.toml
-  {app} certs renew node-1 alice
+  {app} certs renew node-1 node-2 --names counter.example.org,192.0.2.7
   {app} certs renew admin --days 90";
 
 const REVOKE_EXAMPLES: &str = "\
@@ -86,6 +88,8 @@ enum Action {
         #[command(flatten)]
         validity: Validity,
         #[command(flatten)]
+        names: FurtherNames,
+        #[command(flatten)]
         at: ClusterOption,
     },
     /// Renew certificates, also those that have expired
@@ -102,6 +106,8 @@ enum Action {
         all: bool,
         #[command(flatten)]
         validity: Validity,
+        #[command(flatten)]
+        names: FurtherNames,
         #[command(flatten)]
         at: ClusterOption,
     },
@@ -156,6 +162,16 @@ struct Validity {
     days: u64,
 }
 
+#[derive(Args, Clone, Debug)]
+struct FurtherNames {
+    /// Further host names or IP addresses by which HTTPS clients call a node
+    ///
+    /// The certificate of a node always contains its host from the cluster file. A renewal keeps
+    /// the earlier names, unless this option replaces them.
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    names: Vec<HostName>,
+}
+
 /// A certificate, as printed.
 #[derive(Serialize)]
 struct Line {
@@ -166,6 +182,9 @@ struct Line {
     /// Negative if it has expired.
     days_left: i64,
     serial: String,
+    /// The names by which HTTPS clients can call a node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    names: Vec<String>,
 }
 
 impl CertsCommand {
@@ -176,7 +195,7 @@ impl CertsCommand {
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         match &self.action {
             Action::Show { common } => show(common, output)?,
-            Action::New { kind, name, validity, at } => {
+            Action::New { kind, name, validity, names, at } => {
                 let beside = beside(&at.path());
                 let file = ClusterFile::load(&at.path())?;
                 let cluster = file.cluster;
@@ -193,11 +212,13 @@ impl CertsCommand {
                     }
                 };
                 let identity = identity.map_err(usage)?;
-                let leaf = load_authority(&beside)?.issue_for(&identity, validity.life())?;
-                leaf.save(&folder)?;
+                names.require_node(&identity)?;
+                let names = names.of(&identity, &file, Vec::new());
+                let authority = load_authority(&beside)?;
+                authority.issue_with_names(&identity, validity.life(), &names)?.save(&folder)?;
                 print(output, &folder)?;
             }
-            Action::Renew { folders: named, all, validity, at } => {
+            Action::Renew { folders: named, all, validity, names, at } => {
                 let beside = beside(&at.path());
                 // `certs show` prints paths, so these are accepted too.
                 let path_of = |folder: &PathBuf| {
@@ -209,8 +230,14 @@ impl CertsCommand {
                     false => named.iter().map(path_of).collect(),
                 };
                 let authority = load_authority(&beside)?;
+                let file = ClusterFile::load(&at.path())?;
                 for folder in renewed {
-                    match authority.renew(&folder, validity.life()) {
+                    let old = Credentials::load(&folder)?;
+                    if !all {
+                        names.require_node(old.identity())?;
+                    }
+                    let names = names.of(old.identity(), &file, old.host_names());
+                    match authority.renew_with_names(&folder, validity.life(), &names) {
                         Ok(()) => print(output, &folder)?,
                         Err(error @ CertsError::Revoked { .. }) if *all => output.message(error),
                         Err(error) => return Err(error.into()),
@@ -279,6 +306,22 @@ fn revoke(beside: &Path, revoked: &[Serial], output: &Output) -> anyhow::Result<
     }
     output.message("copy ca.pem to the folder of each node, which then refuses them");
     Ok(())
+}
+
+impl FurtherNames {
+    /// All names for the certificate of an identity, which has had the names `earlier`.
+    fn of(&self, identity: &Identity, file: &ClusterFile, earlier: Vec<HostName>) -> Vec<HostName> {
+        let IdentityRole::Peer(node) = identity.role else { return Vec::new() };
+        let further = if self.names.is_empty() { earlier } else { self.names.clone() };
+        file.address(node).and_then(HostName::of_address).into_iter().chain(further).collect()
+    }
+
+    fn require_node(&self, identity: &Identity) -> Result<(), Fault> {
+        match self.names.is_empty() || matches!(identity.role, IdentityRole::Peer(_)) {
+            true => Ok(()),
+            false => Err(usage(format!("--names applies to nodes, not to {}", identity.name()))),
+        }
+    }
 }
 
 impl Validity {
@@ -353,7 +396,7 @@ fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
             Ok(report) => {
                 let place = format!("running node {}", node.0);
                 let name = format!("peer/{}", node.0);
-                print_line(output, &place, None, name, &report.certificate)?;
+                print_line(output, &place, None, name, &report.certificate, &[])?;
                 if own.as_ref().is_ok_and(|own| own.trust != report.certificate.trust) {
                     output.message(format_args!(
                         "node {} uses another ca.pem than this client: copy the newest one to it",
@@ -371,7 +414,8 @@ fn print(output: &Output, folder: &Path) -> anyhow::Result<()> {
     let credentials = Credentials::load(folder)?;
     let identity = credentials.identity().name();
     let report = credentials.report();
-    print_line(output, &folder.display().to_string(), Some(folder), identity, &report)
+    let place = folder.display().to_string();
+    print_line(output, &place, Some(folder), identity, &report, &credentials.host_names())
 }
 
 fn print_line(
@@ -380,6 +424,7 @@ fn print_line(
     folder: Option<&Path>,
     identity: String,
     report: &CertificateReport,
+    names: &[HostName],
 ) -> anyhow::Result<()> {
     let days_left = report.days_left(SystemTime::now());
     let serial = report.serial.to_string();
@@ -387,7 +432,10 @@ fn print_line(
         0.. => format!("{days_left} days left"),
         _ => "expired".to_owned(),
     };
-    let text = format!("{place}  {identity}  {left}  {serial}");
+    let names: Vec<_> = names.iter().map(ToString::to_string).collect();
+    let listed =
+        if names.is_empty() { String::new() } else { format!("  for {}", names.join(",")) };
+    let text = format!("{place}  {identity}  {left}{listed}  {serial}");
     let folder = folder.map(Path::to_owned);
-    Ok(output.result(text, &Line { folder, identity, days_left, serial })?)
+    Ok(output.result(text, &Line { folder, identity, days_left, serial, names })?)
 }

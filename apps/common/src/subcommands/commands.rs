@@ -15,6 +15,7 @@ use crate::subcommands::certs::CertsCommand;
 use crate::subcommands::dash::DashCommand;
 use crate::subcommands::doctor::DoctorCommand;
 use crate::subcommands::init::InitCommand;
+use crate::subcommands::keys::KeysCommand;
 use crate::subcommands::leader::LeaderCommand;
 use crate::subcommands::lease::LeaseCommand;
 use crate::subcommands::log::LogCommand;
@@ -35,7 +36,7 @@ const SERVE_EXAMPLES: &str = "\
 Examples:
   {app} serve --cluster D/cluster.toml --node 1
   {app} serve --cluster D/cluster.toml --node 1 --http 127.0.0.1:8401
-  {app} serve --node 3 --bind 0.0.0.0:7400";
+  {app} serve --node 3 --bind 0.0.0.0:7400 --data-dir /var/lib/{app}/data";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -79,6 +80,12 @@ Examples:
   {app} lease set 500ms --identity D/admin --cluster D/cluster.toml
   {app} lease set auto --identity admin";
 
+const KEYS_EXAMPLES: &str = "\
+Examples:
+  {app} keys show
+  {app} keys set --lifetime 24h --identity D/admin --cluster D/cluster.toml
+  {app} keys set --size 1GiB --identity admin";
+
 const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
   {app} snapshot now --identity admin
@@ -89,13 +96,13 @@ const BACKUP_EXAMPLES: &str = "\
 Examples:
   {app} backup /var/backups/{app}-1 --identity admin
   {app} backup B --cluster D/cluster.toml --identity D/admin
-  {app} backup B --node 3 --identity admin --timeout 1m";
+  {app} backup - --identity admin | gzip > backup.tar.gz";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   {app} restore B --nodes h1:7400,h2:7400,h3:7400 --dir new
   {app} restore /var/backups/{app}-1 --nodes 127.0.0.1:7501,127.0.0.1:7502,127.0.0.1:7503
-  {app} restore B --nodes h1:7400 --dir alone";
+  {app} restore - --nodes h1:7400 --dir alone < backup.tar";
 
 const LOG_EXAMPLES: &str = "\
 Examples:
@@ -132,8 +139,8 @@ pub enum ClusterCommand {
     Status(StatusCommand),
     /// Watch the cluster live in the terminal
     ///
-    /// Shows the leader and why it leads, the last slots of every node, round trips, disk latency,
-    /// and how much each node suspects the others. `q` ends it.
+    /// Shows the health and the load, the last slots of every node, round trips, disk latency,
+    /// suspected nodes and the latest failovers. `q` ends it.
     #[command(after_help = DASH_EXAMPLES)]
     Dash(DashCommand),
     /// Look for known problems, and say what to do about them
@@ -156,7 +163,7 @@ pub enum ClusterCommand {
     /// Create, list and verify snapshots
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot(SnapshotCommand),
-    /// Copy the state of a running cluster to a folder
+    /// Copy the state of a running cluster to a folder or to stdout
     ///
     /// A quorum confirms which commands were acknowledged, and the backup contains all of them.
     /// Without a quorum the command fails and writes nothing, unless --without-quorum is given. The
@@ -247,6 +254,9 @@ pub enum ExtendedCommand {
     /// Show or change the length of leader leases
     #[command(after_help = LEASE_EXAMPLES)]
     Lease(LeaseCommand),
+    /// Show or change the limits on idempotency keys
+    #[command(after_help = KEYS_EXAMPLES)]
+    Keys(KeysCommand),
 }
 
 impl ExtendedCommand {
@@ -258,6 +268,7 @@ impl ExtendedCommand {
         match self {
             ExtendedCommand::Migrate(migrate) => migrate.run::<S>(output),
             ExtendedCommand::Lease(lease) => lease.run(output),
+            ExtendedCommand::Keys(keys) => keys.run(output),
         }
     }
 }

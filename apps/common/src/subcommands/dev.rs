@@ -74,7 +74,7 @@ impl DevCommand {
         let (nodes, signals) = runtime.block_on(async {
             let (mut nodes, signals) = (Vec::new(), Signals::catch()?);
             for config in configs {
-                let node = setup.spawn(config).await;
+                let node = setup.node(config).spawn().await;
                 nodes.push(node.map_err(|error| self.with_advice(error))?);
             }
             anyhow::Ok((nodes, signals))

@@ -89,7 +89,7 @@ impl LogCommand {
 
     fn run_with(&self, output: &Output, decode: CommandDecoder) -> anyhow::Result<Exit> {
         match &self.action {
-            Action::Verify(node) => verify(&mut node.config()?.inspect()?, output)?,
+            Action::Verify(node) => verify(&mut inspect(node)?, output)?,
             Action::Dump(dump) => dump.run(output, decode)?,
         }
         Ok(Exit::Done)
@@ -98,7 +98,7 @@ impl LogCommand {
 
 impl Dump {
     fn run(&self, output: &Output, decode: CommandDecoder) -> anyhow::Result<()> {
-        let mut log = self.node.config()?.inspect()?;
+        let mut log = inspect(&self.node)?;
         loop {
             let read = log.next_segment();
             // Also print the records before the damage in a damaged segment.
@@ -152,6 +152,11 @@ impl fmt::Display for Line<'_> {
         write!(f, "{}:{} {} {}", self.segment, self.offset, self.group, self.record)?;
         self.commands.iter().try_for_each(|command| write!(f, "; {command}"))
     }
+}
+
+fn inspect(node: &NodeOptions) -> anyhow::Result<Inspection> {
+    let config = node.config()?;
+    Ok(config.inspect_in(&node.data_dir(&config))?)
 }
 
 fn verify(log: &mut Inspection, output: &Output) -> anyhow::Result<()> {

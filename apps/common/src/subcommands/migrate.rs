@@ -31,7 +31,7 @@ impl MigrateCommand {
     /// See [`paxos_actors::MigrationError`].
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         let migration = Migration::new(self.node.cluster_path(), NodeId(self.node.node))
-            .folder(self.node.config()?.folder)
+            .data_dir(self.node.data_dir(&self.node.config()?))
             .allow_foreign_commands(self.allow_foreign_commands);
         let report = migration.run::<S>().map_err(|error| {
             let text = format!("{error}\nThe migration has removed no data, and can be repeated.");

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use paxos_actors::http::Routes;
-use paxos_actors::{NodeBuilder, NodeConfig, NodeHandle, StartError};
+use paxos_actors::{NodeBuilder, NodeConfig, NodeHandle};
 use paxos_core::StateMachine;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
@@ -36,9 +36,9 @@ impl<S: StateMachine> NodeSetup<S> {
         NodeSetup { routes: vec![routes], options: Vec::new(), tasks: NodeTasks::default() }
     }
 
-    pub(super) async fn spawn(&self, mut config: NodeConfig) -> Result<NodeHandle, StartError> {
+    pub(super) fn node(&self, mut config: NodeConfig) -> NodeBuilder<S> {
         config.routes.splice(..0, self.routes.iter().copied());
-        self.options.iter().fold(config.into(), |node, option| option(node)).spawn().await
+        self.options.iter().fold(config.into(), |node, option| option(node))
     }
 }
 

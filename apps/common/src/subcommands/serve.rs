@@ -8,6 +8,7 @@ use clap::Args;
 use paxos_actors::NodeHandle;
 use paxos_actors::http::Routes;
 use paxos_core::StateMachine;
+use sd_notify::NotifyState;
 use tracing::{info, warn};
 
 use crate::cli::exit::Exit;
@@ -32,11 +33,11 @@ pub struct ServeCommand {
     node: NodeOptions,
 
     /// Listen on this address instead of the node's address in the cluster file
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_BIND")]
     bind: Option<SocketAddr>,
 
     /// Serve HTTP on this address [default: as in the cluster file]
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address)]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_HTTP")]
     http: Option<SocketAddr>,
 
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
@@ -76,7 +77,7 @@ impl ServeCommand {
                 actix_rt::spawn(cut_off.switch_on_signals()?);
             }
             let signals = Signals::catch()?;
-            let started = setup.spawn(config).await;
+            let started = self.node.with_data_dir(setup.node(config)).spawn().await;
             anyhow::Ok((
                 started.map_err(|error| migrate::with_command(error, &self.node))?,
                 signals,
@@ -94,6 +95,8 @@ impl ServeCommand {
     ) -> anyhow::Result<Exit> {
         let (mut graph, id, address) = (node.graph(), self.node.node, node.address());
         announce(ready(&graph.borrow_and_update(), id, address));
+        // Not after the first election: systemd would wait for the other hosts.
+        notify_systemd(NotifyState::Ready);
         runtime.block_on(async {
             actix_rt::spawn(async move {
                 while graph.changed().await.is_ok() {
@@ -110,11 +113,19 @@ impl ServeCommand {
                 }
                 error = tasks.failure(slice::from_ref(node)) => result = Err(error),
             }
+            notify_systemd(NotifyState::Stopping);
             if !stop_in_time(node).await {
                 warn!(target: LOG_TARGET, "the node did not stop in time and is abandoned");
             }
             result
         })
+    }
+}
+
+/// Does nothing unless the environment has `NOTIFY_SOCKET`.
+fn notify_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        warn!(target: LOG_TARGET, %error, "systemd cannot be notified");
     }
 }
 

@@ -226,7 +226,8 @@ pub(super) fn failure_of(node: NodeId, error: &anyhow::Error) -> String {
 
 /// Lists the snapshots in the folder of a node. Fails if one of them is damaged.
 fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exit> {
-    let reports = node.config()?.snapshots(verify)?;
+    let config = node.config()?;
+    let reports = config.snapshots_in(&node.data_dir(&config), verify)?;
     let lines: Vec<_> = reports.iter().map(ListedLine::of).collect();
     let text = match lines.is_empty() {
         true => "no snapshots".to_owned(),
@@ -246,7 +247,7 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
 /// Decodes the snapshots of a node.
 fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
     let config = node.config()?;
-    for SnapshotReport { path, .. } in config.snapshots(false)? {
+    for SnapshotReport { path, .. } in config.snapshots_in(&node.data_dir(&config), false)? {
         let unusable = |why: &str| {
             Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
         };
@@ -260,7 +261,7 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
 /// Decodes a state, unless it belongs to another service or to a newer version of it.
 pub(super) fn decode_state<S: StateMachine>(state: &[u8]) -> Result<(), RestoreError> {
     let (service, version) = service_of_snapshot(state)?;
-    if service == S::NAME && version <= S::VERSION {
+    if service == S::NAME && version <= paxos_core::newest_version::<S>() {
         Replica::<S>::restore_verified(state)?;
     }
     Ok(())

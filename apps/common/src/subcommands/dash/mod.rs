@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use paxos_net::client::{Client, ClusterObserver, Observation};
+use paxos_net::client::{Client, ClusterObserver, Overview};
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::sync::{mpsc, watch};
@@ -62,7 +62,7 @@ pub fn is_interactive() -> bool {
 pub struct Dashboard {
     terminal: DefaultTerminal,
     keys: mpsc::Receiver<KeyCode>,
-    observations: watch::Receiver<Observation>,
+    observations: watch::Receiver<Overview>,
     /// When to add the current leader to `leaders`.
     samples: Interval,
     /// The latest leaders, oldest first.
@@ -77,12 +77,12 @@ impl Dashboard {
     /// # Errors
     /// If the terminal cannot be used.
     pub fn open(client: Client) -> io::Result<Self> {
-        let (sender, observations) = watch::channel(Observation::default());
+        let (sender, observations) = watch::channel(Overview::default());
         let mut observing = JoinSet::new();
         observing.spawn(async move {
             let mut observer = ClusterObserver::new(client);
             loop {
-                sender.send_replace(observer.observe().await);
+                sender.send_replace(observer.overview().await);
                 sleep(INTERVAL).await;
             }
         });
@@ -115,7 +115,7 @@ impl Dashboard {
                 }
                 Ok(()) = self.observations.changed() => {}
                 _ = self.samples.tick() => {
-                    let leader = self.observations.borrow().status.leader;
+                    let leader = self.observations.borrow().observation.status.leader;
                     if self.leaders.len() == SAMPLES_MAX {
                         self.leaders.pop_front();
                     }
@@ -126,9 +126,9 @@ impl Dashboard {
     }
 
     fn draw(&mut self, notes: &[String], help: &str) -> io::Result<()> {
-        let observation = self.observations.borrow();
+        let overview = self.observations.borrow();
         let leaders = self.leaders.make_contiguous();
-        let picture = view::Picture { observation: &observation, leaders, notes, help };
+        let picture = view::Picture { overview: &overview, leaders, notes, help };
         self.terminal.draw(|frame| picture.draw(frame)).map(drop)
     }
 }

@@ -1,20 +1,18 @@
 //! Draws the state of a cluster.
 
-use paxos_net::client::{NodeStatus, Observation};
+use paxos_net::client::{Failover, NodeStatus, Overview};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Row, Table, Wrap};
 
+use crate::cli::escape::escape_text;
 use crate::cli::timeline::grouped;
-use crate::subcommands::leader::describe;
+use crate::cli::timestamp::time_of_day;
 
 /// The number of slots in the column "last slots".
 const SLOTS_SHOWN: u64 = 10;
-
-/// The lowest suspicion that is shown, in thousandths. Smaller ones are normal.
-const SUSPICION_SHOWN: u64 = 100;
 
 /// The colors of the leaders, by the number of the node.
 const COLORS: [Color; 6] =
@@ -33,9 +31,13 @@ const HEADER: [&str; 10] = [
     "suspects",
 ];
 
+/// The columns that are left out if the terminal is too narrow, in this order: last slots, ballot,
+/// gaps, log write, round trip, lag.
+const OPTIONAL: [usize; 6] = [5, 2, 6, 8, 7, 4];
+
 /// What the terminal shows.
 pub(super) struct Picture<'a> {
-    pub observation: &'a Observation,
+    pub overview: &'a Overview,
     /// The latest leaders, oldest first.
     pub leaders: &'a [Option<u64>],
     pub notes: &'a [String],
@@ -45,7 +47,7 @@ pub(super) struct Picture<'a> {
 
 impl Picture<'_> {
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
-        let nodes = self.observation.status.nodes.len() as u16;
+        let nodes = self.overview.observation.status.nodes.len() as u16;
         let notes = self.notes.len() as u16;
         let heights = [
             Constraint::Length(2),
@@ -58,28 +60,25 @@ impl Picture<'_> {
         let [title, table, leaders, changes, notes, help] =
             Layout::vertical(heights).areas(frame.area());
         frame.render_widget(Paragraph::new(self.title()).wrap(Wrap { trim: true }), title);
-        frame.render_widget(self.table(), table);
+        frame.render_widget(self.table(table.width), table);
         frame.render_widget(Paragraph::new(self.leaders(leaders.width)), leaders);
         frame.render_widget(self.changes(changes.height), changes);
         frame.render_widget(Paragraph::new(self.notes.join("\n")), notes);
         frame.render_widget(Paragraph::new(self.help).reversed(), help);
     }
 
-    /// The leader, and why it leads.
+    /// The health and the load.
     fn title(&self) -> Line<'static> {
-        if self.observation.status.nodes.is_empty() {
+        let nodes = &self.overview.observation.status.nodes;
+        if nodes.is_empty() {
             return Line::from("connecting to the nodes");
         }
-        let Some(leader) = self.observation.status.leader else {
-            return Line::from("there is no leader").fg(Color::Red).bold();
-        };
-        let reason = self.observation.reason.as_ref();
-        let reason = reason.map_or(String::new(), |reason| format!(": {reason}"));
-        Line::from(vec![format!("node {leader} leads").bold(), reason.into()])
+        let title = Line::from(self.overview.headline.clone()).bold();
+        if nodes.iter().any(|node| node.state == "leads") { title } else { title.fg(Color::Red) }
     }
 
-    fn table(&self) -> Table<'static> {
-        let status = &self.observation.status;
+    fn table(&self, width: u16) -> Table<'static> {
+        let status = &self.overview.observation.status;
         let last = status.nodes.iter().filter_map(|node| node.chosen).max().unwrap_or(0);
         let mut widths = HEADER.map(|title| title.len() as u16);
         let rows = status.nodes.iter().map(|node| {
@@ -89,14 +88,20 @@ impl Picture<'_> {
                 (true, true) => Style::new().add_modifier(Modifier::BOLD),
                 (true, false) => Style::new(),
             };
-            let cells = cells(node, status.leader, last);
+            let suspects = self.overview.suspects.get(&node.node).map_or(&[][..], Vec::as_slice);
+            let cells = cells(node, status.leader, last, suspects);
             for (width, cell) in widths.iter_mut().zip(&cells) {
                 *width = (*width).max(cell.chars().count() as u16);
             }
-            Row::new(cells).style(style)
+            (cells, style)
         });
         let rows: Vec<_> = rows.collect();
-        Table::new(rows, widths).header(Row::new(HEADER).dim())
+        let shown = fitting_columns(widths, width);
+        let row =
+            |cells: &[String; 10]| Row::new(shown.iter().map(|column| cells[*column].clone()));
+        let rows = rows.iter().map(|(cells, style)| row(cells).style(*style));
+        Table::new(rows, shown.iter().map(|column| widths[*column]))
+            .header(row(&HEADER.map(str::to_owned)).dim())
     }
 
     /// One column for each picture, in the color of the leader.
@@ -114,7 +119,7 @@ impl Picture<'_> {
 
     /// The latest leader changes, newest first.
     fn changes(&self, height: u16) -> Paragraph<'static> {
-        let lines = self.observation.changes.iter().rev().take(usize::from(height));
+        let lines = self.overview.failovers.iter().rev().take(usize::from(height));
         let lines: Vec<_> = lines.map(|change| Line::from(describe(change))).collect();
         Paragraph::new(lines)
             .wrap(Wrap { trim: true })
@@ -122,7 +127,22 @@ impl Picture<'_> {
     }
 }
 
-fn cells(node: &NodeStatus, leader: Option<u64>, last: u64) -> [String; 10] {
+fn describe(failover: &Failover) -> String {
+    format!("{} {}", time_of_day(failover.at_ms), escape_text(&failover.text))
+}
+
+/// The columns that fit without cutting a value. A cut number would look like another number.
+fn fitting_columns(widths: [u16; 10], available: u16) -> Vec<usize> {
+    let mut shown: Vec<_> = (0..widths.len()).collect();
+    for optional in OPTIONAL {
+        if shown.iter().map(|column| widths[*column] + 1).sum::<u16>() - 1 > available {
+            shown.retain(|column| *column != optional);
+        }
+    }
+    shown
+}
+
+fn cells(node: &NodeStatus, leader: Option<u64>, last: u64, suspects: &[u64]) -> [String; 10] {
     let number = |slot: Option<u64>| slot.map_or(String::new(), grouped);
     let millis = |micros: u64| match micros {
         0 => String::new(),
@@ -130,9 +150,6 @@ fn cells(node: &NodeStatus, leader: Option<u64>, last: u64) -> [String; 10] {
     };
     let link = node.links.iter().find(|(peer, _)| Some(peer.0) == leader);
     let round_trip = link.and_then(|(_, link)| link.rtt_us).unwrap_or(0);
-    let suspected = node.suspicion.iter().filter(|(_, level)| **level >= SUSPICION_SHOWN);
-    let suspected =
-        suspected.map(|(peer, level)| format!("{}: {:.1}", peer.0, *level as f64 / 1e3));
     [
         node.node.to_string(),
         node.state.to_owned(),
@@ -143,7 +160,7 @@ fn cells(node: &NodeStatus, leader: Option<u64>, last: u64) -> [String; 10] {
         if node.gaps > 0 { node.gaps.to_string() } else { String::new() },
         millis(round_trip),
         millis(node.write_us),
-        suspected.collect::<Vec<_>>().join(" "),
+        suspects.iter().map(u64::to_string).collect::<Vec<_>>().join(" "),
     ]
 }
 
@@ -170,28 +187,32 @@ fn slots(node: &NodeStatus, last: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_net::client::{ClusterStatus, ObservedChange};
+    use paxos_net::client::ClusterStatus;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    fn drawn(width: u16, height: u16) -> String {
-        let node = |node, up, applied| NodeStatus {
+    fn drawn(width: u16, height: u16, first: u64) -> String {
+        let node = |node, up, applied: u64| NodeStatus {
             node,
             up,
             state: if up { "voter" } else { "down" },
-            chosen: up.then_some(20),
-            applied: up.then_some(applied),
+            chosen: up.then_some(first + 20),
+            applied: up.then_some(first + applied),
+            ballot: (first > 0).then(|| "1234.n2.567".to_owned()),
+            write_us: first.min(1_234_560),
             ..NodeStatus::default()
         };
         let nodes = vec![node(1, true, 18), node(2, true, 20), node(3, false, 0)];
-        let change = ObservedChange { node: 2, leader: Some(2), ..ObservedChange::default() };
-        let status = ClusterStatus { leader: Some(2), nodes };
-        let observation =
-            Observation { status, reason: Some("n1 was silent".to_owned()), changes: vec![change] };
+        let mut failover = Failover::default();
+        failover.text = "node 1 → node 2 in 293 ms: n1 was silent".to_owned();
+        let mut overview = Overview::default();
+        overview.observation.status = ClusterStatus { leader: Some(2), nodes };
+        overview.headline = "2 of 3 up, node 2 leads".to_owned();
+        overview.failovers = vec![failover];
         let leaders = [Some(1), None, Some(2)];
         let notes = ["17 increments".to_owned()];
         let picture =
-            Picture { observation: &observation, leaders: &leaders, notes: &notes, help: "q quit" };
+            Picture { overview: &overview, leaders: &leaders, notes: &notes, help: "q quit" };
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| picture.draw(frame)).unwrap();
         terminal.backend().to_string()
@@ -199,9 +220,10 @@ mod tests {
 
     #[test]
     fn picture_shows_leader_nodes_and_reasons() {
-        let text = drawn(80, 24);
+        let text = drawn(80, 24, 0);
         for part in [
-            "node 2 leads: n1 was silent",
+            "2 of 3 up, node 2 leads",
+            "node 1 → node 2 in 293 ms: n1 was silent",
             "last slots gaps round trip log write suspects",
             "████████▒▒",
             "down",
@@ -214,9 +236,18 @@ mod tests {
     }
 
     #[test]
+    fn a_narrow_terminal_loses_columns_and_cuts_no_value() {
+        let text = drawn(80, 24, 123_456_789_000);
+        for part in ["123,456,789,018", "1234.n2.567", "1234.56 ms", "suspects"] {
+            assert!(text.contains(part), "{part} is missing in\n{text}");
+        }
+        assert!(!text.contains("last slots"), "{text}");
+    }
+
+    #[test]
     fn small_terminals_show_a_part_of_the_picture() {
-        assert!(drawn(30, 5).contains("node 2 leads"));
-        drawn(1, 1);
+        assert!(drawn(30, 5, 0).contains("node 2 leads"));
+        drawn(1, 1, 0);
     }
 
     #[test]

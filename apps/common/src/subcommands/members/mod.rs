@@ -445,7 +445,9 @@ fn change_with_new_node(
         ClusterFile::add_node(&path, node, address, &outdated).map_err(invalid_address)?;
         let role = next.members[&node].role;
         let identity = DataIdentity { cluster, node, genesis: known.genesis.clone(), role };
-        if let Err(error) = paxos_actors::create_node_folder(&folder, &authority, &identity) {
+        if let Err(error) =
+            paxos_actors::create_node_folder_at(&folder, &authority, &identity, address)
+        {
             ClusterFile::restore(&path, &text)?;
             return Err(error.into());
         }

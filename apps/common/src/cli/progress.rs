@@ -1,0 +1,56 @@
+//! Reports the progress of a long step to stderr.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+
+use crate::cli::output::Output;
+
+/// The time between two messages, and before the first one.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Writes a message each second until it is dropped. It has a thread, because a step may block.
+pub(crate) struct Progress {
+    bytes: Arc<AtomicU64>,
+    thread: Option<(Sender<()>, JoinHandle<()>)>,
+}
+
+impl Progress {
+    /// Begins a step. `total` is its number of bytes, if that is known.
+    pub(crate) fn start(output: &Output, step: String, total: Option<u64>) -> Self {
+        let (output, began, bytes) = (output.clone(), Instant::now(), Arc::<AtomicU64>::default());
+        let ((running, ended), counted) = (channel(), bytes.clone());
+        let thread = thread::spawn(move || {
+            while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let amount = amount(counted.load(Ordering::Relaxed), total);
+                output.message(format_args!("{step}: {amount}{} s", began.elapsed().as_secs()));
+            }
+        });
+        Progress { bytes, thread: Some((running, thread)) }
+    }
+
+    pub(crate) fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if let Some((running, thread)) = self.thread.take() {
+            drop(running);
+            thread.join().ok();
+        }
+    }
+}
+
+fn amount(done: u64, total: Option<u64>) -> String {
+    match (done, total) {
+        (0, None) => String::new(),
+        (_, None) => format!("{} after ", ByteSize(done)),
+        (_, Some(total)) => format!("{} of {} after ", ByteSize(done), ByteSize(total)),
+    }
+}
