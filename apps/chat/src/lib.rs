@@ -23,7 +23,9 @@ pub mod machine;
 pub mod message;
 pub mod room;
 
-pub use machine::{Answer, Chat, ChatError, ChatEvent, Command, MessageIds, Query};
+pub use machine::{
+    Answer, Chat, ChatCommand, ChatError, ChatEvent, ChatService, Command, MessageIds, Query,
+};
 pub use message::{ChatMessage, Line};
 pub use room::{RoomPage, Span};
 

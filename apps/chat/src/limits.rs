@@ -7,6 +7,10 @@ pub const NAME_MAX: usize = 64;
 /// state.
 pub const ROOMS_MAX: usize = 64;
 
+/// Maximum number of deleted rooms that keep their last id. Beyond it, the one with the lowest id
+/// is forgotten.
+pub(crate) const DELETED_ROOMS_MAX: usize = 1_000;
+
 /// Maximum length of a name that an author has chosen, in bytes.
 pub const AUTHOR_MAX: usize = 32;
 

@@ -1,16 +1,20 @@
 //! The chat service: rooms as a deterministic state machine.
 
 mod legacy;
+mod service;
 
 use std::collections::BTreeMap;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, NodeId, StateMachine};
+use paxos_core::{Context, NodeId, ServiceVisitor, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::limits::DELETED_ROOMS_MAX;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{CONSECUTIVE_LIMIT, Digest, Room, RoomPage, Span};
+
+pub use self::service::{ChatCommand, ChatService};
 
 pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
 
@@ -142,7 +146,7 @@ pub enum ChatError {
         count: u64,
     },
     /// [`ROOMS_MAX`] rooms exist already.
-    #[error("the limit of {ROOMS_MAX} rooms is reached: use an existing one")]
+    #[error("the limit of {ROOMS_MAX} rooms is reached: use an existing one, or delete one")]
     TooMany,
 }
 
@@ -223,6 +227,10 @@ impl StateMachine for Chat {
             }
         }
     }
+
+    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
+        visitor.visit::<ChatService>()
+    }
 }
 
 impl Chat {
@@ -238,7 +246,8 @@ impl Chat {
             return Err(ChatError::Count { count: lines.len() as u64 });
         }
         lines.iter().try_for_each(|line| check_text(&line.text))?;
-        if self.rooms.len() >= ROOMS_MAX && !self.rooms.contains_key(name) {
+        if self.rooms.get(name).is_none_or(Room::is_deleted) && self.existing().count() >= ROOMS_MAX
+        {
             return Err(ChatError::TooMany);
         }
         let room = self.rooms.entry(name.to_owned()).or_default();
@@ -251,6 +260,30 @@ impl Chat {
         Ok(MessageIds { first, last: room.last() })
     }
 
+    /// Deletes the messages of a room. The empty room stays, so that its ids are not used again.
+    fn delete(&mut self, name: &str) -> Result<MessageIds, ChatError> {
+        check_name(name)?;
+        let Some(room) = self.rooms.get_mut(name) else {
+            return Ok(MessageIds { first: 1, last: 0 });
+        };
+        let ids = MessageIds { first: room.first(), last: room.last() };
+        room.clear();
+        if self.rooms.len() - self.existing().count() > DELETED_ROOMS_MAX {
+            let others =
+                self.rooms.iter().filter(|(other, room)| room.is_deleted() && *other != name);
+            if let Some(least) =
+                others.min_by_key(|(_, room)| room.last()).map(|(it, _)| it.clone())
+            {
+                self.rooms.remove(&least);
+            }
+        }
+        Ok(ids)
+    }
+
+    fn existing(&self) -> impl Iterator<Item = (&String, &Room)> {
+        self.rooms.iter().filter(|(_, room)| !room.is_deleted())
+    }
+
     fn summaries(&self) -> Vec<RoomSummary> {
         let summary = |(name, room): (&String, &Room)| RoomSummary {
             room: name.clone(),
@@ -258,7 +291,7 @@ impl Chat {
             last: room.last(),
             said_at: room.newest().map_or(0, |newest| newest.said_at),
         };
-        self.rooms.iter().map(summary).collect()
+        self.existing().map(summary).collect()
     }
 }
 

@@ -11,8 +11,9 @@ use paxos_actors::gateway::GatewayOptions;
 use paxos_app::Program;
 use paxos_core::service::batch::COMMAND_MAX;
 
-use chat::Chat;
+use chat::ChatService;
 
+use crate::commands::delete::DeleteRoom;
 use crate::commands::demo;
 use crate::commands::history::ShowHistory;
 use crate::commands::rooms::ListRooms;
@@ -37,6 +38,7 @@ enum Command {
     Tail(TailRoom),
     History(ShowHistory),
     Rooms(ListRooms),
+    Delete(DeleteRoom),
     Verify(VerifyRoom),
     /// Show that readers receive every message once although the leader is killed
     ///
@@ -48,7 +50,7 @@ enum Command {
     Demo,
 }
 
-fn program() -> Program<Chat> {
+fn program() -> Program<ChatService> {
     Program::new().named("chat", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
 }
 
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
         Command::Tail(tail) => tail.run(output),
         Command::History(history) => history.run(output),
         Command::Rooms(rooms) => rooms.run(output),
+        Command::Delete(delete) => delete.run(output),
         Command::Verify(verify) => verify.run(output),
         Command::Demo => demo::run(output),
     })

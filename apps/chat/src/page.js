@@ -1,5 +1,5 @@
 // The rooms and their messages, on the page of a node.
-import { addSection, element, get, recall, remember, repeat, send } from "/page/0.js";
+import { addSection, element, get, recall, remember, repeat, send, urlOf } from "/page/0.js";
 
 const PAGE_SIZE = 50;
 const ROOMS_INTERVAL_MS = 2000;
@@ -30,8 +30,12 @@ let openings = 0;
 
 function line({ seq, author: name, text: said, said_at, gone }) {
   if (gone) return element("p", { className: "quiet" }, `Messages ${gone.first} to ${gone.last} were deleted.`);
-  const title = new Date(said_at).toLocaleString();
-  const shown = element("p", { title, className: "wide" }, element("b", {}, name), ` ${said}`);
+  const date = new Date(said_at);
+  const when = date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : date.toLocaleString();
+  const time = element("time", { dateTime: said_at, className: "quiet" }, when);
+  // With `bdi`, direction characters in a name or a text do not reorder the rest of the line.
+  const shown = element("p", { className: "wide" }, time, " ", element("b", {}, element("bdi", {}, name)), " ",
+    element("bdi", {}, said));
   shown.dataset.seq = seq;
   shown.style.margin = ".3rem 0";
   return shown;
@@ -70,7 +74,7 @@ function follow() {
   stream?.close();
   clearTimeout(retry);
   if (document.hidden) return;
-  stream = new EventSource(`${path()}?follow&after=${last}`);
+  stream = new EventSource(urlOf(`${path()}?follow&after=${last}`));
   stream.onmessage = (event) => {
     last = Number(event.lastEventId);
     const isAtEnd = messages.scrollHeight - messages.scrollTop - messages.clientHeight < NEAR_EDGE_PX;

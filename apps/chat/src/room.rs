@@ -122,6 +122,16 @@ impl Room {
         &self.messages[newest]
     }
 
+    /// Deletes all messages. The ids and the hash continue.
+    pub(crate) fn clear(&mut self) {
+        *self = Room { first: self.last() + 1, before: self.chain(), ..Room::default() };
+    }
+
+    /// Whether [`Room::clear`] was called after its last message.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.messages.is_empty()
+    }
+
     /// The selected messages: at most `limit`, and no more than fit into a page.
     pub fn page(&self, span: Span, limit: u64) -> RoomPage {
         let limit = limit.min(PAGE_MESSAGES_MAX as u64) as usize;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use actix_web::HttpResponse;
-use actix_web::web::{Path, ServiceConfig, get, post};
+use actix_web::web::{Path, ServiceConfig, delete, get, post};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, ServerEvent, answer, answer_from,
 };
@@ -18,8 +18,9 @@ use chat::follower::{read, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
 use chat::message::Line;
 use chat::room::{PAGE_MESSAGES_MAX, Span};
-use chat::{Chat, Command};
+use chat::{ChatCommand, ChatService};
 
+use crate::commands::delete::DeletedRoom;
 use crate::commands::rooms::RoomLine;
 use crate::commands::say::Numbered;
 use crate::commands::shared::{Deleted, JsonMessage};
@@ -29,12 +30,13 @@ pub const ROUTES: Routes =
     Routes { add, openapi: Paths::openapi, page: Some(include_str!("page.js")) };
 
 #[derive(OpenApi)]
-#[openapi(paths(list, messages, say))]
+#[openapi(paths(list, remove, messages, say))]
 struct Paths;
 
 fn add(config: &mut ServiceConfig) {
     config
         .route("/v1/rooms", get().to(list))
+        .route("/v1/rooms/{room}", delete().to(remove))
         .route("/v1/rooms/{room}/messages", get().to(messages))
         .route("/v1/rooms/{room}/messages", post().to(say));
 }
@@ -72,33 +74,68 @@ struct Messages {
     follow: bool,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoArguments {}
+
+#[derive(Serialize, ToSchema)]
+struct Rooms<'a> {
+    rooms: Vec<RoomLine<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = MessagePage)]
+struct Page<'a> {
+    /// The id of the oldest stored message.
+    first: u64,
+    /// The id of the newest message.
+    last: u64,
+    messages: Vec<JsonMessage<'a>>,
+}
+
 /// All rooms.
 #[utoipa::path(
     get,
     path = "/v1/rooms",
+    tag = "rooms",
     params(("read" = Option<String>, Query, description = "linearizable, lease or stale")),
-    responses((status = 200))
+    responses((status = 200, body = Rooms))
 )]
 async fn list(
     caller: HttpCaller,
     parameter: Arguments<ReadParameter>,
 ) -> Result<HttpResponse, HttpError> {
-    #[derive(Serialize)]
-    struct Rooms<T> {
-        rooms: T,
-    }
     let read = rooms(caller.client(), parameter.read).await?;
     let rooms: Vec<_> = read.answer.iter().map(RoomLine::of).collect();
     Ok(answer_from(read.source, Rooms { rooms }))
+}
+
+/// Deletes a room with its messages.
+#[utoipa::path(
+    delete,
+    path = "/v1/rooms/{room}",
+    tag = "rooms",
+    params(("room" = String, Path)),
+    responses((status = 200, body = DeletedRoom))
+)]
+async fn remove(
+    caller: HttpCaller,
+    room: Path<String>,
+    _: Arguments<NoArguments>,
+) -> Result<HttpResponse, HttpError> {
+    let ids = caller.execute::<ChatService>(&ChatCommand::Delete { room: room.clone() }).await?;
+    let ids = ids.map_err(|error| HttpError::invalid(error.to_string()))?;
+    Ok(answer(DeletedRoom::new(&room, ids)))
 }
 
 /// Adds a message to a room. The first message creates the room.
 #[utoipa::path(
     post,
     path = "/v1/rooms/{room}/messages",
+    tag = "rooms",
     params(("room" = String, Path)),
     request_body = Say,
-    responses((status = 200))
+    responses((status = 200, body = Numbered))
 )]
 async fn say(
     caller: HttpCaller,
@@ -107,8 +144,8 @@ async fn say(
 ) -> Result<HttpResponse, HttpError> {
     let Say { name, text } = body.into_inner();
     let (room, node, line) = (room.into_inner(), caller.node(), Line::now(text));
-    let command = Command::SayByHttp { room: room.clone(), name, node, line };
-    match caller.execute::<Chat>(&command).await? {
+    let command = ChatCommand::SayByHttp { room: room.clone(), name, node, line };
+    match caller.execute::<ChatService>(&command).await? {
         Ok(said) => Ok(answer(Numbered { room: &room, seq: said.last })),
         Err(error @ ChatError::TooMany) => Err(HttpError::rejected(&error)),
         Err(error) => Err(HttpError::invalid(error.to_string())),
@@ -120,22 +157,15 @@ async fn say(
 #[utoipa::path(
     get,
     path = "/v1/rooms/{room}/messages",
+    tag = "rooms",
     params(("room" = String, Path), Messages),
-    responses((status = 200))
+    responses((status = 200, body = Page))
 )]
 async fn messages(
     caller: HttpCaller,
     room: Path<String>,
     query: Arguments<Messages>,
 ) -> Result<HttpResponse, HttpError> {
-    #[derive(Serialize)]
-    struct Page<'a> {
-        /// The id of the oldest stored message.
-        first: u64,
-        /// The id of the newest message.
-        last: u64,
-        messages: Vec<JsonMessage<'a>>,
-    }
     let room = room.into_inner();
     check_name(&room).map_err(|error| HttpError::invalid(error.to_string()))?;
     let newest = Span::Before(query.before.unwrap_or(u64::MAX));

@@ -10,7 +10,7 @@ mod compat;
 mod load_test;
 pub mod machine;
 
-pub use machine::{Answer, Command, CounterError, Counters, Query};
+pub use machine::{Answer, Command, CounterCommand, CounterError, CounterService, Counters, Query};
 
 #[doc(hidden)]
 pub use compat::*;

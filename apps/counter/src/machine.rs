@@ -1,14 +1,17 @@
 //! The counter service: named counters as a deterministic state machine.
 
 mod legacy;
+mod service;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, StateMachine};
+use paxos_core::{Context, ServiceVisitor, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+pub use self::service::{CounterCommand, CounterService};
 
 #[doc(hidden)]
 pub use crate::compat::in_machine::*;
@@ -96,7 +99,7 @@ pub enum CounterError {
     #[error(transparent)]
     Name(#[from] CounterNameError),
     /// [`COUNTERS_MAX`] counters exist already.
-    #[error("the limit of {COUNTERS_MAX} counters is reached: use an existing one")]
+    #[error("the limit of {COUNTERS_MAX} counters is reached: use an existing one, or delete one")]
     TooMany,
 }
 
@@ -143,10 +146,7 @@ impl StateMachine for Counters {
                 self.store(context, name, sum)
             }
             Command::Set { name, value, if_value } => {
-                let present = self.value(&name);
-                if if_value.is_some_and(|expected| expected != present) {
-                    return Err(CounterError::Differs { present });
-                }
+                self.value_if(&name, if_value)?;
                 self.store(context, name, value)
             }
         }
@@ -162,12 +162,39 @@ impl StateMachine for Counters {
             Query::List { after } => Answer::Page(self.page(after.as_deref())),
         }
     }
+
+    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
+        visitor.visit::<CounterService>()
+    }
 }
 
 impl Counters {
     /// The value of a counter.
     pub fn value(&self, name: &str) -> u64 {
         self.values.get(name).copied().unwrap_or(0)
+    }
+
+    /// Removes a counter, and returns its last value.
+    fn delete(
+        &mut self,
+        context: &mut Context<'_>,
+        name: &str,
+        if_value: Option<u64>,
+    ) -> Result<u64, CounterError> {
+        check_name(name)?;
+        let present = self.value_if(name, if_value)?;
+        self.values.remove(name);
+        if present != 0 {
+            context.publish(name, &0u64);
+        }
+        Ok(present)
+    }
+
+    fn value_if(&self, name: &str, expected: Option<u64>) -> Result<u64, CounterError> {
+        match self.value(name) {
+            present if expected.is_none_or(|expected| expected == present) => Ok(present),
+            present => Err(CounterError::Differs { present }),
+        }
     }
 
     /// Sets a counter, and publishes the new value if it differs.

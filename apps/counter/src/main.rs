@@ -10,11 +10,12 @@ use clap::Subcommand;
 use paxos_actors::http::Routes;
 use paxos_app::Program;
 
-use counter::Counters;
+use counter::CounterService;
 use load::bench::Bench;
 use load::padded::{self, Padded};
 use load::torture::Torture;
 
+use crate::commands::delete::DeleteCounter;
 use crate::commands::demo::CounterDemo;
 use crate::commands::get::Get;
 use crate::commands::incr::Incr;
@@ -40,6 +41,7 @@ enum Command {
     Incr(Incr),
     Get(Get),
     Set(Set),
+    Delete(DeleteCounter),
     List(ListCounters),
     Watch(WatchCounter),
     Bench(Bench),
@@ -47,10 +49,10 @@ enum Command {
     Demo(CounterDemo),
 }
 
-fn program() -> Program<Counters> {
+fn program() -> Program<CounterService> {
     let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
     match padded::is_enabled() {
-        true => program.serve_with(|serve| serve.run::<Padded<Counters>>(Routes::NONE)),
+        true => program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE)),
         false => program,
     }
 }
@@ -60,10 +62,11 @@ fn main() -> ExitCode {
         Command::Incr(incr) => incr.run(output),
         Command::Get(get) => get.run(output),
         Command::Set(set) => set.run(output),
+        Command::Delete(delete) => delete.run(output),
         Command::List(list) => list.run(output),
         Command::Watch(watch) => watch.run(output),
-        Command::Bench(bench) => bench.run::<Counters>(output),
-        Command::Torture(torture) => torture.run::<Counters>(output),
+        Command::Bench(bench) => bench.run::<CounterService>(output),
+        Command::Torture(torture) => torture.run::<CounterService>(output),
         Command::Demo(demo) => demo.run(output),
     })
 }

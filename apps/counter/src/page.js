@@ -1,13 +1,11 @@
 // The counters, on the page of a node.
-import { addSection, element, get, repeat, send } from "/page/0.js";
+import { addPaging, addSection, element, get, repeat, send } from "/page/0.js";
 
-const SHOWN_MAX = 50;
 const INTERVAL_MS = 250;
 
 const section = addSection("Counters");
-const values = new Map();
 const body = element("tbody");
-const more = element("p", { className: "quiet" });
+const empty = element("p", { className: "quiet" });
 const name = element("input", { id: "counter-name", required: true, value: "hits", size: 12 });
 const problem = element("p", { className: "wide" });
 problem.setAttribute("role", "alert");
@@ -22,21 +20,30 @@ async function increment(counter) {
   }
 }
 
-function addRow(counter) {
-  const value = element("td", { className: "number value" });
-  body.append(element("tr", {}, element("th", { scope: "row", className: "wide" }, counter), value));
-  values.set(counter, value);
+function row(counter) {
+  return element("tr", {}, element("th", { scope: "row", className: "wide" }, counter),
+    element("td", { className: "number value" }));
+}
+
+// A browser that cannot read large integers exactly has rounded them.
+function format(value) {
+  return `${typeof value === "number" && !Number.isSafeInteger(value) ? "about " : ""}${value.toLocaleString("en")}`;
 }
 
 // Reads the state of this node, which answers even without a leader.
-async function show() {
-  const { counters } = await get("/v1/counters?read=stale");
-  for (const { name: counter, value } of counters.slice(0, SHOWN_MAX)) {
-    if (!values.has(counter)) addRow(counter);
-    values.get(counter).textContent = value.toLocaleString("en");
+const show = addPaging(section, async (query) => {
+  const { counters, more } = await get(`/v1/counters?${query}`);
+  const names = counters.map((counter) => counter.name);
+  if (names.join("\n") !== [...body.rows].map((shown) => shown.cells[0].textContent).join("\n")) {
+    body.replaceChildren(...names.map(row));
   }
-  more.textContent = counters.length > SHOWN_MAX ? `The first ${SHOWN_MAX} counters are shown.` : "";
-}
+  for (const [index, { value }] of counters.entries()) {
+    const cell = body.rows[index].cells[1];
+    if (cell.textContent !== format(value)) cell.textContent = format(value);
+  }
+  empty.textContent = names.length ? "" : "No counter was found.";
+  return { last: names.at(-1), more };
+});
 
 const form = element("form", {}, element("label", { htmlFor: "counter-name" }, "Counter"), name,
   element("button", { className: "main" }, "Add 1"));
@@ -44,5 +51,5 @@ form.onsubmit = (event) => {
   event.preventDefault();
   increment(name.value);
 };
-section.append(element("table", {}, body), more, form, problem);
+section.append(element("table", {}, body), empty, form, problem);
 repeat(INTERVAL_MS, show);

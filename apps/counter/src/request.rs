@@ -10,7 +10,7 @@ use paxos_app::options::Common;
 use paxos_core::SessionId;
 use paxos_net::client::ClientError;
 
-use counter::{Command, CounterError, Counters};
+use counter::{CounterCommand, CounterError, CounterService};
 
 /// The name of the option, for error messages.
 const OPTION: &str = "--request-id";
@@ -60,10 +60,10 @@ impl RequestOption {
     pub async fn execute(
         &self,
         common: &Common,
-        command: &Command,
+        command: &CounterCommand,
     ) -> anyhow::Result<Result<u64, CounterError>> {
         let client = common.client()?;
-        client.check_service::<Counters>()?;
+        client.check_service::<CounterService>()?;
         let bytes = Bytes::from(postcard::to_stdvec(command)?);
         let result = match self.request_id {
             None => client.execute(bytes).await,

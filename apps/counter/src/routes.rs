@@ -1,15 +1,15 @@
 //! The paths that the counter adds to the HTTP server of a node.
 
 use actix_web::HttpResponse;
-use actix_web::web::{Path, ServiceConfig, get, post, put};
+use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use paxos_actors::http::{Arguments, HttpCaller, HttpError, Routes, answer, answer_from};
 use paxos_core::{ReadLevel, TopicFilter};
 use paxos_net::Read;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use counter::machine::{PAGE_MAX, check_name};
-use counter::{Answer, Command, CounterError, Counters};
+use counter::machine::{NAME_MAX, PAGE_MAX, check_name};
+use counter::{Answer, CounterCommand, CounterError, CounterService};
 
 use crate::commands::get::read;
 use crate::commands::named::NamedCounter;
@@ -19,7 +19,7 @@ pub const ROUTES: Routes =
     Routes { add, openapi: Paths::openapi, page: Some(include_str!("page.js")) };
 
 #[derive(OpenApi)]
-#[openapi(paths(list, show, set, incr))]
+#[openapi(paths(list, show, set, remove, incr))]
 struct Paths;
 
 fn add(config: &mut ServiceConfig) {
@@ -27,6 +27,7 @@ fn add(config: &mut ServiceConfig) {
         .route("/v1/counters", get().to(list))
         .route("/v1/counters/{name}", get().to(show))
         .route("/v1/counters/{name}", put().to(set))
+        .route("/v1/counters/{name}", delete().to(remove))
         .route("/v1/counters/{name}/incr", post().to(incr));
 }
 
@@ -74,9 +75,22 @@ struct List {
     read: ReadLevel,
     /// Only counters with greater names.
     after: Option<String>,
+    /// Only counters with names that begin with this text.
+    prefix: Option<String>,
+    /// At most this many. Default and maximum: 1,000.
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct Remove {
+    /// Delete the counter only if it has this value.
+    if_value: Option<u64>,
 }
 
 #[derive(Serialize, ToSchema)]
+#[schema(as = CounterPage)]
 struct Page<'a> {
     counters: Vec<NamedCounter<'a>>,
     /// Whether counters with greater names exist.
@@ -87,6 +101,7 @@ struct Page<'a> {
 #[utoipa::path(
     post,
     path = "/v1/counters/{name}/incr",
+    tag = "counters",
     params(("name" = String, Path)),
     request_body = Incr,
     responses((status = 200, body = NamedCounter), (status = 409, description = "overflow"))
@@ -96,13 +111,14 @@ async fn incr(
     name: Path<String>,
     body: Arguments<Incr>,
 ) -> Result<HttpResponse, HttpError> {
-    change(&caller, &name, Command::Incr { name: name.clone(), by: body.by }).await
+    change(&caller, &name, CounterCommand::Incr { name: name.clone(), by: body.by }).await
 }
 
 /// Sets a counter.
 #[utoipa::path(
     put,
     path = "/v1/counters/{name}",
+    tag = "counters",
     params(("name" = String, Path)),
     request_body = Set,
     responses((status = 200, body = NamedCounter), (status = 409, description = "another value"))
@@ -113,15 +129,32 @@ async fn set(
     body: Arguments<Set>,
 ) -> Result<HttpResponse, HttpError> {
     let Set { value, if_value } = body.into_inner();
-    change(&caller, &name, Command::Set { name: name.clone(), value, if_value }).await
+    change(&caller, &name, CounterCommand::Set { name: name.clone(), value, if_value }).await
+}
+
+/// Deletes a counter. The answer has its last value.
+#[utoipa::path(
+    delete,
+    path = "/v1/counters/{name}",
+    tag = "counters",
+    params(("name" = String, Path), Remove),
+    responses((status = 200, body = NamedCounter), (status = 409, description = "another value"))
+)]
+async fn remove(
+    caller: HttpCaller,
+    name: Path<String>,
+    arguments: Arguments<Remove>,
+) -> Result<HttpResponse, HttpError> {
+    let command = CounterCommand::Delete { name: name.clone(), if_value: arguments.if_value };
+    change(&caller, &name, command).await
 }
 
 async fn change(
     caller: &HttpCaller,
     name: &str,
-    command: Command,
+    command: CounterCommand,
 ) -> Result<HttpResponse, HttpError> {
-    match caller.execute::<Counters>(&command).await? {
+    match caller.execute::<CounterService>(&command).await? {
         Ok(value) => Ok(answer(NamedCounter { name, value })),
         Err(error @ CounterError::Name(_)) => Err(HttpError::invalid(error.to_string())),
         Err(error) => Err(HttpError::rejected(&error)),
@@ -132,6 +165,7 @@ async fn change(
 #[utoipa::path(
     get,
     path = "/v1/counters/{name}",
+    tag = "counters",
     params(("name" = String, Path), Show),
     responses((status = 200, body = NamedCounter))
 )]
@@ -165,19 +199,34 @@ async fn show(
 #[utoipa::path(
     get,
     path = "/v1/counters",
+    tag = "counters",
     params(List),
     responses((status = 200, body = Page))
 )]
 async fn list(caller: HttpCaller, query: Arguments<List>) -> Result<HttpResponse, HttpError> {
-    let Read { answer: page, source } = read_page(&caller, query.after.clone(), query.read).await?;
-    let more = match page.last().filter(|_| page.len() == PAGE_MAX) {
-        Some((last, _)) => {
-            !read_page(&caller, Some(last.clone()), query.read).await?.answer.is_empty()
-        }
-        None => false,
-    };
+    let prefix = query.prefix.as_deref().unwrap_or_default();
+    let after = query.after.clone().max(last_name_before(prefix));
+    let limit = query.limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
+    let Read { answer: mut page, source } = read_page(&caller, after, query.read).await?;
+    if let Some((last, _)) = page.last().filter(|_| page.len() == limit && limit == PAGE_MAX) {
+        page.extend(read_page(&caller, Some(last.clone()), query.read).await?.answer);
+    }
+    page.retain(|(name, _)| name.starts_with(prefix));
+    let more = page.len() > limit;
+    page.truncate(limit);
     let counters = page.iter().map(|(name, value)| NamedCounter { name, value: *value }).collect();
     Ok(answer_from(source, Page { counters, more }))
+}
+
+/// A text that sorts before this prefix, and not before any name that sorts before the prefix.
+fn last_name_before(prefix: &str) -> Option<String> {
+    let mut name = prefix.to_owned();
+    let last = name.pop()?;
+    if let Some(previous) = ('\0'..last).next_back() {
+        name.push(previous);
+        name.extend([char::MAX; NAME_MAX / 4]);
+    }
+    Some(name)
 }
 
 async fn read_page(
@@ -185,7 +234,7 @@ async fn read_page(
     after: Option<String>,
     level: ReadLevel,
 ) -> Result<Read<Vec<(String, u64)>>, HttpError> {
-    match caller.query::<Counters>(&counter::Query::List { after }, level).await? {
+    match caller.query::<CounterService>(&counter::Query::List { after }, level).await? {
         Read { answer: Answer::Page(answer), source } => Ok(Read { answer, source }),
         _ => Err(HttpError::invalid("no list")),
     }

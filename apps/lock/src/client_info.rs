@@ -6,12 +6,13 @@ use std::fmt;
 use rustix::process::getuid;
 use rustix::system::uname;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Maximum length of each text, in bytes. Longer texts are shortened.
 pub const TEXT_MAX: usize = 200;
 
 /// The process that opened a session, as it describes itself. The service does not verify it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 pub struct ClientInfo {
     /// The name of its host.
     pub host: String,

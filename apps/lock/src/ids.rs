@@ -4,13 +4,25 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The number of a lock session.
 ///
 /// Invariant: the number comes from a counter in the replicated state, so it is never reused.
 /// After a restore, the counter continues at [`paxos_core::Context::first_number`], as tokens do.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    ToSchema,
 )]
 #[serde(transparent)]
 pub struct LockSession(pub u64);
@@ -22,7 +34,18 @@ pub struct LockSession(pub u64);
 /// Invariant: each grant of a lock has a higher token than all earlier grants of that lock. Only
 /// sessions that share the lock have the same token.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    ToSchema,
 )]
 #[serde(transparent)]
 pub struct Token(pub u64);

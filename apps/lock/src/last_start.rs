@@ -1,9 +1,10 @@
 //! What answers and errors report about a command that runs once per period.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// The last start of a command in an answer, and in JSON output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastStart {
     /// The time on the clock of its host, in milliseconds since 1970.
     pub at_ms: u64,
@@ -17,7 +18,7 @@ pub struct LastStart {
 }
 
 /// The state of a command that runs once per period.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StartState {
     /// It holds its lock.

@@ -33,7 +33,7 @@ pub use client::{AcquireError, AcquireOptions, Guard, LockClient, Loss, Wait};
 pub use client_info::ClientInfo;
 pub use error::LockServiceError;
 pub use locks::{IfHeld, LockMode, LockState};
-pub use machine::{Answer, Command, Done, LockService, Query};
+pub use machine::{Answer, Command, Done, LockCommand, LockService, LockServiceV2, Query};
 pub use session_times::{LockSession, SessionTimes, Token};
 pub use starts::Period;
 

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use paxos_core::{Context, Time};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::error::LockServiceError;
 use crate::ids::{LockSession, Token};
@@ -49,7 +50,7 @@ pub(crate) struct Waiter {
 }
 
 /// How many sessions can hold a lock together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LockMode {
     /// One session holds the lock.

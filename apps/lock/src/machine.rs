@@ -4,13 +4,15 @@
 //! Its locks become free in the same step on every node.
 
 mod legacy;
+mod service;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, StateMachine, Time};
+use paxos_core::{Context, ServiceVisitor, StateMachine, Time};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
@@ -20,6 +22,8 @@ use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name
 use crate::session_times::SessionTimes;
 use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
 use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
+
+pub use self::service::{LockCommand, LockServiceV2};
 
 #[doc(hidden)]
 pub use crate::compat::in_machine::*;
@@ -136,7 +140,7 @@ pub enum Answer {
 }
 
 /// A lock in an answer, and in JSON output.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LockView {
     /// Its name.
     pub name: String,
@@ -155,7 +159,7 @@ pub struct LockView {
 }
 
 /// The holder of a lock in an answer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HolderView {
     /// The session.
     pub session: LockSession,
@@ -171,7 +175,7 @@ pub struct HolderView {
 }
 
 /// A waiting session in an answer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WaiterView {
     /// Its place in the queue, from 1.
     pub place: u64,
@@ -323,6 +327,10 @@ impl StateMachine for LockService {
 
     fn led(&mut self, context: &mut Context<'_>) {
         self.on_leader_change(context);
+    }
+
+    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
+        visitor.visit::<LockServiceV2>()
     }
 }
 

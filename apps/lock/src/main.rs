@@ -1,5 +1,6 @@
 //! The command line of the lock service.
 
+mod amendment;
 mod commands;
 mod output_flag;
 mod routes;
@@ -15,7 +16,7 @@ use paxos_app::Program;
 use paxos_app::output::Output;
 use paxos_core::{ElectionOptions, ElectionPolicy};
 
-use lock::LockService;
+use lock::LockServiceV2;
 
 use crate::commands::acquire::AcquireLock;
 use crate::commands::child::Child;
@@ -74,7 +75,7 @@ enum Command {
     Child(Child),
 }
 
-fn program() -> Program<LockService> {
+fn program() -> Program<LockServiceV2> {
     Program::new().named("lock", env!("CARGO_PKG_VERSION")).preset(preset()).routes(routes::ROUTES)
 }
 

@@ -1,17 +1,17 @@
 // The locks, their holders and their queues, on the page of a node.
-import { addSection, element, get, repeat } from "/page/0.js";
+import { addPaging, addSection, element, get, repeat, withTitles } from "/page/0.js";
 
 const INTERVAL_MS = 500;
 const QUEUES_SHOWN = 10;
 
 const section = addSection("Locks");
 const body = element("tbody");
-const head = ["Lock", "Held by", "For", "Token", "Waiting"].map((title) => element("th", {}, title));
-const table = element("table", {}, element("thead", {}, element("tr", {}, ...head)), body);
+const head = ["Lock", "Mode", "Held by", "For", "Left", "Token", "Waiting"].map((title) => element("th", {}, title));
+const table = element("table", { className: "titled" }, element("thead", {}, element("tr", {}, ...head)), body);
 const scroll = element("div", { className: "scroll", tabIndex: 0 }, table);
 scroll.setAttribute("role", "region");
 scroll.setAttribute("aria-label", "Locks");
-const empty = element("p", { className: "quiet" }, "No lock is held.");
+const empty = element("p", { className: "quiet" }, "No held lock was found.");
 
 function nameOf({ identity, client }) {
   const where = client.host ? ` on ${client.host}` : "";
@@ -20,23 +20,25 @@ function nameOf({ identity, client }) {
 }
 
 function row(lock, queue) {
-  const { name, holders, holding, waiting, last } = lock;
+  const { name, mode, holders, holding, waiting, last } = lock;
   const unseen = holding - holders.length;
   const names = holders.map((holder) => element("div", {}, nameOf(holder)));
   if (unseen > 0) names.push(element("div", {}, `and ${unseen} more`));
-  const held = holders.length ? `${Math.floor(holders[0].held_ms / 1000)} s` : "";
+  const seconds = (field) => (holders.length ? `${Math.floor(holders[0][field] / 1000)} s` : "");
   const places = queue.map((waiter) => element("div", {}, `${waiter.place}. ${nameOf(waiter)}`));
-  return element("tr", {},
+  return withTitles(element("tr", {},
     element("th", { scope: "row", className: "wide" }, name),
+    element("td", {}, mode),
     element("td", { className: "wide" }, ...names),
-    element("td", {}, held),
+    element("td", {}, seconds("held_ms")),
+    element("td", {}, seconds("left_ms")),
     element("td", {}, `${last}`),
     element("td", { className: "wide" }, ...(places.length ? places : [waiting ? `${waiting}` : ""])),
-  );
+  ), table);
 }
 
-async function show() {
-  const { locks } = await get("/v1/locks?read=stale");
+const show = addPaging(section, async (query) => {
+  const { locks, more } = await get(`/v1/locks?${query}`);
   const crowded = locks.filter((lock) => lock.waiting > 0).slice(0, QUEUES_SHOWN);
   const queueOf = async ({ name }) => [name, (await get(`/v1/locks/${encodeURIComponent(name)}/queue?read=stale`)).queue];
   const queues = new Map(await Promise.all(crowded.map(queueOf)));
@@ -45,7 +47,8 @@ async function show() {
   if (latest.innerHTML !== body.innerHTML) body.replaceChildren(...latest.children);
   scroll.hidden = locks.length === 0;
   empty.hidden = locks.length > 0;
-}
+  return { last: locks.at(-1)?.name, more };
+});
 
 section.append(scroll, empty);
 repeat(INTERVAL_MS, show);

@@ -1,5 +1,6 @@
 //! The paths that the lock service adds to the HTTP server of a node.
 
+use std::mem;
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
@@ -8,23 +9,27 @@ use actix_web::{HttpRequest, HttpResponse};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
 };
-use paxos_app::options::parse_seconds;
-use paxos_core::{ReadLevel, TopicFilter};
+use paxos_core::{ReadLevel, Rejection, TopicFilter};
 use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use lock::event::{LockEvent, lock_topic};
 use lock::locks::is_name;
+use lock::machine::{LockView, PAGE_MAX, WaiterView};
 use lock::{
-    ClientInfo, Command, Done, IfHeld, LockClient, LockMode, LockService, LockServiceError,
-    LockSession, LockState, SessionTimes, Token,
+    Answer, ClientInfo, Command, Done, IfHeld, LockClient, LockMode, LockService, LockServiceError,
+    LockSession, LockState, Query, SessionTimes, Token,
 };
+
+use crate::amendment::{Amendment, Ttl};
 
 /// The paths and their description.
 pub const ROUTES: Routes =
     Routes { add, openapi: Paths::openapi, page: Some(include_str!("page.js")) };
+
+/// The ttl of a session that is opened without one.
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 #[derive(OpenApi)]
 #[openapi(paths(list, show, acquire, queue, renew, close))]
@@ -43,27 +48,47 @@ fn add(config: &mut ServiceConfig) {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Acquire {
-    /// The session ends if it is not renewed for this long: a duration such as 30s, or seconds.
-    #[serde(default = "default_ttl")]
-    #[schema(value_type = Option<String>)]
-    ttl: Value,
+    /// The session ends if it is not renewed for this long. Default: 30s, or that of `session`.
+    ttl: Option<Ttl>,
     /// Whether to join the queue if the lock is held.
     #[serde(default)]
     wait: bool,
     /// exclusive (default) or shared
     #[serde(default)]
-    #[schema(value_type = Option<String>)]
     mode: LockMode,
-    /// What the lock is for, as others see it.
-    #[serde(default)]
-    command: String,
+    /// What the session is for, as others see it.
+    command: Option<String>,
     /// A session of an earlier request, for another lock or to ask again.
-    #[schema(value_type = Option<u64>)]
     session: Option<LockSession>,
 }
 
-fn default_ttl() -> Value {
-    "30s".into()
+/// A client may send the body of its acquisition again.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Renew {
+    /// The ttl from now on. A shorter one takes back no time that was granted before.
+    ttl: Option<Ttl>,
+    /// What the session is for, as others see it.
+    command: Option<String>,
+    /// The session in the path.
+    session: Option<LockSession>,
+    /// Concerns only an acquisition.
+    #[serde(rename = "wait")]
+    _wait: Option<bool>,
+    /// Concerns only an acquisition.
+    #[serde(rename = "mode")]
+    _mode: Option<LockMode>,
+}
+
+impl Renew {
+    fn check_is_for(&self, session: LockSession) -> Result<(), HttpError> {
+        match self.session.filter(|named| *named != session) {
+            Some(named) => {
+                Err(HttpError::invalid(format!("session: {named} differs from the path")))
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -76,9 +101,33 @@ struct Listing {
     read: ReadLevel,
     /// Only locks with names that begin with this text.
     prefix: Option<String>,
+    /// Only locks with greater names.
+    after: Option<String>,
+    /// At most this many. Default: all.
+    limit: Option<usize>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+struct Session {
+    session: LockSession,
+    /// Names arguments that had no effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Locks {
+    locks: Vec<LockView>,
+    /// Whether locks with greater names are held.
+    more: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Queue {
+    queue: Vec<WaiterView>,
+}
+
+#[derive(Serialize, ToSchema)]
 struct Acquired<'a> {
     name: &'a str,
     session: LockSession,
@@ -86,6 +135,9 @@ struct Acquired<'a> {
     token: Option<Token>,
     /// The place in the queue, from 1, if it waits.
     place: Option<u64>,
+    /// Names arguments that had no effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 /// Acquires a lock in a new session, or in that of the request. The caller renews the session, and
@@ -93,9 +145,10 @@ struct Acquired<'a> {
 #[utoipa::path(
     post,
     path = "/v1/locks/{name}",
+    tag = "locks",
     params(("name" = String, Path)),
     request_body = Acquire,
-    responses((status = 200))
+    responses((status = 200, body = Acquired))
 )]
 async fn acquire(
     caller: HttpCaller,
@@ -104,11 +157,10 @@ async fn acquire(
     body: Arguments<Acquire>,
 ) -> Result<HttpResponse, HttpError> {
     let (name, body) = (check(name)?, body.into_inner());
-    let ttl = body.ttl.as_str().map_or_else(|| body.ttl.to_string(), str::to_owned);
-    let ttl = parse_seconds(&ttl).map_err(|error| HttpError::invalid(format!("ttl: {error}")))?;
+    let mut amendment = Amendment::new(body.ttl, body.command)?;
     let session = match body.session {
         Some(session) => session,
-        None => open(&caller, &body, ttl).await?,
+        None => open(&caller, mem::take(&mut amendment)).await?,
     };
     let if_held = if body.wait { IfHeld::Wait } else { IfHeld::Return };
     let (mode, start) = (body.mode, None);
@@ -123,6 +175,7 @@ async fn acquire(
             return Err(HttpError::rejected(&format!("{name} is held by another client")));
         }
     };
+    let warning = amend(&caller, &request, session, amendment).await?;
     if may_be_repeat(&request) {
         state = present_state(&caller, session, &name, mode).await?;
     }
@@ -136,7 +189,7 @@ async fn acquire(
             )));
         }
     };
-    Ok(answer(Acquired { name: &name, session, token, place }))
+    Ok(answer(Acquired { name: &name, session, token, place, warning }))
 }
 
 /// Whether the replies to a request may be stored ones, which prove nothing about the present.
@@ -183,13 +236,9 @@ fn unconfirmed(error: ClientError) -> ClientError {
     }
 }
 
-async fn open(
-    caller: &HttpCaller,
-    body: &Acquire,
-    ttl: Duration,
-) -> Result<LockSession, HttpError> {
+async fn open(caller: &HttpCaller, wanted: Amendment) -> Result<LockSession, HttpError> {
+    let (ttl, command) = (wanted.ttl.unwrap_or(DEFAULT_TTL), wanted.command.unwrap_or_default());
     let host = format!("a web client of node {}", caller.node().0);
-    let command = body.command.clone();
     let client = ClientInfo { host, user: String::new(), process: 0, command };
     let times = SessionTimes { ttl, grace: Duration::ZERO };
     match run(caller, &Command::Open { times, client }).await? {
@@ -198,44 +247,67 @@ async fn open(
     }
 }
 
+/// The last step of a request that has succeeded. Returns the warning for its answer.
+async fn amend(
+    caller: &HttpCaller,
+    request: &HttpRequest,
+    session: LockSession,
+    amendment: Amendment,
+) -> Result<Option<&'static str>, HttpError> {
+    let key = request.headers().get("Idempotency-Key").and_then(|key| key.to_str().ok());
+    match amendment.apply(caller.client(), session, key).await {
+        // A refusal would end the sessions of clients that repeat their ttl in each request. A
+        // leader of release 056cc99 cannot decode the command.
+        Err(ClientError::Rejected(Rejection::TooNew { .. } | Rejection::NotACommand)) => {
+            Ok(Some("ttl and command are ignored until the cluster runs version 2 of the service"))
+        }
+        reply => reply.map_err(unconfirmed)?.map(|()| None).map_err(error),
+    }
+}
+
 /// Renews a session.
 #[utoipa::path(
     put,
     path = "/v1/sessions/{session}",
+    tag = "locks",
     params(("session" = u64, Path)),
-    responses((status = 200))
+    request_body = Renew,
+    responses((status = 200, body = Session))
 )]
 async fn renew(
     caller: HttpCaller,
     request: HttpRequest,
     session: Path<LockSession>,
+    body: Arguments<Renew>,
 ) -> Result<HttpResponse, HttpError> {
-    let command = Command::Renew { session: *session };
+    let (session, body) = (*session, body.into_inner());
+    body.check_is_for(session)?;
+    let amendment = Amendment::new(body.ttl, body.command)?;
+    let command = Command::Renew { session };
     run(&caller, &command).await?;
+    let warning = amend(&caller, &request, session, amendment).await?;
     if may_be_repeat(&request) {
         confirm(&caller, &command).await?;
     }
-    Ok(done(*session))
+    Ok(answer(Session { session, warning }))
 }
 
 /// Closes a session, which releases its locks.
 #[utoipa::path(
     delete,
     path = "/v1/sessions/{session}",
+    tag = "locks",
     params(("session" = u64, Path)),
-    responses((status = 200))
+    responses((status = 200, body = Session))
 )]
-async fn close(caller: HttpCaller, session: Path<LockSession>) -> Result<HttpResponse, HttpError> {
+async fn close(
+    caller: HttpCaller,
+    session: Path<LockSession>,
+    body: Arguments<Renew>,
+) -> Result<HttpResponse, HttpError> {
+    body.check_is_for(*session)?;
     run(&caller, &Command::Close { session: *session }).await?;
-    Ok(done(*session))
-}
-
-fn done(session: LockSession) -> HttpResponse {
-    #[derive(Serialize)]
-    struct Session {
-        session: LockSession,
-    }
-    answer(Session { session })
+    Ok(answer(Session { session: *session, warning: None }))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -256,8 +328,9 @@ struct Show {
 #[utoipa::path(
     get,
     path = "/v1/locks/{name}",
+    tag = "locks",
     params(("name" = String, Path), Show),
-    responses((status = 200))
+    responses((status = 200, body = LockView))
 )]
 async fn show(
     caller: HttpCaller,
@@ -273,7 +346,7 @@ async fn show(
     #[derive(Serialize)]
     #[serde(untagged)]
     enum Change {
-        State(lock::machine::LockView),
+        State(LockView),
         Event { event: LockEvent },
     }
     let topic = TopicFilter::Exact(lock_topic(&name));
@@ -285,42 +358,50 @@ async fn show(
     caller.follow(topic, current, |event| Change::Event { event })
 }
 
-/// All held locks.
+/// The held locks, in the order of their names.
 #[utoipa::path(
     get,
     path = "/v1/locks",
+    tag = "locks",
     params(Listing),
-    responses((status = 200))
+    responses((status = 200, body = Locks))
 )]
 async fn list(caller: HttpCaller, query: Arguments<Listing>) -> Result<HttpResponse, HttpError> {
-    #[derive(Serialize)]
-    struct Locks<T> {
-        locks: T,
+    let Listing { read: level, prefix, after, limit } = query.into_inner();
+    let (prefix, limit) = (prefix.unwrap_or_default(), limit.unwrap_or(usize::MAX));
+    let (mut locks, mut after, mut first) = (Vec::new(), after.unwrap_or_default(), None);
+    loop {
+        let query = Query::List { prefix: prefix.clone(), after };
+        let read = caller.query::<LockService>(&query, level).await?;
+        let source = *first.get_or_insert(read.source);
+        let Answer::Locks(page) = read.answer else { return Err(HttpError::invalid("no list")) };
+        let is_last = page.len() < PAGE_MAX;
+        after = page.last().map(|lock| lock.name.clone()).unwrap_or_default();
+        locks.extend(page);
+        let more = locks.len() > limit;
+        if is_last || more {
+            locks.truncate(limit);
+            return Ok(answer_from(source, Locks { locks, more }));
+        }
     }
-    let prefix = query.prefix.as_deref().unwrap_or_default();
-    let read = LockClient::new(caller.client().clone()).list(prefix, query.read).await?;
-    Ok(answer_from(read.source, Locks { locks: &read.answer }))
 }
 
 /// The sessions that wait for a lock.
 #[utoipa::path(
     get,
     path = "/v1/locks/{name}/queue",
-    params(("name" = String, Path)),
-    responses((status = 200))
+    tag = "locks",
+    params(("name" = String, Path), ("read" = Option<String>, Query)),
+    responses((status = 200, body = Queue))
 )]
 async fn queue(
     caller: HttpCaller,
     name: Path<String>,
     parameter: Arguments<ReadParameter>,
 ) -> Result<HttpResponse, HttpError> {
-    #[derive(Serialize)]
-    struct Queue<T> {
-        queue: T,
-    }
     let name = check(name)?;
     let read = LockClient::new(caller.client().clone()).queue(&name, parameter.read).await?;
-    Ok(answer_from(read.source, Queue { queue: &read.answer }))
+    Ok(answer_from(read.source, Queue { queue: read.answer }))
 }
 
 fn check(name: Path<String>) -> Result<String, HttpError> {

@@ -1,6 +1,7 @@
 //! The table of lock sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use paxos_core::{Context, Time};
 use paxos_net::is_admin;
@@ -80,6 +81,26 @@ impl SessionTable {
         self.open.get_mut(&id).ok_or(LockServiceError::SessionExpired { session: id })
     }
 
+    /// Changes the ttl of later renewals, and the command that describes a session.
+    pub(crate) fn amend(
+        &mut self,
+        id: LockSession,
+        identity: &str,
+        ttl: Option<Duration>,
+        command: Option<String>,
+    ) -> Result<(), LockServiceError> {
+        self.check(id, identity)?;
+        let session =
+            self.open.get_mut(&id).ok_or(LockServiceError::SessionExpired { session: id })?;
+        if let Some(ttl) = ttl {
+            session.times = SessionTimes { ttl, ..session.times }.checked()?;
+        }
+        if let Some(command) = command {
+            session.client = ClientInfo { command, ..session.client.clone() }.sanitized();
+        }
+        Ok(())
+    }
+
     /// Renews every session.
     pub(crate) fn renew_all(&mut self, now: Time) {
         let all: Vec<_> = self.open.keys().copied().collect();
@@ -145,8 +166,8 @@ impl SessionTable {
     fn extend(&mut self, now: Time, id: LockSession) {
         let Some(session) = self.open.get_mut(&id) else { return };
         self.deadlines.remove(&(session.expires, id));
-        // Replicated time never decreases, so a renewal never shortens a session.
-        session.expires = now.after(session.times.span());
+        // A late request with a shorter ttl must not end a session on which its client relies.
+        session.expires = session.expires.max(now.after(session.times.span()));
         self.deadlines.insert((session.expires, id));
     }
 }

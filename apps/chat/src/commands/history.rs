@@ -64,7 +64,7 @@ impl ShowHistory {
             }
             Ok(())
         })?;
-        let Some(newest) = newest.filter(|newest| newest.answer > 0) else {
+        let Some(newest) = newest.filter(|newest| newest.answer >= first) else {
             return Err(missing_room(&self.room).into());
         };
         if left > 0 && first > 1 {

@@ -11,6 +11,7 @@ use paxos_app::output::Output;
 use paxos_app::timestamp::rfc3339;
 use paxos_net::client::Read;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::commands::shared::escaped;
 
@@ -32,7 +33,8 @@ pub struct ListRooms {
 }
 
 /// A room in JSON.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = Room)]
 pub struct RoomLine<'a> {
     room: &'a str,
     first: u64,

@@ -19,6 +19,7 @@ use paxos_net::client::{Client, ClientError};
 use serde::Serialize;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::timeout;
+use utoipa::ToSchema;
 
 use crate::commands::shared::parse_room;
 
@@ -62,7 +63,7 @@ pub struct SayInRoom {
 }
 
 /// The number of a message in JSON.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 pub struct Numbered<'a> {
     /// The room.
     pub room: &'a str,

@@ -6,14 +6,17 @@ use std::fmt;
 
 use chat::ChatMessage;
 use chat::machine::check_name;
+use paxos_app::escape::is_unsafe;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::output::Output;
 use paxos_app::timestamp::{rfc3339, time_of_day};
 use paxos_net::client::{Read, ReadSource};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// A message in JSON.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = Message)]
 pub struct JsonMessage<'a> {
     room: &'a str,
     seq: u64,
@@ -66,7 +69,7 @@ pub fn print(output: &Output, room: &str, message: &ChatMessage) -> std::io::Res
 /// # Errors
 /// I/O errors of stdout.
 pub fn print_deleted(output: &Output, room: &str, first: u64, last: u64) -> std::io::Result<()> {
-    let text = format!("#{first} to #{last} are deleted: a room keeps only its newest messages");
+    let text = format!("#{first} to #{last} are deleted: the room was full, or was deleted");
     output.note(text, &Deleted::new(room, first, last))
 }
 
@@ -83,7 +86,8 @@ pub fn print_caught_up(output: &Output, room: &str, newest: Read<u64>) -> std::i
 
 /// The error for a room without messages.
 pub fn missing_room(room: &str) -> Fault {
-    let words = format!("room {room} does not exist yet: `chat rooms` lists all rooms");
+    let words =
+        format!("room {room} does not exist yet, or was deleted: `chat rooms` lists all rooms");
     Fault::new(Exit::CheckFailed, words)
 }
 
@@ -105,10 +109,7 @@ pub fn escaped(text: &str) -> String {
     for c in text.chars() {
         match c {
             '\t' => shown.push(' '),
-            '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' => {
-                shown.extend(c.escape_unicode());
-            }
-            c if c.is_control() => shown.extend(c.escape_default()),
+            c if is_unsafe(c) => shown.extend(c.escape_default()),
             c => shown.push(c),
         }
     }

@@ -12,6 +12,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::commands::shared::{missing_room, parse_room, print, print_caught_up, print_deleted};
 
+/// A node that was up to date this many milliseconds ago counts as working.
+const CURRENT_MS: u64 = 3000;
+
 const EXAMPLES: &str = "\
 Examples:
   chat tail tea
@@ -61,6 +64,7 @@ impl TailRoom {
     async fn follow(&self, output: &Output) -> anyhow::Result<Exit> {
         let start = self.from.map_or(Start::Newest(self.lines), Start::At);
         let mut follower = Follower::new(self.common.client_config()?, &self.room, start)?;
+        // Why the follower has left its last node, until it finds one that works.
         let mut trouble = None;
         let mut deadline = Instant::now() + self.common.timeout;
         loop {
@@ -81,12 +85,19 @@ impl TailRoom {
             }
             match heard {
                 FollowerEvent::Update(RoomUpdate::Said(message)) => {
-                    print(output, &self.room, &message)?
+                    print(output, &self.room, &message)?;
+                    trouble = None;
                 }
                 FollowerEvent::Update(RoomUpdate::Gone { first, last }) => {
                     print_deleted(output, &self.room, first, last)?;
                 }
+                // During an outage, the follower catches up with the same old state in each round.
+                FollowerEvent::CaughtUp(newest)
+                    if self.follow
+                        && trouble.is_some()
+                        && newest.source.behind_ms.is_none_or(|behind| behind > CURRENT_MS) => {}
                 FollowerEvent::CaughtUp(newest) => {
+                    trouble = None;
                     print_caught_up(output, &self.room, newest)?;
                     if !self.follow {
                         follower.close().await;
@@ -100,7 +111,11 @@ impl TailRoom {
                     output.message("too slow for the events of the node: reading missed messages");
                 }
                 FollowerEvent::Moved { from, to, why } => {
-                    output.message(format_args!("left {from}: {why}; continuing at {to}"));
+                    if trouble.is_none() {
+                        output.message(format_args!(
+                            "left {from}: {why}; continuing at {to}, or at the next node that works"
+                        ));
+                    }
                     trouble = Some(why);
                 }
             }

@@ -81,7 +81,7 @@ impl VerifyRoom {
     async fn compare(&self, client: &Client, output: &Output) -> anyhow::Result<Exit> {
         let newest = digest(client, &self.room, u64::MAX, ReadLevel::Linearizable).await?;
         let Digest { first, last, .. } = newest.answer;
-        if last == 0 {
+        if first > last {
             return Err(missing_room(&self.room).into());
         }
         let config = self.common.client_config()?;
@@ -114,7 +114,7 @@ impl VerifyRoom {
         let stale = ReadLevel::Stale;
         let Digest { first: mut from, last: upto, .. } =
             digest(client, &self.room, 0, stale).await?.answer;
-        if upto == 0 {
+        if from > upto {
             return Err(missing_room(&self.room).into());
         }
         let mut before = digest(client, &self.room, from - 1, stale).await?.answer.chain;

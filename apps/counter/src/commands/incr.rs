@@ -6,7 +6,7 @@ use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 
-use counter::Command;
+use counter::CounterCommand;
 
 use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
 use crate::request::RequestOption;
@@ -42,7 +42,7 @@ impl Incr {
     /// # Errors
     /// Client errors, or a rejection such as an overflow.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let command = Command::Incr { name: self.name.clone(), by: self.by };
+        let command = CounterCommand::Incr { name: self.name.clone(), by: self.by };
         match block_on(self.request.execute(&self.common, &command))? {
             Ok(value) => output.result(value, &NamedCounter { name: &self.name, value })?,
             Err(error) => return Err(Fault::new(Exit::CheckFailed, error.to_string()).into()),

@@ -1,5 +1,6 @@
 //! The commands, one per file.
 
+pub mod delete;
 pub mod demo;
 pub mod get;
 pub mod incr;

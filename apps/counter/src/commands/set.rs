@@ -6,7 +6,7 @@ use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 
-use counter::{Command, CounterError};
+use counter::{CounterCommand, CounterError};
 
 use crate::commands::named::{NamedCounter, parse_name};
 use crate::request::RequestOption;
@@ -46,7 +46,7 @@ impl Set {
     /// Client errors, or a rejection such as too many counters.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let name = self.name.clone();
-        let command = Command::Set { name, value: self.value, if_value: self.if_value };
+        let command = CounterCommand::Set { name, value: self.value, if_value: self.if_value };
         let (value, exit) = match block_on(self.request.execute(&self.common, &command))? {
             Ok(value) => (value, Exit::Done),
             Err(CounterError::Differs { present }) => (present, Exit::CheckFailed),

@@ -6,6 +6,7 @@ use clap::Args;
 use paxos_app::app::block_on;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
+use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
 use paxos_app::signals::while_read;
 use paxos_core::{Position, ReadLevel, TopicFilter};
@@ -49,14 +50,16 @@ impl WatchCounter {
     /// # Errors
     /// Any client error before the first value; after that, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(self.follow(output)))
+        block_on(while_read(async {
+            let client = self.common.client()?;
+            with_outage_reports(&client, output, self.follow(&client, output)).await
+        }))
     }
 
-    async fn follow(&self, output: &Output) -> anyhow::Result<Exit> {
-        let client = self.common.client()?;
+    async fn follow(&self, client: &Client, output: &Output) -> anyhow::Result<Exit> {
         let topics = vec![TopicFilter::Exact(self.name.clone())];
         let mut left = self.count.unwrap_or(u64::MAX);
-        let first = read(&client, &self.name, ReadLevel::Linearizable).await?;
+        let first = read(client, &self.name, ReadLevel::Linearizable).await?;
         let (mut shown, mut watcher) = (first.answer, client.watch(topics.clone(), after(&first)));
         self.show(output, shown)?;
         left -= 1;
@@ -65,7 +68,7 @@ impl WatchCounter {
                 Watched::Event { event, .. } => event,
                 Watched::Idle { .. } => continue,
                 Watched::Lagged { .. } => {
-                    let now = self.read_again(&client).await?;
+                    let now = self.read_again(client).await?;
                     watcher = client.watch(topics.clone(), after(&now));
                     if now.answer == shown {
                         continue;

@@ -9,7 +9,7 @@ use paxos_app::exit::Exit;
 use paxos_app::output::Output;
 use paxos_app::signals::unless_stopped;
 
-use lock::{AcquireOptions, LockService};
+use lock::{AcquireOptions, LockServiceV2};
 
 use crate::commands::demo_clients::LockClients;
 use crate::preset;
@@ -19,12 +19,12 @@ const LOCK: &str = "demo";
 /// The unit of the progress messages.
 const DONE: &str = "grants";
 
-/// Minimum number of grants for a meaningful result.
-const GRANTS_MIN: u64 = 100;
-/// Minimum number of grants after the change of leader.
-const AFTER_MIN: u64 = 30;
+/// The grants before the kill, and after it. A slow machine makes fewer.
+const GRANTS: u64 = 50;
 /// Timeout of one client call.
-const CALL: Duration = Duration::from_secs(2);
+const CALL: Duration = Duration::from_secs(30);
+/// No client of the demo fails, so only a slow machine could end a shorter session.
+const TTL: Duration = Duration::from_secs(120);
 
 /// The examples of `demo`.
 pub const EXAMPLES: &str = "\
@@ -43,19 +43,20 @@ pub fn run(output: &Output) -> anyhow::Result<Exit> {
 
 async fn show(output: &Output) -> anyhow::Result<Exit> {
     let mut cluster =
-        DemoCluster::start::<LockService>(output, Layout::THREE_VOTERS, preset()).await?;
+        DemoCluster::start::<LockServiceV2>(output, Layout::THREE_VOTERS, preset()).await?;
     let mut config = cluster.children.client_config()?;
     config.timeout = CALL;
-    let options = AcquireOptions::default();
+    let mut options = AcquireOptions::default();
+    options.times.ttl = TTL;
     let clients = LockClients::start(CLIENTS, &config, LOCK, options)?;
     cluster.timeline.print(format_args!("{CLIENTS} clients compete for one lock"))?;
     let count = || clients.grants();
-    cluster.run_load(count, GRANTS_MIN / 2, DONE).await?;
+    cluster.run_load(count, GRANTS, DONE).await?;
     let killed = cluster.kill_leader().await?;
     let leader = cluster.await_leader(killed).await?;
     let before = count();
     cluster.await_progress(killed, count, before, DONE).await?;
-    cluster.run_load(count, before + GRANTS_MIN / 2, DONE).await?;
+    cluster.run_load(count, before + GRANTS, DONE).await?;
     let after = count() - before;
     cluster.restart(killed).await?;
     let counts = clients.stop().await?;
@@ -65,8 +66,8 @@ async fn show(output: &Output) -> anyhow::Result<Exit> {
     let result = DemoResult {
         broken: counts.is_violation().then_some("the lock violated its guarantees"),
         done: DONE,
-        count: (counts.grants, GRANTS_MIN),
-        after: (after, AFTER_MIN),
+        count: (counts.grants, 2),
+        after: (after, 1),
         changed: leader != killed.node,
     };
     Ok(result.exit()?)

@@ -6,6 +6,7 @@ use clap::Args;
 use paxos_app::app::block_on;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
+use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
 use paxos_app::signals::while_read;
 use paxos_core::{Position, ReadLevel, TopicFilter};
@@ -79,11 +80,13 @@ impl WatchLock {
     /// # Errors
     /// If the cluster does not answer the first request, or on a permanent error later.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(self.watch(output)))
+        block_on(while_read(async {
+            let locks = LockClient::new(self.common.client()?);
+            with_outage_reports(locks.client(), output, self.watch(&locks, output)).await
+        }))
     }
 
-    async fn watch(&self, output: &Output) -> anyhow::Result<Exit> {
-        let locks = LockClient::new(self.common.client()?);
+    async fn watch(&self, locks: &LockClient, output: &Output) -> anyhow::Result<Exit> {
         let topics = vec![TopicFilter::Exact(lock_topic(&self.name))];
         let mut left = self.count.unwrap_or(u64::MAX);
         let first = locks.show(&self.name, ReadLevel::Linearizable).await?;
@@ -100,7 +103,7 @@ impl WatchLock {
                 }
                 Watched::Idle { .. } => {}
                 Watched::Lagged { .. } => {
-                    let now = self.show_with_retry(&locks).await?;
+                    let now = self.show_with_retry(locks).await?;
                     watcher =
                         locks.client().watch(topics.clone(), Position::start_of(now.source.next));
                     let state = State::of(&now.answer);
