@@ -116,7 +116,7 @@ fn check_status_output(cluster: &mut Cluster) {
             "node": number, "addr": cluster.address(number), "role": "voter",
             "state": if leads { "leads" } else { "voter" }, "why": null, "chosen": applied,
             "applied": applied, "saved": 0, "gaps": 0, "in_flight": 0, "alarms": 0,
-            "service_version": 1, "http": null,
+            "service_version": 2, "http": null,
         });
         assert_contains(node, &expected);
         // Certificates are valid for 825 days. The first day can end during this test.
@@ -300,6 +300,7 @@ fn bench_measures_large_commands_on_its_own_nodes() {
     let output = run(line);
     let lines: Vec<_> = output.assert_ok().lines().collect();
     assert!(lines[0].starts_with("4 clients, 1 connections, payload 1000 bytes, "), "{output:?}");
+    assert!(lines[0].ends_with("on 3 temporary local nodes"), "{output:?}");
     assert!(lines[3].ends_with(" increments/s"), "{output:?}");
 }
 

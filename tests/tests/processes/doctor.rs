@@ -129,7 +129,7 @@ struct NextCounter;
 
 impl StateMachine for NextCounter {
     const NAME: &'static str = "counter";
-    const VERSION: u32 = 2;
+    const VERSION: u32 = 3;
     type Command = ();
     type Reply = ();
     type Query = ();
@@ -153,7 +153,7 @@ fn doctor_names_nodes_with_an_old_program() {
             node.stop().await;
         });
     });
-    let text = "its program supports version 1 of the service, and that of node 3 version 2";
+    let text = "its program supports version 2 of the service, and that of node 3 version 3";
     await_problems(&cluster, &[&format!("node 1: {text}"), &format!("node 2: {text}")]);
     drop(stop);
     upgraded.join().unwrap();

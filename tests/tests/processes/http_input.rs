@@ -144,7 +144,8 @@ fn locks_have_a_prefix_and_a_ttl_in_seconds() {
         description["paths"]["/v1/locks/{name}"]["get"]["parameters"].as_array().unwrap()
     {
         let is_name = parameter["name"] == "name";
-        assert_eq!(parameter["in"], if is_name { "path" } else { "query" });
+        let other = if parameter["name"] == "Last-Event-ID" { "header" } else { "query" };
+        assert_eq!(parameter["in"], if is_name { "path" } else { other });
         assert_eq!(parameter["required"], is_name, "{parameter}");
     }
 }
@@ -178,4 +179,65 @@ fn ordinary_forms_of_methods_and_headers_work() {
         answer.starts_with("HTTP/1.1 405") && answer.contains("allow: GET, HEAD, PUT"),
         "{answer}"
     );
+}
+
+#[test]
+fn lists_have_a_prefix_and_pages() {
+    let names = |page: &Value, list: &str| {
+        let names = page[list].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap());
+        (names.collect::<Vec<_>>().join(" "), page["more"] == true)
+    };
+    for (app, list, suffix) in [("counter", "counters", "/incr"), (LOCK, "locks", "")] {
+        let cluster = started(app);
+        let mut api = Api(cluster.http_address(1), 0);
+        for name in ["a", "az", "b", "b1", "b2", "c"] {
+            api.ok(&format!("POST /v1/{list}/{name}{suffix}"), "");
+        }
+        let page = |query: &str| names(&get(api.0, &format!("/v1/{list}?{query}")), list);
+        assert_eq!(page("prefix=b&limit=2"), ("b b1".to_owned(), true));
+        assert_eq!(page("prefix=b&limit=2&after=b"), ("b1 b2".to_owned(), false));
+        assert_eq!(page("prefix=b&after=a"), ("b b1 b2".to_owned(), false));
+        assert_eq!(page("prefix=a&after=b"), (String::new(), false));
+    }
+}
+
+#[test]
+fn a_renewal_obeys_its_ttl_and_command() {
+    let cluster = started(LOCK);
+    let mut api = Api(cluster.http_address(1), 0);
+    let session = api.ok("POST /v1/locks/a", r#"{"ttl":120}"#)["session"].take();
+    let holder = |address| get(address, "/v1/locks/a")["holders"][0].take();
+    let renew = format!("PUT /v1/sessions/{session}");
+    api.ok(&renew, r#"{"ttl":"1h","command":"backup"}"#);
+    api.ok(&renew, "");
+    assert!(holder(api.0)["left_ms"].as_u64() > Some(3_000_000));
+    assert_eq!(holder(api.0)["client"]["command"], "backup");
+    api.ok("POST /v1/locks/b", &json!({"session": session, "ttl": "2h"}).to_string());
+    assert!(holder(api.0)["left_ms"].as_u64() > Some(6_000_000));
+    api.refuses(&renew, r#"{"ttl":"1ms"}"#, 400, "ttl");
+    api.refuses(&renew, r#"{"ttl":true}"#, 400, "ttl: expected a duration");
+    api.refuses(&renew, r#"{"tll":"1h"}"#, 400, "`tll`");
+    api.refuses(&renew, r#"{"session":0}"#, 400, "session: ");
+    api.ok(&renew, &json!({"session": session, "wait": true, "mode": "shared"}).to_string());
+    let plain = api.raw(&format!("{renew} HTTP/1.1\r\nHost: localhost"), r#"{"ttl":"2h"}"#);
+    assert!(plain.starts_with("HTTP/1.1 200 "), "{plain}");
+}
+
+#[test]
+fn a_refused_or_repeated_request_does_not_change_its_session() {
+    let cluster = started(LOCK);
+    let mut api = Api(cluster.http_address(1), 0);
+    let session = api.ok("POST /v1/locks/a", r#"{"ttl":120}"#)["session"].take();
+    let holder = |address| get(address, "/v1/locks/a")["holders"][0].take();
+    api.ok("POST /v1/locks/taken", r#"{"ttl":600}"#);
+    let body = json!({"session": session, "ttl": "2h"}).to_string();
+    api.refuses("POST /v1/locks/taken", &body, 409, "held by another client");
+    assert!(holder(api.0)["left_ms"].as_u64() < Some(200_000));
+
+    let renew = format!("PUT /v1/sessions/{session}");
+    for command in ["old", "new", "old"] {
+        let body = json!({"command": command}).to_string();
+        assert_eq!(send(api.0, &renew, command, &body).status, 200);
+    }
+    assert_eq!(holder(api.0)["client"]["command"], "new");
 }

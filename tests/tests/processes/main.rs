@@ -3,14 +3,19 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod addresses;
+mod backup_streams;
 mod backups;
 mod certificates;
 mod chat;
 mod command_line;
+mod deletion;
+mod displays;
 mod doctor;
 mod hostile_clients;
 mod http_client;
 mod http_input;
+mod installation;
+mod keys;
 mod kills;
 mod leadership_transfer;
 mod lease;
@@ -26,6 +31,7 @@ mod refused_starts;
 mod requests;
 mod restores;
 mod roles;
+mod service_versions;
 mod services;
 mod shells;
 mod snapshots;

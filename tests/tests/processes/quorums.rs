@@ -75,9 +75,9 @@ fn a_leader_with_only_a_phase_2_quorum_works_and_doctor_names_the_risk() {
 fn priorities_are_shown_and_a_replacement_keeps_the_quorums() {
     let mut cluster = Cluster::init_with_options(&[
         "--priorities",
-        "2=7",
+        "2=7, 3=0",
         "--weights",
-        "1=3,2=3,3=2",
+        "1=3, 2=3, 3=2",
         "--phase2",
         "4",
     ]);

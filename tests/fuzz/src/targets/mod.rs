@@ -16,7 +16,7 @@ use leadership_traces::Trace;
 use lock::LockService;
 use parking_lot::Mutex;
 use paxos_actors::log::{DataIdentity, Log, LogOptions, MemoryDisk, OpenError, Snapshots, format};
-use paxos_actors::{ClusterFile, InitError, InitOptions, init_from};
+use paxos_actors::{ClusterFile, InitError, InitOptions, PublicUrl, init_from};
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
     Membership, Message, NodeId, Record, Recovered, Replica, Slot, StateMachine, Time, Value,
@@ -45,7 +45,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 11] = [
+pub const TARGETS: [(&str, Target); 12] = [
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
@@ -54,6 +54,7 @@ pub const TARGETS: [(&str, Target); 11] = [
     ("log", log),
     ("old_state", old_state),
     ("peer_frames", peer_frames),
+    ("public_url", public_url),
     ("service_values", service_values::decode),
     ("snapshot_file", snapshot_file),
     ("state", state),
@@ -211,6 +212,13 @@ pub fn cluster_file(input: &[u8]) -> bool {
     let client = client.expect("a client accepts what a node accepts");
     assert_eq!((client.cluster, client.codec), (file.cluster, file.codec));
     assert_eq!((client.nodes, client.service), (file.nodes, file.service));
+    true
+}
+
+/// The URL of a proxy. If it is printed and read again, it must be the same.
+pub fn public_url(input: &[u8]) -> bool {
+    let Ok(url) = String::from_utf8_lossy(input).parse::<PublicUrl>() else { return false };
+    assert_eq!(url.to_string().parse(), Ok(url));
     true
 }
 

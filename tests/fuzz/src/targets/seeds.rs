@@ -52,6 +52,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "hellos" => hellos(),
         "log" => vec![log()],
         "peer_frames" => peer_frames(),
+        "public_url" => ["https://example.org/a/b", "HTTP://[::1]:80/"].map(Vec::from).into(),
         "service_values" => super::service_values::seeds(),
         "snapshot_file" => vec![snapshot_file()],
         "state" => {

@@ -1,0 +1,90 @@
+"""Runs what the Kubernetes manifest and the Containerfile describe, without either system."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import kubernetes_validate
+import yaml
+from hosts import USER
+from nodes import require, until
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+PACKAGING = REPOSITORY / "apps/packaging"
+# Stores the files of `kubectl create secret generic NAME --from-file FOLDER`.
+KUBECTL = 'kubectl() { mkdir -p secrets; cp -r "$6" "secrets/$4"; }\n'
+
+
+def pod_template():
+    documents = list(yaml.safe_load_all((PACKAGING / "kubernetes.yaml").read_text()))
+    for document in documents:
+        kubernetes_validate.validate(document, "1.31", strict=True)
+    return next(it for it in documents if it["kind"] == "StatefulSet")["spec"]["template"]["spec"]
+
+
+def environment(container, number):
+    """The command `env` with the variables of the image and of a container."""
+    lines = re.findall(r"^ENV (.*)", (PACKAGING / "Containerfile").read_text(), re.M)
+    values = dict(pair.split("=") for line in lines for pair in line.split())
+    for variable in container["env"]:
+        value = variable.get("value", str(number))
+        values[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda name: values[name[1]], value)
+    return shlex.join(["env", *(f"{name}={value}" for name, value in values.items())])
+
+
+def mount_volumes(host, pod, secrets):
+    """Creates the volumes of a pod as folders, with the owners and modes that Kubernetes gives."""
+    group = pod["securityContext"]["fsGroup"]
+    containers = pod["initContainers"] + pod["containers"]
+    mounts = {it["name"]: it["mountPath"] for one in containers for it in one["volumeMounts"]}
+    host.as_root(f"install -d -g {group} -m 2775 {mounts['data']}")
+    for volume in pod["volumes"]:
+        secret = volume["secret"]
+        files = secrets / secret["secretName"]
+        everything = [{"key": file.name, "path": file.name} for file in files.iterdir()]
+        for item in secret.get("items", everything):
+            target = host.root / mounts[volume["name"]].lstrip("/") / item["path"]
+            subprocess.run(["install", "-D", f"-g{group}", f"-m{secret['defaultMode']:o}",
+                            files / item["key"], target], check=True)
+
+
+def check_pods(hosts):
+    pod = pod_template()
+    [init], [node] = pod["initContainers"], pod["containers"]
+    user = str(pod["securityContext"]["runAsUser"])
+    [steps] = re.findall(r"^```sh\n(.*?)^```", (REPOSITORY / "docs/kubernetes.md").read_text(),
+                         re.M | re.S)
+    hosts[0].run(KUBECTL + steps)
+    names = "".join(f"10.0.0.{n} counter-{n}.counter counter-https\n" for n in (1, 2, 3))
+
+    def start(number):
+        return (f"{environment(init, number)} {shlex.join(init['command'])}\n"
+                f"exec {environment(node, number)} counter serve")
+
+    processes = []
+    for number, host in enumerate(hosts, 1):
+        host.as_root(f"printf '{names}' >>/etc/hosts")
+        mount_volumes(host, pod, hosts[0].home / "secrets")
+        line = host.command(start(number) + " --until-stdin-closes", user)
+        processes.append(subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
+                                          stderr=subprocess.DEVNULL))
+    ports = {port["name"]: port["containerPort"] for port in node["ports"]}
+    for number in (1, 2, 3):
+        for kind in ("startup", "liveness", "readiness"):
+            probe = node[f"{kind}Probe"]["httpGet"]
+            url = f"{probe['scheme']}://10.0.0.{number}:{ports[probe['port']]}{probe['path']}"
+            script = f"curl -sk {url} || true"
+            until(f"{url} passes", lambda it=script: '"ok"' in hosts[0].run(it), interval=0.2)
+    require(hosts[0].run("counter incr pods --cluster K/cluster.toml --timeout 60") == "1",
+            "a client cannot call the pods")
+    answer = hosts[0].run("cd K/client; curl -sS --cacert ca.pem --cert cert.pem --key key.pem "
+                          "https://counter-https:8400/v1/counters/pods", USER)
+    require('"value":1' in answer, answer)
+    for process in processes:
+        process.stdin.close()
+        require(process.wait() == 0, "a node did not stop in order")
+
+    hosts[2].as_root("rm -r /var/lib/paxos/data /first-data/*")
+    refusal = hosts[2].run(start(3), user, code=78)
+    require("/var/lib/paxos/data" in refusal, refusal)

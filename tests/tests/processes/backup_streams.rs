@@ -1,0 +1,51 @@
+//! `backup -` and `restore -`, and a backup into an empty folder.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::Stdio;
+
+use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::process::counter_command;
+use paxos_tests::processes::{Cluster, CommandOutput};
+
+#[test]
+fn a_backup_goes_through_a_pipe() {
+    let cluster = Cluster::started();
+    cluster.incr("hits", 7);
+    let folder = tempfile::tempdir().unwrap();
+    let mut backup = counter_command(["backup", "-", "--cluster", path_text(&cluster.file())]);
+    backup.arg("--identity").arg(cluster.folder().join("admin")).current_dir(folder.path());
+    let written = backup.output().unwrap();
+    assert!(String::from_utf8_lossy(&written.stderr).contains("stdout: everything up to slot"));
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+
+    let restore = |archive: &[u8]| {
+        let mut restore =
+            counter_command(["restore", "-", "--nodes", "127.0.0.1:1", "--dir", "new"]);
+        restore.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = restore.current_dir(folder.path()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(archive).unwrap();
+        CommandOutput::from(&child.wait_with_output().unwrap())
+    };
+    for length in [0, 100, 600, written.stdout.len() - 1500] {
+        restore(&written.stdout[..length]).assert_error(74, &["stdin", "is damaged"]);
+        assert!(!folder.path().join("new").exists());
+    }
+    restore(&written.stdout).assert_ok();
+
+    let archive = folder.path().join("backup.tar");
+    File::create(&archive).unwrap().write_all(&written.stdout).unwrap();
+    let mut restored = Cluster::restore(&archive);
+    restored.start_all();
+    assert_eq!(restored.get_via("hits", 2), 7);
+}
+
+#[test]
+fn a_backup_accepts_only_an_empty_folder() {
+    let cluster = Cluster::started();
+    cluster.incr("hits", 1);
+    let folder = tempfile::tempdir().unwrap();
+    let backup = || cluster.run_as_admin(&["backup", path_text(folder.path())]);
+    backup().assert_ok();
+    backup().assert_error(64, &["exists already"]);
+}
