@@ -106,7 +106,12 @@ async function loadOlder() {
 }
 
 async function showRooms() {
-  const known = new Set((await get("/v1/rooms?read=stale")).rooms.map((one) => one.room)).add(room);
+  const [opening, seen] = [openings, last];
+  const listed = (await get("/v1/rooms?read=stale")).rooms;
+  // A stream does not report a deletion. The list then lacks the room, or has a later first message.
+  const isDeleted = first <= seen && (listed.find((one) => one.room === room)?.first ?? Infinity) > seen;
+  if (isDeleted && seen !== null && opening === openings) open();
+  const known = new Set(listed.map((one) => one.room)).add(room);
   const names = [...known].sort();
   if (names.join("\n") !== [...rooms.options].map((option) => option.value).join("\n")) {
     rooms.replaceChildren(...names.map((name) => element("option", { value: name }, name)));

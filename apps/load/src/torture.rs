@@ -48,7 +48,7 @@ Examples:
 /// five periods. An operation is retried for one minute, or longer with --timeout.
 /// Exit 1 if an acknowledged increment is lost or counted twice. With --kill-leader-every, also if
 /// there were fewer than three kills or the leader never changed. Ctrl-C ends the load early and
-/// checks the result; a second one stops at once.
+/// checks the result, with exit code 130 if it passes; a second one stops at once.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Torture {

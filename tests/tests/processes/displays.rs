@@ -57,6 +57,7 @@ fn a_chat_follower_reports_an_outage_once() {
     let reports = tail.stderr();
     let outage = reports.rsplit("caught up").next().unwrap();
     assert_eq!(outage.matches("left ").count(), 1, "{reports}");
+    until("it says that it waits", || tail.stderr().contains("waiting for").then_some(()));
 }
 
 #[test]

@@ -6,8 +6,10 @@ use clap::Args;
 use paxos_app::app::block_on;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
+use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
 use paxos_app::signals::while_read;
+use paxos_net::{Client, ClientConfig};
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::shared::{missing_room, parse_room, print, print_caught_up, print_deleted};
@@ -58,7 +60,14 @@ impl TailRoom {
     /// # Errors
     /// If the room does not exist or no node answers. With `-f`, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        block_on(while_read(self.follow(output)))
+        block_on(while_read(async {
+            if !self.follow {
+                return self.follow(output).await;
+            }
+            // The follower leaves the node of `--via` if it fails.
+            let client = Client::new(ClientConfig { via: None, ..self.common.client_config()? })?;
+            with_outage_reports(&client, output, self.follow(output)).await
+        }))
     }
 
     async fn follow(&self, output: &Output) -> anyhow::Result<Exit> {

@@ -93,7 +93,16 @@ fn describe(error: &anyhow::Error) -> String {
 /// Parses the command line. Options of a subcommand may also stand before it.
 fn parse(command: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let words = with_options_after_subcommand(&command, words);
-    command.try_get_matches_from(words)
+    without_empty_variables(command).try_get_matches_from(words)
+}
+
+/// An empty variable counts as not set, as in a file of variables that is not filled in.
+fn without_empty_variables(command: Command) -> Command {
+    let is_empty =
+        |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|it| it.is_empty());
+    command
+        .mut_args(|arg| if is_empty(&arg) { arg.env(None) } else { arg })
+        .mut_subcommands(without_empty_variables)
 }
 
 /// Moves unknown options from the front to the place after the subcommand. Each may have a value.

@@ -231,6 +231,13 @@ impl CertsCommand {
                 };
                 let authority = load_authority(&beside)?;
                 let file = ClusterFile::load(&at.path())?;
+                let is_absent = |node: &&NodeId| *all && !node_folder(&beside, **node).exists();
+                for node in file.nodes.keys().filter(is_absent) {
+                    output.message(format_args!(
+                        "node {} is not renewed: its folder is not beside the cluster file",
+                        node.0
+                    ));
+                }
                 for folder in renewed {
                     let old = Credentials::load(&folder)?;
                     if !all {
