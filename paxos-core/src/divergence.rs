@@ -39,6 +39,13 @@ pub struct StateDigest {
     pub(crate) content: Option<ContentHash>,
 }
 
+impl StateDigest {
+    /// The digest of a state before slot `next`, from a hash that all equal states have.
+    pub fn of_hash(next: Slot, hash: u64) -> Self {
+        StateDigest { next, bytes: hash, content: Some(ContentHash::of(hash)) }
+    }
+}
+
 /// The report of a [`DivergenceCheck`] for its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Digests {

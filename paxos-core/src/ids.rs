@@ -201,6 +201,18 @@ pub struct Manifest {
     pub crc32c: u32,
 }
 
+impl Manifest {
+    /// Stands for a state that is durable in a database, and has no file that a peer could fetch.
+    pub fn unexported(end: Slot) -> Self {
+        Manifest { end, bytes: u64::MAX, crc32c: 0 }
+    }
+
+    /// Whether this is a result of [`Manifest::unexported`].
+    pub fn is_unexported(&self) -> bool {
+        *self == Self::unexported(self.end)
+    }
+}
+
 /// Identifies a request that must have its effect once, even if its sender repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {

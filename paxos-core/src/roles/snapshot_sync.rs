@@ -7,7 +7,12 @@
 //! receiver fails, and if a message is lost, only one chunk is sent again. The received part of a
 //! snapshot survives a failure of the sender and a restart of the receiver: any peer with the same
 //! snapshot can send the rest.
+//!
+//! A node with a database exports a snapshot only when a peer asks for one. Until then it answers
+//! with empty chunks of a [`Manifest::unexported`]: at offset 0 for "wait", and at another offset
+//! for "I do not have the rest of your snapshot".
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -25,8 +30,14 @@ use crate::status::Status;
 /// one after each chunk.
 const ROUND_TRIPS_PER_CHUNK: u64 = 8;
 
-/// A chunk for a far peer has at most this many times the usual size.
-const FAR_CHUNK_FACTOR: u64 = 8;
+/// A chunk of an export is large enough that this many per second use the whole bandwidth.
+const EXPORT_CHUNKS_PER_SECOND: u64 = 128;
+
+/// A chunk for a far peer, or of an export, has at most this many times the usual size.
+const LARGE_CHUNK_FACTOR: u64 = 8;
+
+/// How long a part of an export waits for its sender, while other peers offer a new one.
+const SENDER_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Limits and timeouts of snapshot transfers. On slow links, [`Measurements`] raise `retry` and
 /// `chunk_bytes`.
@@ -86,6 +97,11 @@ pub struct SnapshotSync {
     partial: Option<(Manifest, u64)>,
     #[serde(default)]
     measured: Measurements,
+    #[serde(default)]
+    exports_on_demand: bool,
+    /// The peers that do not have the rest of `partial`, and when they said so.
+    #[serde(default)]
+    declined: BTreeMap<NodeId, Time>,
     dropped: u64,
 }
 
@@ -127,8 +143,17 @@ impl SnapshotSync {
             fetching,
             partial,
             measured: Measurements::default(),
+            exports_on_demand: false,
+            declined: BTreeMap::new(),
             dropped,
         }
+    }
+
+    /// Whether the driver also reports [unexported](Manifest::unexported) snapshots. An
+    /// [`Effect::ReadChunk`] of one asks it for an export, and for an empty chunk if it makes one.
+    #[must_use]
+    pub fn exports_on_demand(self, exports_on_demand: bool) -> Self {
+        SnapshotSync { exports_on_demand, ..self }
     }
 
     /// The newest snapshot stored on this node.
@@ -149,6 +174,13 @@ impl SnapshotSync {
     fn on_missing_slots(&mut self, now: Time, peer: NodeId, offered: Slot) {
         if self.covers(offered) || self.fetching.is_some() {
             return;
+        }
+        if let Some(declined) = self.declined.get(&peer).filter(|_| self.partial.is_some()) {
+            if now < declined.after(SENDER_PATIENCE) {
+                return;
+            }
+            self.declined.clear();
+            self.partial = None;
         }
         let partial = self.partial.take_if(|(snapshot, _)| snapshot.end <= offered);
         let (snapshot, offset) = partial.unzip();
@@ -178,11 +210,15 @@ impl SnapshotSync {
     fn chunk_bytes(&self, to: NodeId) -> u64 {
         let SnapshotSyncOptions { chunk_bytes, bytes_per_second, .. } = self.options;
         let link = self.measured.link(to);
-        if !link.takes_large_answers() {
-            return chunk_bytes;
+        let mut wanted = 0;
+        if link.takes_large_answers() {
+            wanted = link.window_bytes.saturating_mul(ROUND_TRIPS_PER_CHUNK);
         }
-        let limit = chunk_bytes.saturating_mul(FAR_CHUNK_FACTOR).min(bytes_per_second / 8);
-        link.window_bytes.saturating_mul(ROUND_TRIPS_PER_CHUNK).min(limit).max(chunk_bytes)
+        if self.exports_on_demand {
+            wanted = wanted.max(bytes_per_second / EXPORT_CHUNKS_PER_SECOND);
+        }
+        let limit = chunk_bytes.saturating_mul(LARGE_CHUNK_FACTOR).min(bytes_per_second / 8);
+        wanted.min(limit).max(chunk_bytes)
     }
 
     /// A chunk is neither requested again nor given up while its bytes arrive.
@@ -198,15 +234,37 @@ impl SnapshotSync {
 
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
-        let asked = self.stored.iter().find(|stored| stored.end == end);
-        let found = asked.map(|stored| (stored, offset));
-        let Some((snapshot, offset)) = found.or(self.newest().map(|newest| (newest, 0))) else {
-            return;
+        let Some(newest) = self.newest() else { return };
+        let mut files = self.stored.iter().filter(|stored| !stored.is_unexported());
+        let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
+        // Two nodes export different slots, so the peer should look for the one that it began with.
+        let may_begin_again = offset == 0 || !self.exports_on_demand;
+        let other = files.next_back().filter(|_| may_begin_again).map(|newest| (newest, 0));
+        let Some((snapshot, offset)) = asked.or(other) else {
+            let snapshot = Manifest::unexported(newest.end);
+            if offset == 0 {
+                return out.push(Effect::ReadChunk { to, snapshot, offset, bytes: 0 });
+            }
+            let chunk = SnapshotMessage::Chunk { snapshot, offset, bytes: bytes::Bytes::new() };
+            return out.push(self.send(to, Message::Snapshot(chunk)));
         };
         let bytes = snapshot.bytes.saturating_sub(offset).min(self.chunk_bytes(to));
         if bytes > 0 {
             let snapshot = snapshot.clone();
             out.push(Effect::ReadChunk { to, snapshot, offset, bytes });
+        }
+    }
+
+    /// A peer has no file for the requested offset.
+    fn on_unexported(&mut self, now: Time, from: NodeId, offset: u64) {
+        let is_asked =
+            |it: &&mut Fetching| it.peer == from && it.is_requested && it.offset == offset;
+        let Some(fetching) = self.fetching.as_mut().filter(is_asked) else { return };
+        fetching.progressed_at = now;
+        if offset > 0 {
+            self.partial = fetching.snapshot.take().map(|snapshot| (snapshot, offset));
+            self.fetching = None;
+            self.declined.insert(from, now);
         }
     }
 
@@ -238,6 +296,7 @@ impl SnapshotSync {
             fetching.is_requested = false;
             fetching.progressed_at = now;
             self.partial = None;
+            self.declined.clear();
             out.push(Effect::WriteChunk { snapshot, offset, bytes });
         } else if !same && snapshot.end == fetching.end && offset == fetching.offset {
             // The peer's snapshot of these slots differs from the partial one stored here, for
@@ -313,6 +372,9 @@ impl Role for SnapshotSync {
             Input::Message(from, Message::Snapshot(message)) => match message {
                 SnapshotMessage::FetchChunk { end, offset } => {
                     self.on_fetch_chunk(from, end, offset, out)
+                }
+                SnapshotMessage::Chunk { snapshot, offset, .. } if snapshot.is_unexported() => {
+                    self.on_unexported(now, from, offset);
                 }
                 SnapshotMessage::Chunk { snapshot, offset, bytes } => {
                     self.on_chunk(now, from, (snapshot, offset), bytes, out);

@@ -11,6 +11,7 @@ mod verification;
 pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
+use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +22,8 @@ use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
 use crate::announcement::Announcement;
 use crate::divergence::LogDigest;
-use crate::encoding::Encoding;
 use crate::encoding::survey::ContentHash;
+use crate::encoding::{Encoding, marks};
 use crate::extension::ExtendedEntry;
 use crate::ids::{Ballot, Origin, SessionId, Slot, Time};
 use crate::lease_setting::LeaseSetting;
@@ -74,6 +75,8 @@ const TIMER_CALLS_MAX: usize = 1024;
 /// While the service has a timer, the leader stamps the log at least this often. A new leader
 /// continues from the last stamp, so this limits the time that a change of leader loses.
 const TICK: Duration = Duration::from_secs(1);
+
+const STATE_FAILED: &str = "the storage of the state has failed";
 
 /// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -204,6 +207,12 @@ impl<S: StateMachine> Replica<S> {
     /// The state machine.
     pub fn machine(&self) -> &S {
         &self.machine
+    }
+
+    /// See [`StateMachine::external_state`].
+    #[doc(hidden)]
+    pub fn external_state(&mut self) -> Option<&mut dyn Any> {
+        self.machine.external_state()
     }
 
     /// The memberships as of the last applied slot.
@@ -474,7 +483,10 @@ impl<S: StateMachine> Replica<S> {
     ) -> Vec<u8> {
         self.compact.exists |= encoding.is_compact();
         let place = ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index));
-        let (reply, hash) = encode_result::<S, _>(&self.machine.apply(context, command), encoding);
+        let Some(reply) = self.machine.try_apply(context, command) else {
+            return marks::failure(STATE_FAILED);
+        };
+        let (reply, hash) = encode_result::<S, _>(&reply, encoding);
         self.replies = self.replies.plus(hash.then(place));
         reply
     }
@@ -494,7 +506,9 @@ impl<S: StateMachine> Replica<S> {
     pub fn query_at(&self, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;
-        let answer = self.machine.query_at(now, decode_request::<S, _>(bytes)?);
+        let Some(answer) = self.machine.try_query_at(now, decode_request::<S, _>(bytes)?) else {
+            return Ok(marks::failure(STATE_FAILED).into());
+        };
         Ok(encode_result::<S, _>(&answer, Encoding::of(bytes)).0.into())
     }
 }

@@ -1,5 +1,6 @@
 //! The trait that a replicated service implements.
 
+use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -257,6 +258,30 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
             Encoding::decode(snapshot)
         };
         decoded.map_err(|error| RestoreError(error.to_string()))
+    }
+
+    /// The storage of a state that is not in memory. Only `paxos_actors::OnDisk` has one, and
+    /// implements this and the next two methods.
+    #[doc(hidden)]
+    fn external_state(&mut self) -> Option<&mut dyn Any> {
+        None
+    }
+
+    /// `None` if the external state has failed. The driver must then discard the replica, and all
+    /// results of the slot.
+    #[doc(hidden)]
+    fn try_apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: Self::Command,
+    ) -> Option<Self::Reply> {
+        Some(self.apply(context, command))
+    }
+
+    /// `None` if the external state has failed.
+    #[doc(hidden)]
+    fn try_query_at(&self, now: Time, query: Self::Query) -> Option<Self::Answer> {
+        Some(self.query_at(now, query))
     }
 }
 

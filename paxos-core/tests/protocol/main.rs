@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod durability;
+mod exports;
 mod golden;
 mod hooks;
 mod learner;

@@ -1,0 +1,105 @@
+//! Snapshot transfers between nodes that export their databases on demand.
+
+use paxos_core::{
+    Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions, Time,
+};
+
+const EXPORT: Manifest = Manifest { end: Slot(50), bytes: 1000, crc32c: 7 };
+
+fn node(id: u64, snapshots: Vec<Manifest>) -> SnapshotSync {
+    let mut node =
+        SnapshotSync::new(NodeId(id), SnapshotSyncOptions::default()).exports_on_demand(true);
+    local(&mut node, 0, LocalMessage::SnapshotsStored { snapshots });
+    node
+}
+
+fn handle(node: &mut SnapshotSync, seconds: u64, input: Input) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    node.handle(Time(seconds * 1_000_000), input, &mut effects);
+    effects
+}
+
+fn local(node: &mut SnapshotSync, seconds: u64, message: LocalMessage) -> Vec<Effect> {
+    handle(node, seconds, Input::Message(NodeId(0), Message::Local(message)))
+}
+
+/// Passes the messages among the effects to a node, and returns its effects.
+fn deliver(effects: Vec<Effect>, to: &mut SnapshotSync, seconds: u64) -> Vec<Effect> {
+    let deliver = |effect| match effect {
+        Effect::Send(Envelope { from, message, .. }) => {
+            handle(to, seconds, Input::Message(from, message))
+        }
+        _ => Vec::new(),
+    };
+    effects.into_iter().flat_map(deliver).collect()
+}
+
+fn offer(node: &mut SnapshotSync, peer: u64) -> Vec<Effect> {
+    local(node, 0, LocalMessage::MissingSlots { peer: NodeId(peer), end: Slot(90) })
+}
+
+fn requested_offset(effects: &[Effect]) -> Option<u64> {
+    effects.iter().find_map(|effect| match effect {
+        Effect::Send(Envelope {
+            message: Message::Snapshot(SnapshotMessage::FetchChunk { offset, .. }),
+            ..
+        }) => Some(*offset),
+        _ => None,
+    })
+}
+
+fn read(effects: &[Effect]) -> Option<(Manifest, u64)> {
+    effects.iter().find_map(|effect| match effect {
+        Effect::ReadChunk { snapshot, offset, .. } => Some((snapshot.clone(), *offset)),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_receiver_waits_for_a_long_export_and_then_gets_it() {
+    let commit = Manifest::unexported(Slot(90));
+    let (mut sender, mut receiver) = (node(1, vec![commit.clone()]), node(3, Vec::new()));
+    let mut request = offer(&mut receiver, 1);
+    for second in 0..60 {
+        let answer = deliver(request, &mut sender, second);
+        assert_eq!(read(&answer), Some((commit.clone(), 0)), "after {second} s");
+        let wait =
+            SnapshotMessage::Chunk { snapshot: commit.clone(), offset: 0, bytes: [][..].into() };
+        handle(&mut receiver, second, Input::Message(NodeId(1), Message::Snapshot(wait)));
+        request = handle(&mut receiver, second + 1, Input::Timeout);
+    }
+    let export = Manifest { end: Slot(95), ..EXPORT };
+    let snapshots = vec![commit, export.clone(), Manifest::unexported(Slot(99))];
+    local(&mut sender, 60, LocalMessage::SnapshotsStored { snapshots });
+    assert_eq!(read(&deliver(request, &mut sender, 60)), Some((export, 0)));
+}
+
+#[test]
+fn an_interrupted_fetch_waits_for_its_sender_before_it_begins_again() {
+    let mut receiver = node(3, Vec::new());
+    local(&mut receiver, 0, LocalMessage::PartialSnapshot { snapshot: EXPORT, offset: 600 });
+    let mut owner = node(2, vec![EXPORT, Manifest::unexported(Slot(90))]);
+    let mut other = node(1, vec![Manifest { end: Slot(90), ..EXPORT }]);
+
+    let refusal = deliver(offer(&mut receiver, 1), &mut other, 0);
+    assert_eq!(read(&refusal), None);
+    deliver(refusal, &mut receiver, 0);
+    let request = offer(&mut receiver.clone(), 2);
+    assert_eq!(read(&deliver(request, &mut owner, 0)), Some((EXPORT, 600)));
+    assert_eq!(requested_offset(&offer(&mut receiver, 1)), None);
+    let later = LocalMessage::MissingSlots { peer: NodeId(1), end: Slot(90) };
+    assert_eq!(requested_offset(&local(&mut receiver, 30, later)), Some(0));
+}
+
+#[test]
+fn the_chunks_of_an_export_grow_with_the_bandwidth_up_to_a_limit() {
+    for (bandwidth, expected) in [(64 << 20, 512 << 10), (256 << 20, 2 << 20), (1 << 40, 4 << 20)] {
+        let options = SnapshotSyncOptions::paced(bandwidth);
+        let mut sender = SnapshotSync::new(NodeId(1), options).exports_on_demand(true);
+        let snapshots = vec![Manifest { bytes: 1 << 30, ..EXPORT }];
+        local(&mut sender, 0, LocalMessage::SnapshotsStored { snapshots });
+        let answer = deliver(offer(&mut node(3, Vec::new()), 1), &mut sender, 0);
+        assert!(matches!(answer[..], [Effect::ReadChunk { bytes, .. }] if bytes == expected));
+    }
+}
