@@ -2,7 +2,8 @@
 //! durable log and the service's state machine. [`Node`] starts and stops them together. The
 //! protocol rules are in [`paxos_core`], the network code is in [`paxos_net`].
 //!
-//! A service implements [`StateMachine`], and this crate exports all that it needs.
+//! A service implements [`StateMachine`], or [`DiskStateMachine`] if its state is in a database.
+//! This crate exports all that it needs.
 //! [`NodeBuilder::spawn`] runs a node within any async program. The crate `paxos-app` makes a whole
 //! program of a service, and `paxos-testkit` tests it.
 //!
@@ -78,6 +79,7 @@
 mod actors;
 mod compat;
 mod config;
+mod database;
 mod graph;
 #[cfg(feature = "http")]
 pub mod http;
@@ -93,13 +95,14 @@ pub use runtime::{clock, messages};
 
 pub use bootstrap::{
     CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
-    create_node_folder, create_node_folder_at, init, init_from, init_from_with, init_with,
-    node_folder,
+    create_node_folder, create_node_folder_at, init, init_from, init_from_file, init_from_with,
+    init_with, node_folder,
 };
 pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use config::public_url::{PublicUrl, WebOrigin};
 pub use config::settings::{NodeSettings, TimerMode};
 pub use config::start_error::StartError;
+pub use database::{Database, DatabaseError, DiskStateMachine, OnDisk};
 pub use legacy::{Migration, MigrationError, MigrationReport};
 pub use node::{
     ExternalDetector, Node, NodeBuilder, NodeConfig, NodeHandle, NotExternal, Published,

@@ -1,6 +1,8 @@
 //! The snapshot store creates, sends and receives snapshots. All of this is slow, so it has its own
 //! thread. In virtual time nothing is slow, and the actor does the work itself.
 
+mod exports;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +21,8 @@ use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response};
 use tokio::time::Instant;
 
-use crate::log::{ChunkResult, Snapshots};
+use crate::log::{ChunkResult, SnapshotContent, Snapshots};
+use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
@@ -40,25 +43,19 @@ const CHUNK_BYTES: u64 = 512 << 10;
 /// do not cover.
 pub type FetchedStates = Arc<Mutex<BTreeMap<Slot, BoxedReplica>>>;
 
-/// Removes the states that are not newer than the applied one.
-pub fn remove_applied(fetched: &FetchedStates, next: Slot) {
+/// Takes the states that are not newer than the applied one.
+pub fn take_applied(fetched: &FetchedStates, next: Slot) -> BTreeMap<Slot, BoxedReplica> {
     let mut fetched = fetched.lock();
     let ahead = fetched.split_off(&next.next());
-    *fetched = ahead;
-}
-
-/// Takes the fetched state for a slot, and removes older ones.
-pub fn take(fetched: &FetchedStates, next: Slot) -> Option<BoxedReplica> {
-    let mut fetched = fetched.lock();
-    let found = fetched.remove(&next);
-    *fetched = fetched.split_off(&next);
-    found
+    std::mem::replace(&mut fetched, ahead)
 }
 
 /// Performs the jobs, on whatever thread it runs.
 pub struct SnapshotStore {
     service: AnyService,
     snapshots: Snapshots,
+    /// `None` if the state is in memory.
+    database: Option<DatabaseFolder>,
     genesis: Configurations,
     fetched: FetchedStates,
     router: SharedRouter,
@@ -73,6 +70,7 @@ impl SnapshotStore {
     pub fn new(
         service: AnyService,
         snapshots: Snapshots,
+        database: Option<DatabaseFolder>,
         genesis: Configurations,
         fetched: FetchedStates,
         router: SharedRouter,
@@ -80,6 +78,7 @@ impl SnapshotStore {
         SnapshotStore {
             service,
             snapshots,
+            database,
             genesis,
             fetched,
             router,
@@ -91,6 +90,9 @@ impl SnapshotStore {
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
         match job {
             SnapshotInput::Create { values, state } => {
+                if let Some(folder) = self.database.clone() {
+                    return self.use_view(&folder);
+                }
                 self.router.load.creating_snapshot.store(true, Ordering::Relaxed);
                 let created = self.create(values, state);
                 self.router.load.creating_snapshot.store(false, Ordering::Relaxed);
@@ -245,51 +247,74 @@ impl SnapshotStore {
                 %end, offset, bytes = snapshot.bytes, "fetching a snapshot"
             );
         }
-        match self.snapshots.write_chunk(snapshot, offset, bytes)? {
-            ChunkResult::Written(offset) => {
-                self.router.send_local(LocalMessage::ChunkWritten { end, offset })
+        let content = match self.snapshots.append_chunk(snapshot, offset, bytes)? {
+            Some(ChunkResult::Written(offset)) => {
+                self.router.send_local(LocalMessage::ChunkWritten { end, offset });
+                return Ok(());
             }
-            ChunkResult::Damaged => {
-                tracing::warn!(
+            Some(_) => None,
+            None => self.snapshots.received()?,
+        };
+        let Some(content) = content else {
+            tracing::warn!(
+                target: LOG_TARGET,
+                %end, "a fetched snapshot is corrupt, fetching it again"
+            );
+            self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
+            return Ok(());
+        };
+        self.store_fetched(content, snapshot.bytes)
+    }
+
+    fn store_fetched(&mut self, content: SnapshotContent, bytes: u64) -> Result<(), Failure> {
+        let SnapshotContent { end, state, export_offset, .. } = content;
+        // An unusable snapshot must not replace a usable one.
+        let restored = match export_offset.is_some() == self.database.is_some() {
+            true => (self.service.restore_verified)(&state),
+            false => Err(RestoreError("only one of the programs has a database".to_owned())),
+        };
+        drop(state);
+        let mut replica = match restored {
+            Ok(replica) => replica,
+            Err(error) => {
+                tracing::error!(
                     target: LOG_TARGET,
-                    %end, "a fetched snapshot is corrupt, fetching it again"
+                    %end, %error, "a peer's snapshot cannot be used here"
                 );
+                self.snapshots.discard()?;
                 self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
+                return Ok(());
             }
-            ChunkResult::Complete(state) => {
-                // An unusable snapshot must not replace a usable one.
-                let replica = match (self.service.restore_verified)(&state) {
-                    Ok(replica) => replica,
-                    Err(error) => {
-                        tracing::error!(
-                            target: LOG_TARGET,
-                            %end, %error, "a peer's snapshot cannot be used here"
-                        );
-                        self.snapshots.discard()?;
-                        self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
-                        return Ok(());
-                    }
-                };
-                self.snapshots.store()?;
-                self.unsaved.retain(|(slot, _)| *slot >= end);
-                if self.unsaved.is_empty() {
-                    *self.router.health.unreadable_snapshot.lock() = None;
-                }
-                let restored = replica.restored();
-                tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot fetched");
-                self.fetched.lock().insert(restored.next, replica);
-                self.report_stored();
-                self.router.send_local(LocalMessage::Restored(restored));
-            }
+        };
+        match export_offset {
+            Some(offset) if !self.import_and_store(&mut *replica, offset)? => return Ok(()),
+            Some(_) => {}
+            None => self.snapshots.store()?,
         }
+        self.unsaved.retain(|(slot, _)| *slot >= end);
+        if self.unsaved.is_empty() {
+            *self.router.health.unreadable_snapshot.lock() = None;
+        }
+        let restored = replica.restored();
+        tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot fetched");
+        self.fetched.lock().insert(restored.next, replica);
+        self.report_stored();
+        self.router.send_local(LocalMessage::Restored(restored));
         Ok(())
     }
 
     fn report_stored(&self) {
         *self.router.load.snapshot_stored.lock() = Some(Instant::now());
-        self.router.send_local(LocalMessage::SnapshotsStored {
-            snapshots: self.snapshots.stored().to_vec(),
-        });
+        let stored = self.snapshots.stored();
+        match self.router.load.exports.get().map(Mutex::lock) {
+            Some(mut exports) => {
+                exports.retention.set_files(stored);
+                self.router.send_local(exports.stored());
+            }
+            None => {
+                self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored.to_vec() })
+            }
+        }
     }
 }
 
@@ -389,6 +414,14 @@ impl Handler<SnapshotInput> for SnapshotStoreActor {
     fn handle(&mut self, job: SnapshotInput, context: &mut Context<Self>) {
         if matches!(job, SnapshotInput::Shutdown) {
             return context.stop();
+        }
+        if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
+            && let Some(exports) = self.router.load.exports.get()
+        {
+            exports.lock().served_at = Some(self.router.clock.now());
+            if snapshot.is_unexported() {
+                return exports::request_for_peer(&self.router, *to, snapshot.clone());
+            }
         }
         match &mut self.worker {
             Worker::Inline(snapshot_store) => {

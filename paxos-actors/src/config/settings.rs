@@ -61,6 +61,11 @@ pub struct NodeSettings {
     pub http_allowed_origins: Vec<WebOrigin>,
     /// Whether callers on a loopback address need the token too. Default: with `http_public_url`.
     pub http_requires_token: Option<bool>,
+    /// A database commits after this many bytes of values. Default: 1 MiB.
+    pub commit_bytes: Option<u64>,
+    /// After the export of a database, the node keeps this many bytes of values in memory for the
+    /// peer that imports it. Default: 128 MiB.
+    pub catch_up_bytes: Option<u64>,
 }
 
 /// How a node determines the timers that wait for the network.

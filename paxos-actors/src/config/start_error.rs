@@ -8,6 +8,7 @@ use paxos_net::{BindError, CredentialsError};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
+use crate::database::DatabaseError;
 use crate::log::{LockError, OpenError, SnapshotError};
 
 /// Why a node did not start.
@@ -117,6 +118,9 @@ pub enum StartError {
          choose another policy in the cluster file"
     )]
     TwoDetectors,
+    /// The database of the service cannot be used.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
 }
 
 impl StartError {
@@ -142,6 +146,7 @@ impl StartError {
             )
             | StartError::Lock(LockError::Io { .. })
             | StartError::Snapshot(_)
+            | StartError::Database(_)
             | StartError::Restore(_) => 74,
             StartError::System { .. } | StartError::Panicked(_) => 70,
             _ => 78,

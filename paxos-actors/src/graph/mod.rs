@@ -15,11 +15,14 @@ use paxos_core::NodeId;
 pub(crate) use self::wiring::Graph;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::NodeSettings;
+use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::service::AnyService;
 
 /// Everything that configures the actors of a node.
 pub(crate) struct GraphConfig {
     pub(crate) service: AnyService,
+    /// `None` if the state is in memory.
+    pub(crate) database: Option<DatabaseFolder>,
     pub(crate) cluster: ClusterFile,
     pub(crate) settings: NodeSettings,
     pub(crate) me: NodeId,

@@ -2,25 +2,29 @@
 
 use std::time::{Duration, Instant};
 
-use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, EventBufferOptions, HostedRoles, Learner,
-    LearnerOptions, Membership, MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule,
-    SnapshotSync, SnapshotSyncOptions,
+    LearnerOptions, Membership, MembershipStatus, Recovered, Slot, SnapshotSchedule, SnapshotSync,
+    SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
+use crate::actors::apply::commits::Committer;
 use crate::actors::apply::watches::{WatchOptions, Watches};
-use crate::config::cluster_file::ClusterFile;
 use crate::config::start_error::StartError;
+use crate::database::Retention;
 use crate::log::{Disk, Log, Snapshots};
-use crate::runtime::service::{AnyService, BoxedReplica};
+use crate::runtime::service::BoxedReplica;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::start";
 
 /// A larger snapshot would delay the start. Its state is compared at the next snapshot.
 const HASHED_AT_START_MAX: usize = 16 << 20;
+
+/// The defaults of the settings of a node with a database.
+const COMMIT_BYTES: u64 = 1 << 20;
+const CATCH_UP_BYTES: u64 = 128 << 20;
 
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
@@ -58,17 +62,8 @@ pub(super) fn recover(
     service.check_runs(&genesis.service, genesis.service_version)?;
     let configurations = Configurations::genesis(genesis.clone());
     let mut divergence = DivergenceCheck::new(*me, log.incarnation(), (service.family)());
-    let recover = || {
-        State::recover(
-            service,
-            *me,
-            snapshots,
-            cluster,
-            &recovered,
-            configurations.clone(),
-            &mut divergence,
-        )
-    };
+    let recover =
+        || State::recover(config, snapshots, &recovered, configurations.clone(), &mut divergence);
     let state = identity.role.learns().then(recover).transpose()?;
     let membership = match &state {
         Some(state) => state.learner.membership_status(),
@@ -104,52 +99,49 @@ pub(super) struct State {
     pub(super) snapshot_sync: SnapshotSync,
     /// The stored snapshots.
     pub(super) snapshots: Snapshots,
+    /// `None` if the state is in memory.
+    pub(super) database: Option<(Committer, Retention)>,
 }
 
 impl State {
-    /// Restores the newest snapshot, if there is one, and applies the chosen values of the log that
-    /// follow it.
+    /// Restores the newest snapshot or commit, if there is one, and applies the chosen values of
+    /// the log that follow it.
     fn recover(
-        service: &AnyService,
-        me: NodeId,
+        config: &GraphConfig,
         disk: Box<dyn Disk + Send>,
-        cluster: &ClusterFile,
         recovered: &Recovered,
         genesis: Configurations,
         divergence: &mut DivergenceCheck,
     ) -> Result<Self, StartError> {
-        let options = &cluster.snapshots;
-        let mut snapshots = Snapshots::open(disk, cluster.cluster, options.keep)?;
-        let begun = Instant::now();
-        let newest = snapshots.newest()?;
-        let replica = (service.from_snapshot)(newest.as_deref(), genesis);
-        let mut replica = replica.map_err(|error| {
-            // If another program has written the snapshot, the error says so.
-            let written = newest.as_deref().and_then(|bytes| service_of_snapshot(bytes).ok());
-            let checked = written.map(|(name, version)| service.check_runs(&name, version));
-            checked.and_then(Result::err).unwrap_or_else(|| error.into())
-        })?;
-        let seconds = begun.elapsed().as_secs_f64();
-        tracing::info!(
-            target: LOG_TARGET,
-            "newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times()
-        );
-        snapshots.reaches(recovered.trimmed)?;
+        let GraphConfig { service, cluster, me, database: folder, .. } = config;
+        let (me, options) = (*me, &cluster.snapshots);
+        // With a database, `keep` counts commits. An export is only needed once.
+        let keep = if folder.is_some() { 1 } else { options.keep };
+        let mut snapshots = Snapshots::open(disk, cluster.cluster, keep)?;
+        let mut replica = match folder {
+            Some(folder) => folder.recover(service, &mut snapshots, genesis, recovered.trimmed)?,
+            None => restore_newest(config, &mut snapshots, genesis, recovered.trimmed, divergence)?,
+        };
         divergence.on_restored(replica.log_digest());
-        if newest.is_some_and(|state| state.len() <= HASHED_AT_START_MAX) {
-            divergence.on_snapshot(replica.state_digest());
-        }
         let restored = replica.restored();
         let next = restored.next;
         let learner = Learner::recover(me, LearnerOptions::default(), restored, recovered);
         service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
-        let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, snapshots.bytes());
+        let log_bytes = replica.log_bytes().unwrap_or(0);
+        let database = folder.clone().map(|folder| {
+            let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
+            let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
+            (committer, retention(config, &snapshots, &learner, next, log_bytes))
+        });
+        let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
+        let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
         let begun = Instant::now();
         let mut commands = 0;
         let mut watches =
             Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
         for (slot, value) in learner.chosen(next) {
             let Applied { outcomes, events, .. } = replica.apply(slot, value)?;
+            folder.iter().try_for_each(|folder| folder.check(&mut *replica))?;
             commands += outcomes.len();
             watches.add(slot, &events);
             snapshot_schedule.add(slot, value, replica.configurations());
@@ -165,7 +157,61 @@ impl State {
             commands, "commands after the snapshot applied in {seconds:.3} s"
         );
         let options = SnapshotSyncOptions::paced(options.fetch_bytes_per_second);
-        let snapshot_sync = SnapshotSync::new(me, options);
-        Ok(State { learner, replica, snapshot_schedule, watches, snapshot_sync, snapshots })
+        let snapshot_sync = SnapshotSync::new(me, options).exports_on_demand(folder.is_some());
+        Ok(State {
+            learner,
+            replica,
+            snapshot_schedule,
+            watches,
+            snapshot_sync,
+            snapshots,
+            database,
+        })
     }
+}
+
+/// The replica of a service in memory.
+fn restore_newest(
+    config: &GraphConfig,
+    snapshots: &mut Snapshots,
+    genesis: Configurations,
+    trimmed: Slot,
+    divergence: &mut DivergenceCheck,
+) -> Result<BoxedReplica, StartError> {
+    let begun = Instant::now();
+    let newest = snapshots.newest()?;
+    let replica = config.service.recover(newest.as_deref(), genesis)?;
+    let seconds = begun.elapsed().as_secs_f64();
+    tracing::info!(
+        target: LOG_TARGET,
+        "newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times()
+    );
+    snapshots.reaches(trimmed)?;
+    if newest.is_some_and(|state| state.len() <= HASHED_AT_START_MAX) {
+        divergence.on_snapshot(replica.state_digest());
+    }
+    Ok(replica)
+}
+
+/// Keeps the log that the learner has below the commit before slot `next`.
+fn retention(
+    config: &GraphConfig,
+    snapshots: &Snapshots,
+    learner: &Learner,
+    next: Slot,
+    log_bytes: u64,
+) -> Retention {
+    let catch_up_bytes = config.settings.catch_up_bytes.unwrap_or(CATCH_UP_BYTES);
+    let mut retention = Retention::new(config.cluster.snapshots.keep, catch_up_bytes);
+    retention.set_files(snapshots.stored());
+    let first = learner.chosen(Slot::FIRST).next().map_or(next, |(slot, _)| slot.min(next));
+    let exported = Some(retention.exported_end()).filter(|end| (first..=next).contains(end));
+    for end in [Some(first), exported, Some(next)].into_iter().flatten() {
+        let later = learner.chosen(end).take_while(|(slot, _)| *slot < next);
+        let later_bytes = later.map(|(_, value)| value.size() as u64).sum();
+        if end > Slot::FIRST {
+            retention.add(end, log_bytes.saturating_sub(later_bytes), Some(end) == exported);
+        }
+    }
+    retention
 }

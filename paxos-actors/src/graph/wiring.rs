@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
+use paxos_core::{HostedRoles, LocalMessage, Role, RoleKind, Upgrader};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::listener::Listener;
@@ -37,6 +37,7 @@ use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreA
 use crate::config::start_error::StartError;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{Environment, Observer, Writes};
+use crate::runtime::exports::Exports;
 use crate::runtime::failure::Failure;
 use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
@@ -98,7 +99,17 @@ impl Graph {
             router.upgrades.on_applied(state.replica.framework_version());
             let learner = state.learner.beside_acceptor(run.hosted.accepts);
             first_messages.push(learner.advanced());
-            first_messages.extend(state.snapshots.start_messages());
+            let (committer, retention) = state.database.unzip();
+            let exports = retention.map(Exports::new);
+            first_messages.extend(state.snapshots.start_messages().map(|message| {
+                match (message, &exports) {
+                    (LocalMessage::SnapshotsStored { .. }, Some(exports)) => exports.stored(),
+                    (message, _) => message,
+                }
+            }));
+            if let Some(exports) = exports {
+                router.load.exports.get_or_init(|| exports.into());
+            }
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
 
@@ -106,6 +117,7 @@ impl Graph {
             let store = SnapshotStore::new(
                 config.service,
                 state.snapshots,
+                config.database.clone(),
                 run.first_configurations(),
                 fetched.clone(),
                 router.clone(),
@@ -117,6 +129,7 @@ impl Graph {
             let apply = ApplyActor::new(
                 state.replica,
                 state.snapshot_schedule,
+                committer,
                 state.watches,
                 fetched,
                 router.clone(),

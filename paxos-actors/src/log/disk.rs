@@ -9,7 +9,8 @@ use thiserror::Error;
 /// One directory with files of fixed size. Names are plain file names.
 ///
 /// Nothing is durable before it is synced: [`Disk::sync`] syncs bytes, [`Disk::sync_dir`] syncs
-/// names. A file gets its size when it is prepared and keeps it until it is prepared again.
+/// names. A file gets its size when it is prepared and keeps it until it is prepared again;
+/// only the export of a database grows.
 pub trait Disk: fmt::Debug {
     /// The path of the directory, for error messages.
     fn path(&self) -> &Path;
@@ -70,6 +71,15 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Disk errors.
     fn write_at(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+
+    /// Adds bytes at the end of a file of [`Disk::create`], which has `offset` bytes so far.
+    /// Default: [`Disk::write_at`].
+    ///
+    /// # Errors
+    /// Disk errors.
+    fn append(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.write_at(name, offset, bytes)
+    }
 
     /// Makes the bytes of a file durable. After an error it is unknown which bytes are durable. The
     /// caller must not retry, because a second sync can succeed without the bytes.

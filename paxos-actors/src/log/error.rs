@@ -82,9 +82,10 @@ pub enum OpenError {
     },
     /// The identity file is missing, but the directory is not empty.
     #[error(
-        "{} is missing from a data directory that is not empty. If the creation of the \
-         directory was interrupted and the node has never run, remove it and create it again; \
-         otherwise data is lost and the node must come back as a new member under a new id",
+        "{} is missing from a data directory that is not empty. Check the path first. If the \
+         creation of the directory was interrupted and the node has never run, remove it and \
+         create it again; otherwise data is lost and the node must come back as a new member \
+         under a new id",
         path.display()
     )]
     NoIdentity {

@@ -332,6 +332,13 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
         self.lock().write(name, offset, bytes)
     }
 
+    fn append(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        let mut disk = self.lock();
+        let id = disk.id(DiskOperation::Write, name)?;
+        disk.files.entry(id).or_default().bytes.resize(offset as usize + bytes.len(), 0);
+        disk.write(name, offset, bytes)
+    }
+
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
         self.lock().sync_file(name)
     }

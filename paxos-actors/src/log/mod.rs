@@ -25,6 +25,7 @@ mod read_times;
 mod recovery;
 mod segment;
 mod segment_report;
+mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
 mod writer;
@@ -44,6 +45,8 @@ pub use read_times::ReadTimes;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};
+pub use snapshot_content::SnapshotContent;
+pub(crate) use snapshot_content::split_export;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };

@@ -9,7 +9,7 @@
 use paxos_core::Manifest;
 
 use super::disk::{Disk, DiskError};
-use super::snapshot_file::{CHUNK, HEADER, manifest_of};
+use super::snapshot_file::{CHUNK, HEADER, SYNC_STEP_MAX, manifest_of};
 
 /// The file with the received part of a snapshot.
 pub(super) const SNAPSHOT: &str = "fetched.tmp";
@@ -147,7 +147,9 @@ impl Partial {
             return Ok(());
         }
         // Sync in steps. One large sync at the end would delay the syncs of the log.
-        if self.written - self.synced >= CHUNK as u64 {
+        if self.written - self.synced
+            >= (self.manifest.bytes / 64).clamp(CHUNK as u64, SYNC_STEP_MAX)
+        {
             disk.sync(SNAPSHOT)?;
             self.synced = self.written;
             self.mark(disk, SYNCED)?;

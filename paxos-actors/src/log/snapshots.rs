@@ -1,19 +1,22 @@
 //! Snapshots on disk. A snapshot gets its final name only after all of it is written and synced.
 
+mod streams;
+
+use std::io;
 use std::path::PathBuf;
 
-use paxos_core::{
-    ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions, VersionEnvelope,
-};
+use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
 use serde::Deserialize;
 use thiserror::Error;
 
+use self::streams::read_content;
 use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
 use super::read_times::{ReadTimes, timed};
+use super::snapshot_content::SnapshotContent;
 use super::snapshot_file::{
-    CHUNK, HEADER, MAGIC_V0, NEWER_RELEASE, OLDER_RELEASE, check, check_content, check_version,
-    crc_of, end_of, header, manifest_of, manifest_with, name_of, other_release,
+    self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, check, check_version, crc_of, end_of,
+    header, manifest_of, name_of, other_release,
 };
 
 /// The name of the snapshot directory in a data directory.
@@ -84,13 +87,20 @@ pub enum SnapshotError {
         /// Which release it is, and what to do.
         reason: &'static str,
     },
+    /// The source of an export failed.
+    #[error("the export failed: {0}")]
+    Export(#[source] io::Error),
 }
 
 impl SnapshotError {
     /// Whether the disk was full. The incomplete file was then removed, and the stored snapshots
     /// are unchanged.
     pub fn is_no_space(&self) -> bool {
-        matches!(self, SnapshotError::Disk(error) if error.is_no_space())
+        match self {
+            SnapshotError::Disk(error) => error.is_no_space(),
+            SnapshotError::Export(error) => error.kind() == io::ErrorKind::StorageFull,
+            _ => false,
+        }
     }
 }
 
@@ -209,13 +219,9 @@ impl Snapshots {
             let manifest = manifest_of(&header).filter(|manifest| manifest.end == end);
             let trouble = match &manifest {
                 None => other_release(&header).or(Some("its header is not that of this snapshot")),
-                Some(manifest) if whole => {
-                    let bytes = disk.read(&name)?;
-                    let (header, state) = bytes.split_at(bytes.len().min(HEADER));
-                    check(cluster, manifest, header, state)
-                        .and_then(|()| check_version(state))
-                        .err()
-                }
+                Some(_) if whole => read_content(&mut *disk, &name, cluster)?
+                    .and_then(|content| check_version(&content.state))
+                    .err(),
                 Some(_) => None,
             };
             let bytes = manifest.map_or(0, |manifest| manifest.bytes);
@@ -225,25 +231,14 @@ impl Snapshots {
     }
 
     /// Checks the bytes of a snapshot and returns the first slot that it does not cover and the
-    /// state. A state of release 24bdc03 comes in a [`VersionEnvelope`] envelope, and
-    /// [`init_from`](crate::init_from) converts it.
+    /// state. A state of release 24bdc03 comes in a
+    /// [`VersionEnvelope`](paxos_core::VersionEnvelope), and [`init_from`](crate::init_from)
+    /// converts it. [`SnapshotContent::read`] needs less memory for the export of a database.
     ///
     /// # Errors
     /// What is wrong with the bytes.
-    pub fn state_of(
-        cluster: ClusterId,
-        mut bytes: Vec<u8>,
-    ) -> Result<(Slot, Vec<u8>), &'static str> {
-        let (header, state) = bytes.split_at(bytes.len().min(HEADER));
-        if let Some(manifest) = manifest_with(MAGIC_V0, header) {
-            check_content(cluster, &manifest, header, state)?;
-            return Ok((manifest.end, VersionEnvelope::new(FrameworkVersion::V0, state).join()));
-        }
-        let trouble = other_release(header).unwrap_or("it does not begin like a snapshot");
-        let manifest = manifest_of(header).ok_or(trouble)?;
-        check_content(cluster, &manifest, header, state)?;
-        bytes.drain(..HEADER);
-        Ok((manifest.end, bytes))
+    pub fn state_of(cluster: ClusterId, bytes: Vec<u8>) -> Result<(Slot, Vec<u8>), &'static str> {
+        snapshot_file::state_of(cluster, bytes)
     }
 
     /// Whether an error of [`Snapshots::state_of`] or a [`SnapshotReport::trouble`] is damage. If
@@ -317,13 +312,18 @@ impl Snapshots {
     pub fn save(&mut self, end: Slot, state: &[u8]) -> Result<(), SnapshotError> {
         let header = header(self.cluster, end, state);
         let bytes = (HEADER + state.len()) as u64;
-        if let Err(error) = self.write(bytes, &header, state) {
-            if error.is_no_space() && self.disk.list()?.iter().any(|name| name == UNFINISHED) {
-                self.disk.remove(UNFINISHED)?;
-            }
-            return Err(error.into());
+        let written = self.write(bytes, &header, state);
+        self.finish(written.map(|()| Manifest { end, bytes, crc32c: crc_of(&header) }))
+    }
+
+    /// Stores the snapshot that this node has written, or removes it if the disk is full.
+    fn finish(&mut self, written: Result<Manifest, DiskError>) -> Result<(), SnapshotError> {
+        if written.as_ref().is_err_and(DiskError::is_no_space)
+            && self.disk.list()?.iter().any(|name| name == UNFINISHED)
+        {
+            self.disk.remove(UNFINISHED)?;
         }
-        self.publish(UNFINISHED, Manifest { end, bytes, crc32c: crc_of(&header) })
+        self.publish(UNFINISHED, written?)
     }
 
     fn write(&mut self, bytes: u64, header: &[u8], state: &[u8]) -> Result<(), DiskError> {
@@ -349,7 +349,7 @@ impl Snapshots {
         offset: u64,
         bytes: u64,
     ) -> Result<Option<Vec<u8>>, SnapshotError> {
-        if !self.stored.contains(snapshot) {
+        if !self.stored.contains(snapshot) || offset > snapshot.bytes {
             return Ok(None);
         }
         self.read = Some(snapshot.end);
@@ -368,13 +368,30 @@ impl Snapshots {
         offset: u64,
         chunk: &[u8],
     ) -> Result<ChunkResult, SnapshotError> {
+        if let Some(result) = self.append_chunk(snapshot, offset, chunk)? {
+            return Ok(result);
+        }
+        if let Ok(state) = self.state_in(partial::SNAPSHOT, snapshot)? {
+            return Ok(ChunkResult::Complete(state));
+        }
+        self.discard()?;
+        Ok(ChunkResult::Damaged)
+    }
+
+    /// Like [`Snapshots::write_chunk`], but returns `None` after the last chunk.
+    pub(crate) fn append_chunk(
+        &mut self,
+        snapshot: &Manifest,
+        offset: u64,
+        chunk: &[u8],
+    ) -> Result<Option<ChunkResult>, SnapshotError> {
         if offset == 0 {
             self.partial = None;
             self.partial = Some(Partial::begin(&mut *self.disk, snapshot.clone())?);
         }
-        let Some(partial) = &mut self.partial else { return Ok(ChunkResult::Damaged) };
+        let Some(partial) = &mut self.partial else { return Ok(Some(ChunkResult::Damaged)) };
         if partial.manifest() != snapshot || partial.written() != offset {
-            return Ok(ChunkResult::Written(partial.written()));
+            return Ok(Some(ChunkResult::Written(partial.written())));
         }
         if let Err(error) = partial.append(&mut *self.disk, chunk) {
             if error.is_no_space() {
@@ -382,14 +399,19 @@ impl Snapshots {
             }
             return Err(error.into());
         }
-        if partial.written() < snapshot.bytes {
-            return Ok(ChunkResult::Written(partial.written()));
-        }
-        if let Ok(state) = self.state_in(partial::SNAPSHOT, snapshot)? {
-            return Ok(ChunkResult::Complete(state));
+        Ok((partial.written() < snapshot.bytes).then(|| ChunkResult::Written(partial.written())))
+    }
+
+    /// Reads and checks the completely received snapshot. A damaged one is removed.
+    pub(crate) fn received(&mut self) -> Result<Option<SnapshotContent>, SnapshotError> {
+        let header = self.disk.read_at(partial::SNAPSHOT, 0, HEADER)?;
+        if manifest_of(&header).as_ref() == self.partial.as_ref().map(Partial::manifest)
+            && let Ok(content) = read_content(&mut *self.disk, partial::SNAPSHOT, self.cluster)?
+        {
+            return Ok(Some(content));
         }
         self.discard()?;
-        Ok(ChunkResult::Damaged)
+        Ok(None)
     }
 
     /// Stores the completely received snapshot, durably.

@@ -1,18 +1,17 @@
 //! Creates a new cluster: the cluster file, the certificates, and the formatted data directory of
 //! every node.
 
+mod restore;
+
 use std::collections::BTreeMap;
 use std::fs;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
-use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
-    ClusterId, Configurations, ElectionOptions, ElectionPolicy, FrameworkVersion, Member,
-    MemberRole, Membership, NodeId, Quorums, Record, Replica, RestoreError, SessionLimits, Slot,
-    StateMachine, format_duration, newest_version,
+    ClusterId, ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership,
+    NodeId, Quorums, RestoreError, SessionLimits, StateMachine, format_duration,
 };
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::CertsError;
@@ -23,20 +22,15 @@ use crate::config::cluster_file::{ClusterFile, ClusterFileError};
 use crate::config::gateway_options::GatewayOptions;
 pub use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::config::settings::NodeSettings;
-use crate::legacy;
 use crate::log::{
-    self, DataIdentity, Directory, DiskError, FormatError, Log, LogError, LogOptions, OpenError,
-    SNAPSHOTS, SnapshotError, SnapshotOptions, Snapshots,
+    self, DataIdentity, Directory, DiskError, FormatError, LogError, LogOptions, OpenError,
+    SnapshotError, SnapshotOptions,
 };
-use crate::runtime::clock::Clock;
 
+pub use self::restore::{init_from, init_from_file, init_from_with};
 #[doc(hidden)]
 pub use crate::compat::in_bootstrap::*;
 pub use crate::config::folders::{CLUSTER_FILE, DATA, node_folder};
-
-/// The years 2001 to 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to
-/// which JSON parsers are exact.
-const FIRST_NUMBERS: RangeInclusive<u64> = 1_000_000_000_000_000..=1 << 52;
 
 /// The options of a new cluster.
 #[derive(Clone, Debug, Default)]
@@ -344,78 +338,6 @@ pub fn init_with<S: StateMachine>(
     create(options, plan(options, extended, S::NAME, S::VERSION)?, |_, _| Ok(()))
 }
 
-/// Creates a cluster that starts with the state of another cluster's snapshot. `state` is the
-/// result of [`Snapshots::state_of`]. The new cluster has a new id and new certificates, so its
-/// nodes and those of the old cluster reject each other. Its slots and sessions continue above
-/// all that the old cluster may have used: see [`StateMachine::on_restore`]. If the old cluster had
-/// no leases, the new one has none either, unless [`Preset::lease`] is set.
-///
-/// # Errors
-/// See [`InitError`].
-pub fn init_from<S: StateMachine>(
-    options: &InitOptions,
-    state: &[u8],
-) -> Result<ClusterFile, InitError> {
-    let overrides_lease = options.preset.lease.is_some();
-    let extended = ExtendedInitOptions { overrides_lease, ..ExtendedInitOptions::default() };
-    init_from_with::<S>(options, &extended, state).map(|(file, _)| file)
-}
-
-/// Like [`init_from`], with further options. Also returns the first membership.
-///
-/// # Errors
-/// See [`InitError`].
-pub fn init_from_with<S: StateMachine>(
-    options: &InitOptions,
-    extended: &ExtendedInitOptions,
-    state: &[u8],
-) -> Result<(ClusterFile, Membership), InitError> {
-    let state = &*legacy::current_state::<S>(state)?;
-    // The cluster begins with the version in which the state is encoded.
-    let (runs, version) = service_of_snapshot(state)?;
-    if runs != S::NAME {
-        return Err(InitError::OtherService { runs, program: S::NAME });
-    }
-    let supports = newest_version::<S>();
-    if version > supports {
-        return Err(InitError::OldProgram { version, supports });
-    }
-    let mut replica = Replica::<S>::restore_verified(state)?;
-    if let Some(conflict) = replica.type_conflict() {
-        return Err(RestoreError(conflict).into());
-    }
-    let mut plan = plan(options, extended, S::NAME, version)?;
-    let old_lease = replica.lease().length.unwrap_or(replica.configurations().newest().1.lease);
-    if old_lease.is_zero() && !extended.overrides_lease {
-        plan.genesis.lease = Duration::ZERO;
-    }
-    let genesis = Configurations::genesis(plan.genesis.clone());
-    replica.begin_cluster(genesis, first_number(Clock::Machine.date(), replica.next())?);
-    replica.verify_encoding()?;
-    let next = replica.next();
-    let state = replica.into_snapshot();
-    Replica::<S>::restore_verified(&state)?;
-    create(options, plan, |identity, data| {
-        let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
-        Snapshots::open(disk, identity.cluster, 1)?.save(next, &state)?;
-        // A node that loses the snapshot must not consider the first slots of the cluster empty.
-        let log = Box::new(Directory::new(data));
-        let options = LogOptions::default();
-        let (mut log, ..) = Log::open(log, identity.cluster, identity.node, options)?;
-        log.append(&[Record::Trimmed(next)])?;
-        log.idle()?;
-        Ok(())
-    })
-}
-
-/// The first slot, session and token of a restored cluster: the time in microseconds. No cluster
-/// uses a million numbers in every second, so it exceeds all numbers of all earlier clusters.
-fn first_number(date: Duration, next: Slot) -> Result<u64, InitError> {
-    let micros = u64::try_from(date.as_micros()).unwrap_or(u64::MAX);
-    let is_plausible = FIRST_NUMBERS.contains(&micros) && micros > next.0;
-    is_plausible.then_some(micros).ok_or(InitError::Clock)
-}
-
 /// A cluster with valid options, of which no file exists yet.
 struct Plan {
     file: ClusterFile,
@@ -445,7 +367,7 @@ fn plan(
 fn create(
     options: &InitOptions,
     Plan { file, text, genesis, priorities }: Plan,
-    fill: impl Fn(&DataIdentity, &Path) -> Result<(), InitError>,
+    mut fill: impl FnMut(&DataIdentity, &Path) -> Result<(), InitError>,
 ) -> Result<(ClusterFile, Membership), InitError> {
     let folder = &options.folder;
     let cluster = file.cluster;

@@ -15,6 +15,7 @@ use super::running::{Launch, RunningNode};
 use super::supervisor;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
+use crate::database::{DiskStateMachine, OnDisk, Opener};
 #[cfg(feature = "http")]
 use crate::http::Routes;
 use crate::runtime::environment::NodeStep;
@@ -117,6 +118,13 @@ impl<S: StateMachine> NodeBuilder<S> {
             change(launch);
         }
         self
+    }
+}
+
+impl<D: DiskStateMachine> NodeBuilder<OnDisk<D>> {
+    /// Opens the database with this configuration instead of the default one.
+    pub fn database(self, config: D::Config) -> Self {
+        self.with(|launch| launch.opener = Some(Opener::new::<D>(config)))
     }
 }
 

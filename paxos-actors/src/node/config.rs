@@ -102,7 +102,7 @@ impl NodeConfig {
         whole: bool,
     ) -> Result<Vec<SnapshotReport>, StartError> {
         self.address()?;
-        environment::snapshot_reports(data, self.cluster.cluster, whole)
+        environment::snapshot_reports(data, self.cluster.cluster, self.node, whole)
     }
 
     /// The address at which other nodes and clients reach this node.

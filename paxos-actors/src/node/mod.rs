@@ -52,6 +52,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Starts a node in the given environment, without HTTP. From the folder in `config` it reads
     /// only the [`NodeSettings`], and only if the environment has locked a real data directory.
+    /// Otherwise a service with a database keeps it in that folder.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -72,9 +73,8 @@ impl<S: StateMachine> Node<S> {
         config: NodeConfig,
         settings: NodeSettings,
     ) -> Result<Self, StartError> {
-        let running =
-            RunningNode::start_on(AnyService::newest_of::<S>(), environment, config, settings)?;
-        Ok(Node::of(running))
+        let service = AnyService::newest_of::<S>();
+        Ok(Node::of(RunningNode::start_on(service, None, environment, config, settings)?))
     }
 
     /// A readable description of the node's actors and configuration.

@@ -21,9 +21,11 @@ use super::renewal;
 use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
+use crate::database::Opener;
 use crate::graph::{Graph, GraphConfig};
 #[cfg(feature = "http")]
 use crate::http::{self, ServiceCalls};
+use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::environment::{Environment, Observer};
 use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
@@ -49,6 +51,8 @@ pub(super) struct Launch {
     pub(super) config: NodeConfig,
     /// `None`: the data directory in the folder.
     pub(super) data: Option<PathBuf>,
+    /// `None`: the default configuration, if the service has a database.
+    pub(super) opener: Option<Opener>,
     /// `None`: those in the folder.
     pub(super) settings: Option<NodeSettings>,
     pub(super) detector: Option<ElectionChange<Election>>,
@@ -66,6 +70,7 @@ impl Launch {
             calls: ServiceCalls::of::<S>(),
             config,
             data: None,
+            opener: None,
             settings: None,
             detector: None,
             policy: None,
@@ -120,11 +125,11 @@ impl RunningNode {
             }
             let environment = launch.environment()?;
             let credentials = environment.credentials.clone();
-            let Launch { service, config, settings, .. } = launch.clone();
+            let Launch { service, opener, config, settings, .. } = launch.clone();
             let settings = settings.map_or_else(|| NodeSettings::load(&config.folder), Ok)?;
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
-            let mut node = Self::start_on(service, environment, config, settings.clone())?;
+            let mut node = Self::start_on(service, opener, environment, config, settings.clone())?;
             match node.serve_http(&launch, &settings, &credentials) {
                 Ok(https) => {
                     renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);
@@ -141,12 +146,20 @@ impl RunningNode {
     /// Starts only the actors.
     pub(super) fn start_on(
         service: AnyService,
+        opener: Option<Opener>,
         environment: Environment,
         config: NodeConfig,
         settings: NodeSettings,
     ) -> Result<Self, StartError> {
+        // A disk without a lock is no real directory.
+        let data = match environment.lock {
+            Some(_) => environment.disk.path().to_owned(),
+            None => config.folder.clone(),
+        };
+        let folder = |opener| DatabaseFolder::new(data, config.cluster.cluster, opener);
         let config = GraphConfig {
             service,
+            database: opener.or_else(service.opener).map(folder),
             address: config.address()?.to_owned(),
             cluster: config.cluster.with_default_service(service.name),
             settings,

@@ -13,7 +13,7 @@ use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::{
     Directory, DirectoryLock, Disk, Inspection, LockError, OpenError, SNAPSHOTS, SnapshotError,
-    SnapshotReport, Snapshots,
+    SnapshotReport, Snapshots, read_identity,
 };
 use crate::runtime::clock::Clock;
 
@@ -93,10 +93,17 @@ pub(crate) fn inspect(
 pub(crate) fn snapshot_reports(
     data: &Path,
     cluster: ClusterId,
+    node: NodeId,
     whole: bool,
 ) -> Result<Vec<SnapshotReport>, StartError> {
     if !data.exists() {
         return Err(StartError::Open(OpenError::MissingData { path: data.to_owned() }));
+    }
+    // Snapshots are still worth listing if the rest of the directory is damaged.
+    if let Err(foreign @ (OpenError::OtherCluster { .. } | OpenError::OtherNode { .. })) =
+        read_identity(&mut Directory::new(data), cluster, node)
+    {
+        return Err(foreign.into());
     }
     let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
     Ok(Snapshots::inspect(disk, cluster, whole).map_err(SnapshotError::Disk)?)

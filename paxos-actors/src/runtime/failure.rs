@@ -5,6 +5,7 @@ use paxos_net::protocol::PeerRefusal;
 use thiserror::Error;
 
 use crate::config::start_error::StartError;
+use crate::database::DatabaseError;
 use crate::log::{LogError, SnapshotError};
 
 /// Why a running node stopped itself. It never continues with some of its actors missing.
@@ -86,13 +87,18 @@ pub enum Failure {
     /// The application has stopped the node.
     #[error("the node was stopped")]
     Stopped,
+    /// The database of the service has failed.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
 }
 
 impl Failure {
     /// The exit code for this failure, as defined in sysexits.h.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Failure::Log(_) | Failure::Snapshot(_) | Failure::Restore(_) => 74,
+            Failure::Log(_) | Failure::Snapshot(_) | Failure::Restore(_) | Failure::Database(_) => {
+                74
+            }
             Failure::Undecodable(_)
             | Failure::Types(_)
             | Failure::OldProgram { .. }

@@ -2,7 +2,9 @@
 //! the service.
 
 pub mod clock;
+pub(crate) mod database_folder;
 pub(crate) mod environment;
+pub(crate) mod exports;
 pub(crate) mod failure;
 pub(crate) mod health;
 pub(crate) mod leadership;

@@ -217,6 +217,7 @@ fn snapshots_in_a_real_directory_are_readable() {
     let all = snapshots.read_chunk(&manifest, 0, 1 << 20).unwrap().unwrap();
     assert_eq!(all.len() as u64, manifest.bytes);
     assert_eq!(snapshots.read_chunk(&manifest, 100, 10).unwrap().unwrap(), all[100..110]);
+    assert_eq!(snapshots.read_chunk(&manifest, u64::MAX, 0).unwrap(), None);
     assert_eq!(snapshots.newest().unwrap().unwrap(), state(5));
     snapshots.save(Slot(7), &state(7)).unwrap();
     snapshots.save(Slot(9), &state(9)).unwrap();

@@ -1,6 +1,7 @@
 //! The apply actor passes chosen values to the service's state machine. It has its own thread, so
 //! that a slow service does not delay the roles.
 
+pub(crate) mod commits;
 mod topic_index;
 pub(crate) mod watches;
 
@@ -15,6 +16,7 @@ use paxos_core::{
     SnapshotSchedule, Time, Value,
 };
 
+use crate::actors::apply::commits::Committer;
 use crate::actors::apply::watches::{Watches, send_replies};
 use crate::actors::snapshot_store::{self, FetchedStates};
 use crate::runtime::environment::NodeStep;
@@ -50,6 +52,8 @@ const SMALL_SNAPSHOT: u64 = 256 << 10;
 pub struct ApplyActor {
     replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
+    /// `None` if the state is in memory.
+    committer: Option<Committer>,
     /// Whether the newest snapshot has at most [`SMALL_SNAPSHOT`] bytes. `false` after a restore.
     is_small: bool,
     fetched: FetchedStates,
@@ -73,6 +77,7 @@ impl ApplyActor {
     pub fn new(
         replica: BoxedReplica,
         snapshot_schedule: SnapshotSchedule,
+        committer: Option<Committer>,
         watches: Watches,
         fetched: FetchedStates,
         router: SharedRouter,
@@ -86,6 +91,7 @@ impl ApplyActor {
             replica,
             is_small: snapshot_schedule.newest_bytes() <= SMALL_SNAPSHOT,
             snapshot_schedule,
+            committer,
             fetched,
             waiting: BTreeMap::new(),
             watches,
@@ -96,23 +102,44 @@ impl ApplyActor {
         }
     }
 
-    fn on_input(&mut self, input: ApplyInput, context: &mut Context<Self>) {
+    /// Runs a step. After an error no later slot is applied, and no query reads a slot that is half
+    /// applied.
+    fn guard(
+        &mut self,
+        context: &mut Context<Self>,
+        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
+    ) {
+        if !self.has_failed
+            && let Err(error) = step(self, context).and_then(|()| self.check_database())
+        {
+            self.has_failed = true;
+            self.router.fail(error.into());
+            context.stop();
+        }
+    }
+
+    fn check_database(&mut self) -> Result<(), ApplyError> {
+        let Some(committer) = &self.committer else { return Ok(()) };
+        Ok(committer.folder.check(&mut *self.replica)?)
+    }
+
+    fn on_input(
+        &mut self,
+        input: ApplyInput,
+        context: &mut Context<Self>,
+    ) -> Result<(), ApplyError> {
         let mut batches = Vec::new();
         match input {
             ApplyInput::Query(request) => return self.query(request),
-            ApplyInput::Watch(request) => return send_replies(self.watches.watch(request)),
-            ApplyInput::RejectWatchers(why) => {
-                return send_replies(self.watches.reject_watchers(why));
+            ApplyInput::Watch(request) => {
+                send_replies(self.watches.watch(request));
+                return Ok(());
             }
-            ApplyInput::Effects(effects) => match self.perform(effects) {
-                Ok(applied) => batches = applied,
-                Err(error) => {
-                    // No later slot is applied, and no query reads a slot that is half applied.
-                    self.has_failed = true;
-                    self.router.fail(error.into());
-                    return context.stop();
-                }
-            },
+            ApplyInput::RejectWatchers(why) => {
+                send_replies(self.watches.reject_watchers(why));
+                return Ok(());
+            }
+            ApplyInput::Effects(effects) => batches = self.perform(effects)?,
             ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
             ApplyInput::SnapshotSaved(bytes) => {
                 self.is_small = bytes <= SMALL_SNAPSHOT;
@@ -127,7 +154,7 @@ impl ApplyActor {
             }
             ApplyInput::Shutdown => {}
         }
-        self.save_if_due();
+        self.save_if_due()?;
         self.report_deadline();
         if !batches.is_empty() {
             self.report_progress(batches);
@@ -137,14 +164,16 @@ impl ApplyActor {
                 actor.report_progress(Vec::new());
             });
         }
-        self.answer_ready();
+        self.answer_ready()?;
         send_replies(self.watches.ready());
+        Ok(())
     }
 
     /// Applies a slot. Returns the results of its batch if this run of this node proposed it.
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Option<AppliedBatch>, ApplyError> {
         self.router.health.begin_step();
         let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
+        self.check_database()?;
         self.router.health.divergence.lock().on_applied(self.replica.log_digest());
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
@@ -152,7 +181,7 @@ impl ApplyActor {
         self.router.load.throughput.lock().commands += commands as u64;
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
-        self.save_if_due();
+        self.save_if_due()?;
         self.mark_replayed(&mut outcomes);
         let (me, run) = (self.router.me, self.router.incarnation);
         if let Value::Commands(batch) = value
@@ -180,19 +209,32 @@ impl ApplyActor {
     }
 
     /// Replaces the state by a fetched snapshot.
-    fn restore(&mut self, next: Slot) {
-        let Some(replica) = snapshot_store::take(&self.fetched, next) else {
+    fn restore(&mut self, next: Slot) -> Result<(), ApplyError> {
+        let Some(replica) = self.fetched.lock().remove(&next) else {
             unreachable!("the learner restores only snapshots that have been fetched")
         };
         self.router.observe(&NodeStep::Restored { next });
         self.router.health.divergence.lock().on_restored(replica.log_digest());
         *self.router.network.lease.lock() = Some(replica.lease());
-        self.replica = replica;
+        match &mut self.committer {
+            Some(committer) => committer.replace(&mut self.replica, replica, &self.router)?,
+            None => self.replica = replica,
+        }
+        self.remove_fetched();
         self.report_keys();
         self.snapshot_schedule.restored();
         self.is_small = false;
         self.watches.restored(next);
         self.router.gateway.do_send(GatewayInput::Restored(next));
+        Ok(())
+    }
+
+    /// Removes the fetched states that are not newer than the applied one.
+    fn remove_fetched(&self) {
+        let passed = snapshot_store::take_applied(&self.fetched, self.replica.next());
+        if let Some(committer) = &self.committer {
+            passed.into_keys().for_each(|end| committer.folder.discard(end));
+        }
     }
 
     /// Tells the gateway which slots are applied, with the results of this node's batches.
@@ -219,8 +261,14 @@ impl ApplyActor {
         self.router.dispatch(due.map(|due| Envelope::local(self.router.me, due)));
     }
 
-    fn save_if_due(&mut self) {
-        if let Some(values) = self.snapshot_schedule.due() {
+    fn save_if_due(&mut self) -> Result<(), ApplyError> {
+        if let Some(committer) = &mut self.committer {
+            committer.commit_if_due(
+                &mut *self.replica,
+                &mut self.snapshot_schedule,
+                &self.router,
+            )?;
+        } else if let Some(values) = self.snapshot_schedule.due() {
             let is_current =
                 values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
             // The store raises the alarm for a state that has no complete encoding.
@@ -229,6 +277,7 @@ impl ApplyActor {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }
         self.router.load.unsaved.store(self.snapshot_schedule.unsaved(), Ordering::Relaxed);
+        Ok(())
     }
 
     /// Retries a snapshot that failed for lack of disk space.
@@ -251,7 +300,7 @@ impl ApplyActor {
         for effect in effects {
             match effect {
                 Effect::Apply { slot, value } => batches.extend(self.apply(slot, &value)?),
-                Effect::Restore { next } => self.restore(next),
+                Effect::Restore { next } => self.restore(next)?,
                 _ => {}
             }
         }
@@ -269,20 +318,20 @@ impl ApplyActor {
         Ok(batches)
     }
 
-    fn query(&mut self, request: QueryRequest) {
+    fn query(&mut self, request: QueryRequest) -> Result<(), ApplyError> {
         if request.next <= self.replica.next() {
-            self.answer(request);
-        } else {
-            self.waiting.entry(request.next).or_default().push(request);
+            return self.answer(request);
         }
+        self.waiting.entry(request.next).or_default().push(request);
+        Ok(())
     }
 
-    fn answer(&self, request: QueryRequest) {
+    fn answer(&mut self, request: QueryRequest) -> Result<(), ApplyError> {
         let (ticket, next) = (request.ticket, self.replica.next());
         let mut since = self.router.clock.now();
         if request.until <= since {
             // The gateway has already refused these requests.
-            return;
+            return Ok(());
         }
         self.router.load.answering.store(ticket, Ordering::Relaxed);
         let (mut answers, last) = (Vec::new(), request.queries.len() - 1);
@@ -290,6 +339,7 @@ impl ApplyActor {
             self.router.health.begin_step();
             let (time, reached) = self.advanced;
             answers.push(self.replica.query_at(time.after(since.since(reached)), query));
+            self.check_database()?;
             let now = self.router.clock.now();
             if index == last || now.since(since) >= ANSWER_DELAY_MAX {
                 let answers = std::mem::take(&mut answers);
@@ -297,19 +347,19 @@ impl ApplyActor {
                 since = now;
             }
         }
+        Ok(())
     }
 
-    fn answer_ready(&mut self) {
+    fn answer_ready(&mut self) -> Result<(), ApplyError> {
         let later = self.waiting.split_off(&self.replica.next().next());
-        for requests in std::mem::replace(&mut self.waiting, later).into_values() {
-            requests.into_iter().for_each(|request| self.answer(request));
-        }
+        let ready = std::mem::replace(&mut self.waiting, later);
+        ready.into_values().flatten().try_for_each(|request| self.answer(request))
     }
 
     fn remove_expired(&mut self) {
         // One interval before the deadline, so that the answer arrives in time.
         send_replies(self.watches.expired(self.router.clock.now().after(CLEANUP_INTERVAL)));
-        snapshot_store::remove_applied(&self.fetched, self.replica.next());
+        self.remove_fetched();
         let now = self.router.clock.now();
         self.waiting.retain(|_, requests| {
             requests.retain(|request| request.until > now);
@@ -322,15 +372,17 @@ impl Actor for ApplyActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.save_if_due();
-        self.report_deadline();
+        self.guard(context, |actor, _| actor.save_if_due().map(|()| actor.report_deadline()));
         self.router.load.throughput.lock().sample(self.router.clock.now());
-        context.run_interval(CLEANUP_INTERVAL, |actor, _| {
+        context.run_interval(CLEANUP_INTERVAL, |actor, context| {
             actor.remove_expired();
             actor.report_keys();
             actor.router.load.throughput.lock().sample(actor.router.clock.now());
             // Ticks continue when a full disk has space again.
-            actor.report_deadline();
+            actor.guard(context, |actor, _| {
+                actor.report_deadline();
+                Ok(())
+            });
         });
     }
 }
@@ -338,6 +390,10 @@ impl Actor for ApplyActor {
 impl Drop for ApplyActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("state machine"));
+        // A view keeps its database open, and the router can outlive the node.
+        if let Some(exports) = self.router.load.exports.get() {
+            exports.lock().view = None;
+        }
     }
 }
 
@@ -349,9 +405,9 @@ impl Handler<ApplyInput> for ApplyActor {
             return context.stop();
         }
         self.router.load.applying.fetch_sub(input.size(), Ordering::Relaxed);
-        if !self.has_failed && !self.router.load.stopping.load(Ordering::Relaxed) {
+        if !self.router.load.stopping.load(Ordering::Relaxed) {
             self.router.health.begin_step();
-            self.on_input(input, context);
+            self.guard(context, |actor, context| actor.on_input(input, context));
             self.router.health.become_idle();
         }
     }

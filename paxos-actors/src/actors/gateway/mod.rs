@@ -269,6 +269,9 @@ impl GatewayActor {
             Call::Members => self.members(),
             Call::Changes => Response::Changes(self.leader_changes.iter().cloned().collect()),
             _ => {
+                if let Some(exports) = self.router.load.exports.get() {
+                    exports.lock().is_wanted = true;
+                }
                 self.router.send_to_state_machine(ApplyInput::RequestSnapshot);
                 Response::TakingSnapshot { end: self.next }
             }
@@ -321,7 +324,15 @@ impl GatewayActor {
         let leader = self.request_table.leader();
         context.spawn(
             async move {
-                let status = describe(&router, None).await;
+                let mut status = describe(&router, None).await;
+                let mut creating_snapshot = router.load.creating_snapshot.load(Ordering::Relaxed);
+                // A client that has asked for a snapshot waits for its file, not for a commit.
+                if let Some(exports) = router.load.exports.get().map(|exports| exports.lock())
+                    && (exports.is_pending() || exports.failed_at.is_some())
+                {
+                    status.snapshot_end = exports.retention.exported_end();
+                    creating_snapshot = exports.is_pending();
+                }
                 let peers = router.peers.get();
                 let known = peers.map(Peers::known);
                 let membership = known.as_ref().map(|known| &known.configurations.newest().1);
@@ -338,7 +349,7 @@ impl GatewayActor {
                     service_version: peers.map_or(0, Peers::service_version),
                     clock_ms: clock_ms(),
                     write_us: router.load.write_time().as_micros() as u64,
-                    creating_snapshot: router.load.creating_snapshot.load(Ordering::Relaxed),
+                    creating_snapshot,
                     http: router.http.get().cloned(),
                 };
                 let response = Response::Status(Box::new(report));

@@ -6,6 +6,7 @@ mod timed;
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
+use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     AcceptedEncodings, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage,
     LeaseSetting, LocalMessage, LogDigest, Rejection, Replica, RestoreError, Restored,
@@ -15,6 +16,7 @@ use paxos_core::{
 pub use self::logged_command::LoggedCommand;
 use self::timed::Timed;
 use crate::config::start_error::StartError;
+use crate::database::{Database, DatabaseError, Opener};
 use crate::runtime::failure::Failure;
 
 /// The replica of any service.
@@ -34,6 +36,8 @@ pub(crate) struct AnyService {
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
     pub(crate) restore_verified: fn(&[u8]) -> Restoration,
+    /// Opens its database with the default configuration; `None` if its state is in memory.
+    pub(crate) opener: fn() -> Option<Opener>,
 }
 
 impl AnyService {
@@ -53,6 +57,7 @@ impl AnyService {
                 Ok(Box::new(Replica::<Timed<S>>::from_snapshot(snapshot, genesis)?))
             },
             restore_verified: |bytes| Ok(Box::new(Replica::<Timed<S>>::restore_verified(bytes)?)),
+            opener: || Some(S::default().external_state()?.downcast_ref::<Database>()?.opener()),
         }
     }
 
@@ -68,6 +73,20 @@ impl AnyService {
             }
         }
         AnyService { offered: S::VERSION, ..S::with_newest(Erase) }
+    }
+
+    /// The replica with which a node starts. If another program has written the snapshot, the error
+    /// says so.
+    pub(crate) fn recover(
+        &self,
+        snapshot: Option<&[u8]>,
+        genesis: Configurations,
+    ) -> Result<BoxedReplica, StartError> {
+        (self.from_snapshot)(snapshot, genesis).map_err(|error| {
+            let written = snapshot.and_then(|bytes| service_of_snapshot(bytes).ok());
+            let checked = written.map(|(name, version)| self.check_runs(&name, version));
+            checked.and_then(Result::err).unwrap_or_else(|| error.into())
+        })
     }
 
     /// Checks that this program can run the service of a cluster.
@@ -87,6 +106,13 @@ pub(crate) enum ApplyError {
     Undecodable(Undecodable),
     Types(String),
     Panicked(String),
+    Database(DatabaseError),
+}
+
+impl From<DatabaseError> for ApplyError {
+    fn from(error: DatabaseError) -> Self {
+        ApplyError::Database(error)
+    }
 }
 
 impl From<ApplyError> for StartError {
@@ -95,6 +121,7 @@ impl From<ApplyError> for StartError {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
             ApplyError::Panicked(report) => Self::Panicked(report),
+            ApplyError::Database(error) => Self::Database(error),
         }
     }
 }
@@ -105,6 +132,7 @@ impl From<ApplyError> for Failure {
             ApplyError::Undecodable(slot) => Self::Undecodable(slot),
             ApplyError::Types(reason) => Self::Types(reason),
             ApplyError::Panicked(report) => Self::Panicked(report),
+            ApplyError::Database(error) => Self::Database(error),
         }
     }
 }
@@ -134,6 +162,7 @@ pub(crate) trait AnyReplica: Send {
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
     fn into_snapshot(self: Box<Self>) -> Bytes;
+    fn database(&mut self) -> Option<&mut Database>;
 }
 
 impl<S: StateMachine> AnyReplica for Replica<S> {
@@ -236,5 +265,9 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn into_snapshot(self: Box<Self>) -> Bytes {
         Replica::into_snapshot(*self)
+    }
+
+    fn database(&mut self) -> Option<&mut Database> {
+        Database::of(self)
     }
 }

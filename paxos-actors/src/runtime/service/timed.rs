@@ -1,6 +1,6 @@
 //! Measures the calls into a service, and logs slow ones.
 
-use std::any::type_name;
+use std::any::{Any, type_name};
 use std::time::{Duration, Instant};
 
 use paxos_core::migrated::StoredPart;
@@ -38,18 +38,26 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> S::Reply {
+        self.0.apply(context, command)
+    }
+
+    fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
         panics::begin(ServiceCall::Command(context.index));
         let head = Head::of(&command);
-        measured(|| self.0.apply(context, command), || format!("command {}", head.name()))
+        measured(|| self.0.try_apply(context, command), || format!("command {}", head.name()))
     }
 
     fn query(&self, query: S::Query) -> S::Answer {
         self.0.query(query)
     }
 
-    fn query_at(&self, now: Time, query: S::Query) -> S::Answer {
+    fn try_query_at(&self, now: Time, query: S::Query) -> Option<S::Answer> {
         let head = Head::of(&query);
-        measured(|| self.0.query_at(now, query), || format!("query {}", head.name()))
+        measured(|| self.0.try_query_at(now, query), || format!("query {}", head.name()))
+    }
+
+    fn external_state(&mut self) -> Option<&mut dyn Any> {
+        self.0.external_state()
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -1,0 +1,50 @@
+//! Why a node cannot use its database.
+
+use std::io;
+use std::path::PathBuf;
+
+use paxos_core::Slot;
+use thiserror::Error;
+
+/// Why a node cannot use its database. The node stops, or does not start.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum DatabaseError {
+    /// A call has failed.
+    #[error(
+        "the database in {} failed: {source}. Check the disk and its free space, and restart the \
+         node. If the database is damaged, move that folder away first",
+        path.display()
+    )]
+    Io {
+        /// The folder of the database.
+        path: PathBuf,
+        /// The error of the service or the system.
+        source: io::Error,
+    },
+    /// The database has no valid position of this cluster.
+    #[error(
+        "the database in {} belongs to another cluster, or its position is damaged: move that \
+         folder away",
+        path.display()
+    )]
+    Foreign {
+        /// The folder of the database.
+        path: PathBuf,
+    },
+    /// The log no longer has the slots that the database lacks.
+    #[error(
+        "the database in {} is missing or too old: it ends before slot {}, and the log begins with \
+         slot {}. Put the right one back, or copy that of another node while it is stopped. \
+         Otherwise replace this node with `members replace`",
+        path.display(), next.0, trimmed.0
+    )]
+    Behind {
+        /// The folder of the database.
+        path: PathBuf,
+        /// The first slot that the database lacks.
+        next: Slot,
+        /// The log is trimmed below this slot.
+        trimmed: Slot,
+    },
+}

@@ -1,0 +1,272 @@
+//! The database of a replica, without the types of its service.
+
+use std::any::Any;
+use std::fmt;
+use std::io::{self, BufRead, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use paxos_core::{Replica, StateMachine};
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+
+use super::state_machine::DiskStateMachine;
+
+/// Distinguishes [`StoredState`] from the snapshot of a service in memory.
+const MAGIC: &[u8] = b"on disk\x01";
+
+/// A database and the mark of its last commit.
+pub(crate) type Opened = (Box<dyn AnyDatabase>, Option<Vec<u8>>);
+
+type Open = dyn Fn(&Path) -> io::Result<Opened> + Send + Sync;
+
+type Export = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
+
+/// Opens the databases of a service, with one configuration.
+#[derive(Clone)]
+pub(crate) struct Opener(Arc<Open>);
+
+/// Exports the data of one commit.
+pub(crate) struct View(Box<Export>);
+
+/// The database of a replica.
+///
+/// A node gives it a folder in its data directory. Any other replica, such as one in a test, uses a
+/// temporary folder, and its snapshots contain all data.
+///
+/// Invariant: after an error, no call reaches the database, so nothing is committed.
+pub struct Database {
+    opener: Opener,
+    /// `None` before the first use, and while a node has not opened it.
+    open: Option<Box<dyn AnyDatabase>>,
+    place: DatabasePlace,
+    error: Option<io::Error>,
+    has_failed: bool,
+}
+
+enum DatabasePlace {
+    /// The state is empty, and needs no database yet.
+    Nowhere,
+    /// `first_number` is the argument of an `on_restore` that has not reached the database yet.
+    Node { first_number: Option<u64> },
+    /// The number of commits is the mark.
+    Temporary { folder: TempDir, commits: u64 },
+}
+
+/// What a snapshot has in the place of the state machine.
+#[derive(Serialize, Deserialize)]
+enum StoredState<'a> {
+    Empty,
+    Elsewhere { first_number: Option<u64> },
+    Export(&'a [u8]),
+}
+
+/// The methods of [`DiskStateMachine`] that need none of its types.
+pub(crate) trait AnyDatabase: Any + Send {
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()>;
+    fn view(&self, version: u32) -> io::Result<View>;
+    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
+    fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
+}
+
+impl Opener {
+    pub(crate) fn new<D: DiskStateMachine>(config: D::Config) -> Self {
+        Opener(Arc::new(move |folder| {
+            let (database, mark) = D::open(&config, folder)?;
+            Ok((Box::new(database), mark))
+        }))
+    }
+
+    pub(crate) fn open(&self, folder: &Path) -> io::Result<Opened> {
+        (self.0)(folder)
+    }
+}
+
+impl View {
+    pub(crate) fn export(self, to: &mut dyn Write) -> io::Result<()> {
+        (self.0)(to)
+    }
+}
+
+impl Database {
+    /// The database of a replica; `None` if its service has the state in memory.
+    pub fn of<S: StateMachine>(replica: &mut Replica<S>) -> Option<&mut Self> {
+        replica.external_state()?.downcast_mut()
+    }
+
+    /// For tests: drops a temporary database without a commit, as a crash would, and opens it
+    /// again.
+    ///
+    /// # Errors
+    /// If it does not open, or does not return the mark of its last commit.
+    pub fn crash(&mut self) -> io::Result<()> {
+        let DatabasePlace::Temporary { folder, commits } = &self.place else { return Ok(()) };
+        self.open = None;
+        let (database, mark) = self.opener.open(folder.path())?;
+        self.open = Some(database);
+        match mark == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
+            true => Ok(()),
+            false => Err(io::Error::other("`open` does not return the mark of the last commit")),
+        }
+    }
+
+    pub(super) fn new(opener: Opener) -> Self {
+        let place = DatabasePlace::Nowhere;
+        Database { opener, open: None, place, error: None, has_failed: false }
+    }
+
+    /// The opener with the default configuration.
+    pub(crate) fn opener(&self) -> Opener {
+        self.opener.clone()
+    }
+
+    /// Continues with the database of a node.
+    pub(crate) fn attach(&mut self, database: Box<dyn AnyDatabase>) {
+        self.open = Some(database);
+        if !matches!(self.place, DatabasePlace::Node { .. }) {
+            self.place = DatabasePlace::Node { first_number: None };
+        }
+    }
+
+    /// Drops the database, with all that is not committed.
+    pub(crate) fn close(&mut self) {
+        self.open = None;
+    }
+
+    /// The error of a call of the replica, once.
+    pub(crate) fn take_error(&mut self) -> Option<io::Error> {
+        self.error.take()
+    }
+
+    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.usable()?.commit(mark)
+    }
+
+    pub(crate) fn view(&mut self, version: u32) -> io::Result<View> {
+        self.usable()?.view(version)
+    }
+
+    pub(crate) fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        self.usable()?.import(version, from)?;
+        match &mut self.place {
+            DatabasePlace::Node { first_number } => match first_number.take() {
+                Some(number) => self.usable()?.on_restore(number),
+                None => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    /// Calls the service for the replica. `None` if this call or an earlier one has failed.
+    ///
+    /// # Panics
+    /// If it fails outside of a node, where nothing would report the error.
+    pub(super) fn call<D: DiskStateMachine, T>(
+        &mut self,
+        call: impl FnOnce(&mut D) -> io::Result<T>,
+    ) -> Option<T> {
+        let result = self.typed().and_then(call);
+        result.map_err(|error| self.fail(error)).ok()
+    }
+
+    pub(super) fn typed<D: DiskStateMachine>(&mut self) -> io::Result<&mut D> {
+        let database: &mut dyn Any = self.usable()?;
+        Ok(database.downcast_mut().expect("the opener belongs to the same service"))
+    }
+
+    pub(super) fn on_restore(&mut self, number: u64) {
+        match &mut self.place {
+            // `restore` opens no database. Each node calls the hook after its import.
+            DatabasePlace::Node { first_number } => *first_number = Some(number),
+            _ => {
+                self.usable().and_then(|it| it.on_restore(number)).unwrap_or_else(|e| self.fail(e))
+            }
+        }
+    }
+
+    pub(super) fn snapshot(&mut self, version: u32) -> io::Result<Vec<u8>> {
+        let mut export = Vec::new();
+        let stored = match &mut self.place {
+            DatabasePlace::Nowhere => StoredState::Empty,
+            DatabasePlace::Node { first_number } => {
+                StoredState::Elsewhere { first_number: *first_number }
+            }
+            DatabasePlace::Temporary { commits, .. } => {
+                *commits += 1;
+                let mark = commits.to_le_bytes();
+                self.commit(&mark)?;
+                self.view(version)?.export(&mut export)?;
+                StoredState::Export(&export)
+            }
+        };
+        postcard::to_extend(&stored, MAGIC.to_vec()).map_err(io::Error::other)
+    }
+
+    pub(super) fn restore(&mut self, snapshot: &[u8], version: u32) -> io::Result<()> {
+        match snapshot.strip_prefix(MAGIC).and_then(|bytes| postcard::from_bytes(bytes).ok()) {
+            Some(StoredState::Empty) => {}
+            Some(StoredState::Elsewhere { first_number }) => {
+                self.place = DatabasePlace::Node { first_number };
+            }
+            Some(StoredState::Export(mut export)) => self.import(version, &mut export)?,
+            None => return Err(io::Error::other("it is the snapshot of a service in memory")),
+        }
+        Ok(())
+    }
+
+    fn usable(&mut self) -> io::Result<&mut dyn AnyDatabase> {
+        if let DatabasePlace::Nowhere = self.place {
+            let folder = tempfile::tempdir()?;
+            self.open = Some(self.opener.open(folder.path())?.0);
+            self.place = DatabasePlace::Temporary { folder, commits: 0 };
+        }
+        match &mut self.open {
+            _ if self.has_failed => Err(io::Error::other("an earlier call has failed")),
+            Some(database) => Ok(&mut **database),
+            None => Err(io::Error::other("the state is in the database of a node")),
+        }
+    }
+
+    fn fail(&mut self, error: io::Error) {
+        let is_of_node = matches!(self.place, DatabasePlace::Node { .. }) && self.open.is_some();
+        assert!(is_of_node, "the database failed: {error}");
+        if !std::mem::replace(&mut self.has_failed, true) {
+            self.error = Some(error);
+        }
+    }
+}
+
+impl<D: DiskStateMachine> AnyDatabase for D {
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        DiskStateMachine::commit(self, mark)
+    }
+
+    fn view(&self, version: u32) -> io::Result<View> {
+        let view = DiskStateMachine::view(self)?;
+        Ok(View(Box::new(move |to| D::export(view, version, to))))
+    }
+
+    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        DiskStateMachine::import(self, version, from)?;
+        match from.fill_buf()?.is_empty() {
+            true => Ok(()),
+            false => Err(io::Error::other("`import` has not read the whole export")),
+        }
+    }
+
+    fn on_restore(&mut self, first_number: u64) -> io::Result<()> {
+        DiskStateMachine::on_restore(self, first_number)
+    }
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Database")
+    }
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("View")
+    }
+}

@@ -1,0 +1,17 @@
+//! The bytes that a database stores with each commit: a checksum, and the head of its replica.
+
+use paxos_core::ClusterId;
+
+pub(crate) fn mark_of(cluster: ClusterId, head: &[u8]) -> Vec<u8> {
+    [&checksum(cluster, head), head].concat()
+}
+
+/// `None` if the mark is damaged, or belongs to another cluster.
+pub(crate) fn head_of(cluster: ClusterId, mark: &[u8]) -> Option<&[u8]> {
+    let (stored, head) = mark.split_first_chunk()?;
+    (*stored == checksum(cluster, head)).then_some(head)
+}
+
+fn checksum(cluster: ClusterId, head: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(&cluster.0.to_le_bytes()), head).to_le_bytes()
+}

@@ -1,0 +1,21 @@
+//! Services with their state in a database.
+//!
+//! [`OnDisk`] makes a [`StateMachine`](paxos_core::StateMachine) of a [`DiskStateMachine`]. The
+//! snapshot of its replica has only the state of the framework: the position, sessions, keys, time
+//! and memberships. That is the *head*. A commit stores the head in the database, and an export is
+//! the head followed by the data.
+
+mod error;
+mod handle;
+mod mark;
+mod on_disk;
+mod retention;
+mod state_machine;
+
+pub use self::error::DatabaseError;
+pub use self::handle::Database;
+pub(crate) use self::handle::{Opened, Opener, View};
+pub(crate) use self::mark::{head_of, mark_of};
+pub use self::on_disk::OnDisk;
+pub(crate) use self::retention::Retention;
+pub use self::state_machine::DiskStateMachine;

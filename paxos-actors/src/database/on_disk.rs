@@ -1,0 +1,141 @@
+//! Makes a state machine of a service with a database.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::fmt;
+use std::io;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use paxos_core::encoding::marks;
+use paxos_core::{Context, Encoding, RestoreError, SessionId, StateMachine, Time};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::handle::{Database, Opener};
+use super::state_machine::DiskStateMachine;
+
+/// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
+/// `Node::<OnDisk<Store>>`, `client.execute_as::<OnDisk<Store>>(..)`.
+///
+/// Outside of a node, it uses the default configuration and a temporary folder, and panics if the
+/// database fails. Another state machine cannot wrap it.
+pub struct OnDisk<D> {
+    database: RefCell<Database>,
+    service: PhantomData<D>,
+}
+
+impl<D: DiskStateMachine> OnDisk<D> {
+    /// Reads the database, for example in an invariant of a test.
+    ///
+    /// # Panics
+    /// If the database cannot be opened.
+    pub fn inspect<T>(&self, read: impl FnOnce(&D) -> T) -> T {
+        self.read(|database| Ok(read(database))).expect("the database has not failed")
+    }
+
+    fn read<T>(&self, call: impl FnOnce(&D) -> io::Result<T>) -> Option<T> {
+        self.database.borrow_mut().call(|database| call(database))
+    }
+
+    fn change<T>(&mut self, call: impl FnOnce(&mut D) -> io::Result<T>) -> Option<T> {
+        self.database.get_mut().call(call)
+    }
+}
+
+impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
+    const NAME: &'static str = D::NAME;
+    const VERSION: u32 = D::VERSION;
+    const ENCODING: Encoding = D::ENCODING;
+    type Command = D::Command;
+    type Reply = D::Reply;
+    type Query = D::Query;
+    type Answer = D::Answer;
+
+    fn introduced_in(command: &D::Command) -> u32 {
+        D::introduced_in(command)
+    }
+
+    fn apply(&mut self, context: &mut Context<'_>, command: D::Command) -> D::Reply {
+        self.try_apply(context, command).expect("a node calls `try_apply`")
+    }
+
+    fn try_apply(&mut self, context: &mut Context<'_>, command: D::Command) -> Option<D::Reply> {
+        self.change(|database| database.apply(context, command))
+    }
+
+    fn query(&self, query: D::Query) -> D::Answer {
+        self.read(|database| database.query(query)).expect("a node calls `try_query_at`")
+    }
+
+    fn query_at(&self, now: Time, query: D::Query) -> D::Answer {
+        self.try_query_at(now, query).expect("a node calls `try_query_at`")
+    }
+
+    fn try_query_at(&self, now: Time, query: D::Query) -> Option<D::Answer> {
+        self.read(|database| database.query_at(now, query))
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        self.read(D::next_deadline)?
+    }
+
+    fn on_timer(&mut self, context: &mut Context<'_>) {
+        self.change(|database| database.on_timer(context));
+    }
+
+    fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
+        self.change(|database| database.on_session_end(context, session));
+    }
+
+    fn on_leader_change(&mut self, context: &mut Context<'_>) {
+        self.change(|database| database.on_leader_change(context));
+    }
+
+    fn on_restore(&mut self, first_number: u64) {
+        self.database.get_mut().on_restore(first_number);
+    }
+
+    fn snapshot(&self, version: u32) -> Vec<u8> {
+        self.database.borrow_mut().snapshot(version).unwrap_or_else(marks::failure)
+    }
+
+    fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
+        if let Some(reason) = marks::failure_in(snapshot) {
+            return Err(RestoreError(reason.to_owned()));
+        }
+        let mut state = Self::default();
+        let restored = state.database.get_mut().restore(snapshot, version);
+        restored.map(|()| state).map_err(|error| RestoreError(error.to_string()))
+    }
+
+    fn external_state(&mut self) -> Option<&mut dyn Any> {
+        Some(self.database.get_mut())
+    }
+}
+
+impl<D: DiskStateMachine> Default for OnDisk<D> {
+    fn default() -> Self {
+        let database = Database::new(Opener::new::<D>(D::Config::default()));
+        OnDisk { database: RefCell::new(database), service: PhantomData }
+    }
+}
+
+/// The bytes of its snapshot. The test kit compares them.
+impl<D: DiskStateMachine> Serialize for OnDisk<D> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.snapshot(D::VERSION))
+    }
+}
+
+impl<'de, D: DiskStateMachine> Deserialize<'de> for OnDisk<D> {
+    fn deserialize<F: Deserializer<'de>>(deserializer: F) -> Result<Self, F::Error> {
+        Self::restore(&Bytes::deserialize(deserializer)?, D::VERSION).map_err(F::Error::custom)
+    }
+}
+
+impl<D: DiskStateMachine> fmt::Debug for OnDisk<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the database of {}", D::NAME)
+    }
+}

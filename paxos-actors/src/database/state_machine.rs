@@ -1,0 +1,158 @@
+//! The trait of a service with its state in a database.
+
+use std::io::{self, BufRead, Write};
+use std::path::Path;
+
+use paxos_core::{Context, Encoding, SessionId, Time};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A replicated service with its state in a database, such as redb or SQLite. Use it as
+/// [`OnDisk<Self>`](super::OnDisk) wherever a [`StateMachine`](paxos_core::StateMachine) is needed.
+/// Items with the same name have the same meaning and the same rules as there.
+///
+/// All changes go into one open transaction, which only [`commit`](Self::commit) ends. After a
+/// crash or a drop, the database must have exactly the data and the mark of one commit: of the last
+/// one that has returned, or of one that had begun. The node then applies the later commands again,
+/// from its log.
+///
+/// An `Err` stops this node, and no client sees it. Return one only for a fault of this machine. A
+/// result that every node would get, such as a violated constraint, is a reply.
+pub trait DiskStateMachine: Send + Sized + 'static {
+    /// The name of the service.
+    const NAME: &'static str;
+    /// The version of the service, from 1.
+    const VERSION: u32 = 1;
+    /// How commands, replies, queries, answers and events are encoded.
+    const ENCODING: Encoding = Encoding::Compact;
+
+    /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
+    /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)
+    /// sets it.
+    type Config: Default + Send + Sync + 'static;
+    /// The data of one commit, which later changes do not affect: usually a read transaction.
+    type View: Send + 'static;
+    /// Changes the state.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The reply to a command.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+    /// Reads the state.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The answer to a query.
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Opens the database in a folder, or creates it if the folder is empty. Also returns the mark
+    /// of its last commit, if it had one. Two folders can be open at once, and a closed one can be
+    /// renamed.
+    ///
+    /// # Errors
+    /// If the database cannot be opened, or is damaged.
+    fn open(config: &Self::Config, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)>;
+
+    /// Runs a command in the open transaction.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: Self::Command,
+    ) -> io::Result<Self::Reply>;
+
+    /// Answers a query. It must see the changes of the open transaction.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn query(&self, query: Self::Query) -> io::Result<Self::Answer>;
+
+    /// Adds the mark to the open transaction, commits it, and syncs it. The mark replaces the
+    /// previous one. It has the position in the log, the sessions and the idempotency keys.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()>;
+
+    /// The data of the last commit. It is called directly after that commit, and must be quick.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn view(&self) -> io::Result<Self::View>;
+
+    /// Writes all data without the mark, in the form of this version of the service. It runs on
+    /// another thread, while commands continue.
+    ///
+    /// Equal states must give equal bytes, because nodes compare their hashes. So write the entries
+    /// in the order of their keys, and not the files of the database.
+    ///
+    /// # Errors
+    /// If the database or the writer fails.
+    fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()>;
+
+    /// Reads an export of this version of the service into a new, empty database. Until the
+    /// [`commit`](Self::commit) that follows, it may also commit by itself.
+    ///
+    /// # Errors
+    /// If the database or the reader fails.
+    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
+
+    /// The first version that has this command. Default: 1.
+    fn introduced_in(command: &Self::Command) -> u32 {
+        let _ = command;
+        1
+    }
+
+    /// Answers a query that shows a time. Default: calls [`query`](Self::query).
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn query_at(&self, now: Time, query: Self::Query) -> io::Result<Self::Answer> {
+        let _ = now;
+        self.query(query)
+    }
+
+    /// The replicated time at which to call [`on_timer`](Self::on_timer). It is called for every
+    /// batch. Default: never.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn next_deadline(&self) -> io::Result<Option<Time>> {
+        Ok(None)
+    }
+
+    /// Called when replicated time has reached the deadline. Default: does nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn on_timer(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let _ = context;
+        Ok(())
+    }
+
+    /// Called when the session of a client has ended. Default: does nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) -> io::Result<()> {
+        let _ = (context, session);
+        Ok(())
+    }
+
+    /// Called when another leader has stamped the previous batch. Default: does nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn on_leader_change(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let _ = context;
+        Ok(())
+    }
+
+    /// Called on each node of a restored cluster, after it has imported the backup. Default: does
+    /// nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn on_restore(&mut self, first_number: u64) -> io::Result<()> {
+        let _ = first_number;
+        Ok(())
+    }
+}

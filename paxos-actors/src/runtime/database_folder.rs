@@ -1,0 +1,201 @@
+//! The database in the data directory of a node: opens it, commits to it, and replaces it.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, BufRead};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
+
+use crate::config::start_error::StartError;
+use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
+use crate::log::{SnapshotContent, Snapshots};
+use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
+
+/// The folder of the database that serves clients.
+const LIVE: &str = "database";
+
+/// The names of all other folders of databases begin with this. They can be removed at a start,
+/// because an export is stored before its import replaces the live database.
+const TEMPORARY: &str = "database.tmp-";
+
+/// An export or an import leaves this many bytes of the disk free, or 5 % if that is less.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+/// The database of a node.
+#[derive(Clone)]
+pub(crate) struct DatabaseFolder {
+    data: PathBuf,
+    cluster: ClusterId,
+    opener: Opener,
+}
+
+impl DatabaseFolder {
+    pub(crate) fn new(data: PathBuf, cluster: ClusterId, opener: Opener) -> Self {
+        DatabaseFolder { data, cluster, opener }
+    }
+
+    /// The replica of the last commit, or of a newer export. The log must have all slots after it.
+    pub(crate) fn recover(
+        &self,
+        service: &AnyService,
+        snapshots: &mut Snapshots,
+        genesis: Configurations,
+        trimmed: Slot,
+    ) -> Result<BoxedReplica, StartError> {
+        let path = self.data.join(LIVE);
+        let opened = self.remove_temporary().and_then(|()| self.open(&path));
+        let (database, mark) = opened.map_err(|error| self.failed(error))?;
+        let foreign = || DatabaseError::Foreign { path: path.clone() };
+        let head = mark.as_deref().map(|mark| head_of(self.cluster, mark).ok_or_else(foreign));
+        let mut replica = service.recover(head.transpose()?, genesis.clone())?;
+        database_of(&mut *replica).attach(database);
+        let is_newer = |end: &Slot| *end > replica.next() && *end >= trimmed;
+        if let Some(end) = snapshots.stored().last().map(|newest| newest.end).filter(is_newer) {
+            let SnapshotContent { state, export_offset, .. } = snapshots.content(end)?;
+            let mut imported = service.recover(Some(&state), genesis)?;
+            let offset =
+                export_offset.ok_or_else(|| RestoreError("it has no export".to_owned()))?;
+            self.import(&mut *imported, &mut snapshots.reader(end, offset))?;
+            self.replace(&mut replica, imported)?;
+        }
+        if replica.next() < trimmed {
+            return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
+        }
+        Ok(replica)
+    }
+
+    /// Fails if the database has failed in a call of the replica.
+    pub(crate) fn check(&self, replica: &mut dyn AnyReplica) -> Result<(), DatabaseError> {
+        database_of(replica).take_error().map_or(Ok(()), |error| Err(self.failed(error)))
+    }
+
+    /// Makes all applied slots durable. Returns the head of the replica.
+    pub(crate) fn commit(&self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
+        self.check(replica)?;
+        let head = replica.snapshot();
+        let committed = database_of(replica).commit(&mark_of(self.cluster, &head));
+        committed.map(|()| head).map_err(|error| self.failed(error))
+    }
+
+    /// The data of the commit that was just made.
+    pub(crate) fn view(&self, replica: &mut dyn AnyReplica) -> Result<View, DatabaseError> {
+        let version = version_of(replica);
+        database_of(replica).view(version).map_err(|error| self.failed(error))
+    }
+
+    /// Creates the database of a replica that was restored from a head. It stays closed until
+    /// [`DatabaseFolder::replace`].
+    pub(crate) fn import(
+        &self,
+        replica: &mut dyn AnyReplica,
+        export: &mut dyn BufRead,
+    ) -> Result<(), DatabaseError> {
+        let (path, version) = (self.imported(replica.next()), version_of(replica));
+        let mut import = || {
+            remove(&path)?;
+            database_of(replica).attach(self.open(&path)?.0);
+            database_of(replica).import(version, export)?;
+            let mark = mark_of(self.cluster, &replica.snapshot());
+            database_of(replica).commit(&mark)?;
+            database_of(replica).close();
+            sync(&path)
+        };
+        let imported = import();
+        database_of(replica).close();
+        imported.map_err(|source| DatabaseError::Io { path, source })
+    }
+
+    /// Lets an imported replica take the place of the live one.
+    pub(crate) fn replace(
+        &self,
+        live: &mut BoxedReplica,
+        mut imported: BoxedReplica,
+    ) -> Result<(), DatabaseError> {
+        database_of(&mut **live).close();
+        let (path, old) = (self.data.join(LIVE), self.data.join(format!("{TEMPORARY}old")));
+        let mut replace = || {
+            fs::rename(&path, &old)?;
+            fs::rename(self.imported(imported.next()), &path)?;
+            database_of(&mut *imported).attach(self.open(&path)?.0);
+            remove(&old)
+        };
+        replace().map_err(|error| self.failed(error))?;
+        *live = imported;
+        Ok(())
+    }
+
+    /// Removes an import that has failed, or that the log has overtaken.
+    /// The next start removes what remains.
+    pub(crate) fn discard(&self, end: Slot) {
+        remove(&self.imported(end)).ok();
+    }
+
+    /// Whether the disk has more than the reserve for commits and the log.
+    pub(crate) fn has_space(&self) -> bool {
+        rustix::fs::statvfs(&self.data).map_or(true, |disk| {
+            let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+            disk.f_bavail.saturating_mul(disk.f_frsize) >= reserve
+        })
+    }
+
+    /// The size of the files of the live database.
+    pub(crate) fn bytes(&self) -> u64 {
+        bytes_in(&self.data.join(LIVE))
+    }
+
+    pub(crate) fn failed(&self, source: io::Error) -> DatabaseError {
+        DatabaseError::Io { path: self.data.join(LIVE), source }
+    }
+
+    fn imported(&self, end: Slot) -> PathBuf {
+        self.data.join(format!("{TEMPORARY}{}", end.0))
+    }
+
+    /// Invariant: the names of the folder and its files are durable before a commit allows a trim.
+    fn open(&self, path: &Path) -> io::Result<Opened> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        let opened = self.opener.open(path)?;
+        sync(path)?;
+        sync(&self.data)?;
+        Ok(opened)
+    }
+
+    fn remove_temporary(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.data)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
+                remove(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn database_of(replica: &mut dyn AnyReplica) -> &mut Database {
+    replica.database().expect("only a service with a database has a folder for it")
+}
+
+fn version_of(replica: &dyn AnyReplica) -> u32 {
+    replica.configurations().at(replica.next()).service_version
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+fn remove(folder: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn bytes_in(folder: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_in(&entry.path()),
+        found => found.map_or(0, |found| found.len()),
+    };
+    fs::read_dir(folder).into_iter().flatten().flatten().map(size).sum()
+}
