@@ -23,6 +23,7 @@ fn a_node_takes_its_options_from_the_environment_and_reports_readiness() {
         ("PAXOS_NODE", "1".into()),
         ("PAXOS_NODE_FOLDER", place("secrets")),
         ("PAXOS_DATA_DIR", place("disk")),
+        ("PAXOS_HTTP", "".into()),
         ("PAXOS_LOG_FORMAT", "json".into()),
         ("NOTIFY_SOCKET", place("notify")),
     ]);
@@ -41,6 +42,8 @@ fn a_node_takes_its_options_from_the_environment_and_reports_readiness() {
     assert!(node.wait().stderr.starts_with('{'));
     let verify = ["log", "verify", "--node", "1", "--data-dir", path_text(&disk)];
     assert!(cluster.run(&verify).assert_ok().ends_with("intact"));
+    let foreign = ["snapshot", "verify", "--node", "2", "--data-dir", path_text(&disk)];
+    cluster.run(&foreign).assert_error(78, &["belongs to node 1"]);
 }
 
 #[test]

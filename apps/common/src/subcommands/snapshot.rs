@@ -1,12 +1,13 @@
 //! `snapshot`: creates, lists and verifies snapshots.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use clap::{Args, Subcommand};
-use paxos_actors::log::{SnapshotReport, Snapshots};
+use paxos_actors::log::{SnapshotContent, SnapshotReport, Snapshots};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{NodeId, Replica, RestoreError, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientError};
@@ -188,6 +189,8 @@ pub async fn save(
             client.take_snapshot(node).await?;
             requested = true;
             deadline = Instant::now() + timeout;
+            // Before the request, a node with a database reports a commit, which has no file.
+            continue;
         }
         if requested && saved >= end {
             return Ok(saved);
@@ -251,9 +254,8 @@ fn decode_all<S: StateMachine>(node: &NodeOptions) -> anyhow::Result<()> {
         let unusable = |why: &str| {
             Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
         };
-        let (_, state) =
-            Snapshots::state_of(config.cluster.cluster, fs::read(&path)?).map_err(unusable)?;
-        decode_state::<S>(&state).map_err(|error| unusable(&error.0))?;
+        let content = SnapshotContent::read(config.cluster.cluster, &mut File::open(&path)?)?;
+        decode_state::<S>(&content.map_err(unusable)?.state).map_err(|error| unusable(&error.0))?;
     }
     Ok(())
 }

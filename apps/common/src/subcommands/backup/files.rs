@@ -2,16 +2,18 @@
 
 use std::fmt::{self, Display};
 use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, IsTerminal, Read, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::Context;
-use paxos_actors::log::Snapshots;
+use paxos_actors::log::{SnapshotContent, Snapshots};
 use paxos_core::{ClusterId, Slot};
 use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 
+use super::spool::{Spool, UNFINISHED};
 use crate::cli::exit::{Exit, Fault};
 
 /// The file in a backup that contains the state, as a snapshot.
@@ -20,11 +22,14 @@ const STATE: &str = "state.snap";
 /// The file in a backup that describes it. It is written last, so it marks a finished backup.
 const MANIFEST: &str = "backup.json";
 
+/// The first bytes of gzip, zstd, xz and bzip2.
+const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
+
+/// No more than this is read of a manifest in an archive.
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
 /// The format version of backups that this program reads and writes.
 const VERSION: u32 = 1;
-
-/// The progress is counted in parts of this many bytes.
-const PART_BYTES: u64 = 1 << 20;
 
 /// Where a backup is.
 pub(super) enum BackupPlace {
@@ -52,6 +57,16 @@ pub(super) struct BackupManifest {
     complete: bool,
 }
 
+/// A backup that was read and checked.
+pub(super) struct CheckedBackup {
+    pub(super) manifest: BackupManifest,
+    pub(super) content: SnapshotContent,
+    pub(super) snapshot: Spool,
+}
+
+/// Reports the size of each part that is read.
+struct Counted<'a, R>(R, &'a dyn Fn(usize));
+
 impl BackupManifest {
     pub(super) fn new(cluster: ClusterId, slot: u64, bytes: u64, complete: bool) -> Self {
         BackupManifest { version: VERSION, cluster, slot, bytes, complete }
@@ -75,15 +90,22 @@ impl BackupManifest {
         Ok(manifest)
     }
 
-    /// The state in the snapshot that this manifest describes.
-    fn state_of(&self, path: &Path, snapshot: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        let (end, state) = Snapshots::state_of(self.cluster, snapshot).map_err(|why| {
+    /// Checks the snapshot that this manifest describes.
+    fn check(
+        self,
+        path: &Path,
+        mut snapshot: Spool,
+        on_read: &dyn Fn(usize),
+    ) -> Result<CheckedBackup, Fault> {
+        let read = |file| SnapshotContent::read(self.cluster, &mut Counted(file, on_read));
+        let content = snapshot.rewound().and_then(read).map_err(|error| damaged(path, error))?;
+        let content = content.map_err(|why| {
             if Snapshots::is_damage(why) { damaged(path, why) } else { of_other_release(path, why) }
         })?;
-        if end != Slot(self.slot).next() {
+        if content.end != Slot(self.slot).next() {
             return Err(damaged(path, "its last slot differs from the one in backup.json"));
         }
-        Ok(state)
+        Ok(CheckedBackup { manifest: self, content, snapshot })
     }
 
     /// A warning if commands may be missing from the backup.
@@ -106,9 +128,11 @@ impl BackupPlace {
     /// Checks that a backup would overwrite nothing.
     pub(super) fn check_is_free(&self) -> Result<(), Fault> {
         let Self::Path(path) = self else { return refuse_terminal(&io::stdout(), "stdout") };
-        // A new file system has this folder.
-        let is_own =
-            |entry: io::Result<fs::DirEntry>| entry.is_ok_and(|it| it.file_name() == "lost+found");
+        // A new file system has the first of these.
+        let is_own = |entry: io::Result<fs::DirEntry>| {
+            let name = entry.map(|it| it.file_name().to_string_lossy().into_owned());
+            name.is_ok_and(|name| name == "lost+found" || name.ends_with(UNFINISHED))
+        };
         match !path.exists() || fs::read_dir(path).is_ok_and(|mut entries| entries.all(is_own)) {
             true => Ok(()),
             false => {
@@ -117,36 +141,65 @@ impl BackupPlace {
         }
     }
 
-    pub(super) fn write(&self, manifest: &BackupManifest, snapshot: &[u8]) -> anyhow::Result<()> {
-        let manifest = serde_json::to_vec_pretty(manifest)?;
-        let files = [(STATE, snapshot), (MANIFEST, &manifest)];
-        let written = match self {
-            Self::Path(folder) => write_folder(folder, files),
-            Self::Stream => write_archive(BufWriter::new(io::stdout().lock()), files),
-        };
-        written.with_context(|| format!("cannot write the backup to {self}"))
+    /// The place for the snapshot while it arrives.
+    pub(super) fn spool(&self) -> anyhow::Result<Spool> {
+        match self {
+            Self::Path(folder) => Spool::named_near(folder).with_context(|| self.unwritable()),
+            Self::Stream => Ok(Spool::unnamed(None)),
+        }
     }
 
-    /// The manifest and the state. `on_read` gets the size of each part that was read.
-    pub(super) fn read(&self, on_read: impl Fn(usize)) -> Result<(BackupManifest, Vec<u8>), Fault> {
+    pub(super) fn write(&self, manifest: &BackupManifest, snapshot: Spool) -> anyhow::Result<()> {
+        let text = serde_json::to_vec_pretty(manifest)?;
+        let written = match (self, snapshot) {
+            (Self::Path(folder), Spool::Named(file)) => write_folder(folder, file, &text),
+            (_, mut snapshot) => snapshot.rewound().and_then(|file| {
+                let files: [(_, _, &mut dyn Read); 2] =
+                    [(STATE, manifest.bytes, file), (MANIFEST, text.len() as u64, &mut &*text)];
+                write_archive(BufWriter::new(io::stdout().lock()), files)
+            }),
+        };
+        written.with_context(|| self.unwritable())
+    }
+
+    /// Reads the backup. An archive is unpacked near the folder `near`. `on_read` gets the size of
+    /// each part that was read.
+    pub(super) fn read(
+        &self,
+        near: &Path,
+        on_read: &dyn Fn(usize),
+    ) -> Result<CheckedBackup, Fault> {
         let folder = match self {
             Self::Path(path) if !path.is_file() => path,
             Self::Path(path) => {
                 let file = File::open(path).map_err(|error| no_backup(path, &error))?;
-                return read_archive(path, file, on_read);
+                return read_archive(path, Counted(file, on_read), near);
             }
             Self::Stream => {
                 refuse_terminal(&io::stdin(), "stdin")?;
-                return read_archive(Path::new("stdin"), io::stdin().lock(), on_read);
+                return read_archive(
+                    Path::new("stdin"),
+                    Counted(io::stdin().lock(), on_read),
+                    near,
+                );
             }
         };
         let path = folder.join(MANIFEST);
         let text = fs::read(&path).map_err(|error| no_backup(folder, &error))?;
         let manifest = BackupManifest::parse(&path, &text)?;
         let path = folder.join(STATE);
-        let snapshot = File::open(&path).and_then(|file| read_all(file, on_read));
-        let state = manifest.state_of(&path, snapshot.map_err(|error| damaged(&path, error))?)?;
-        Ok((manifest, state))
+        let file = File::open(&path).map_err(|error| damaged(&path, error))?;
+        manifest.check(&path, Spool::Stored(file), on_read)
+    }
+
+    fn unwritable(&self) -> String {
+        format!("cannot write the backup to {self}")
+    }
+}
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|count| (self.1)(*count))
     }
 }
 
@@ -166,69 +219,66 @@ fn refuse_terminal(stream: &impl IsTerminal, name: &str) -> Result<(), Fault> {
     }
 }
 
-fn write_folder(folder: &Path, files: [(&str, &[u8]); 2]) -> io::Result<()> {
+fn write_folder(folder: &Path, snapshot: NamedTempFile, manifest: &[u8]) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    for (name, bytes) in files {
-        let mut file =
-            File::options().write(true).create_new(true).mode(0o600).open(folder.join(name))?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-    }
+    snapshot.persist(folder.join(STATE))?.sync_all()?;
+    let mut file =
+        File::options().write(true).create_new(true).mode(0o600).open(folder.join(MANIFEST))?;
+    file.write_all(manifest)?;
+    file.sync_all()?;
     File::open(folder)?.sync_all()
 }
 
-fn write_archive(to: impl Write, files: [(&str, &[u8]); 2]) -> io::Result<()> {
+fn write_archive(to: impl Write, files: [(&str, u64, &mut dyn Read); 2]) -> io::Result<()> {
     let mut archive = tar::Builder::new(to);
-    for (name, bytes) in files {
+    for (name, bytes, content) in files {
         let mut header = tar::Header::new_gnu();
-        header.set_size(bytes.len() as u64);
+        header.set_size(bytes);
         header.set_mode(0o600);
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        archive.append_data(&mut header, name, bytes)?;
+        archive.append_data(&mut header, name, content.take(bytes))?;
     }
     archive.into_inner()?.flush()
 }
 
 /// Also reads what `tar` makes of the folder of a backup.
-fn read_archive(
-    name: &Path,
-    mut from: impl Read,
-    on_read: impl Fn(usize),
-) -> Result<(BackupManifest, Vec<u8>), Fault> {
-    let unreadable = |_| damaged(name, "it is no complete tar archive, or it is compressed");
-    let mut files = [(MANIFEST, None), (STATE, None)];
-    for entry in tar::Archive::new(&mut from).entries().map_err(unreadable)? {
-        let entry = entry.map_err(unreadable)?;
+fn read_archive(name: &Path, from: impl Read, near: &Path) -> Result<CheckedBackup, Fault> {
+    let unreadable = |_| damaged(name, "it is no complete tar archive");
+    let (mut text, mut snapshot) = (None, None);
+    let mut from = BufReader::new(from);
+    if from.fill_buf().is_ok_and(|start| COMPRESSED.iter().any(|it| start.starts_with(it))) {
+        let advice = "unpack it into a pipe, such as `zcat FILE | PROGRAM restore -`";
+        return Err(Fault::usage(format!("{} is compressed: {advice}", name.display())));
+    }
+    let mut archive = tar::Archive::new(from);
+    // Reads to the end of the input: `>>` may have appended a newer backup.
+    archive.set_ignore_zeros(true);
+    for entry in archive.entries().map_err(unreadable)? {
+        let mut entry = entry.map_err(unreadable)?;
         let path = entry.path().map_err(unreadable)?.into_owned();
-        if let Some((_, bytes)) = files.iter_mut().find(|(file, _)| path.ends_with(file))
-            && bytes.replace(read_all(entry, &on_read).map_err(unreadable)?).is_some()
-        {
-            return Err(Fault::usage(format!(
-                "{} has several backups: unpack one",
-                name.display()
-            )));
+        let mut is_second = false;
+        if path.ends_with(MANIFEST) {
+            let mut bytes = Vec::new();
+            entry.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes).map_err(unreadable)?;
+            is_second = text.replace(bytes).is_some();
+        } else if path.ends_with(STATE) {
+            let mut spool = Spool::unnamed(Some(near));
+            spool.rewound().and_then(|to| io::copy(&mut entry, to)).map_err(|error| {
+                Fault::new(Exit::Disk, format!("cannot unpack {}: {error}", name.display()))
+            })?;
+            is_second = snapshot.replace(spool).is_some();
+        }
+        if is_second {
+            let text = format!("{} has several backups: unpack one", name.display());
+            return Err(Fault::usage(text));
         }
     }
-    // The writer of a pipe would fail if its last bytes were not read.
-    io::copy(&mut from, &mut io::sink()).map_err(unreadable)?;
-    let [(_, Some(text)), (_, Some(snapshot))] = files else {
+    let (Some(text), Some(snapshot)) = (text, snapshot) else {
         return Err(damaged(name, format!("it lacks {MANIFEST} or {STATE}")));
     };
-    let manifest = BackupManifest::parse(&name.join(MANIFEST), &text)?;
-    let state = manifest.state_of(&name.join(STATE), snapshot)?;
-    Ok((manifest, state))
-}
-
-fn read_all(mut from: impl Read, on_read: impl Fn(usize)) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    loop {
-        match from.by_ref().take(PART_BYTES).read_to_end(&mut bytes)? {
-            0 => return Ok(bytes),
-            count => on_read(count),
-        }
-    }
+    BackupManifest::parse(&name.join(MANIFEST), &text)?.check(&name.join(STATE), snapshot, &|_| ())
 }
 
 fn no_backup(path: &Path, error: &io::Error) -> Fault {
@@ -248,8 +298,22 @@ fn of_other_release(path: &Path, why: &str) -> Fault {
 mod tests {
     use super::*;
 
-    fn read(path: &Path) -> anyhow::Result<(BackupManifest, Vec<u8>)> {
-        Ok(BackupPlace::of(path).read(|_| ())?)
+    fn read(path: &Path) -> anyhow::Result<BackupManifest> {
+        Ok(BackupPlace::of(path).read(path, &|_| ())?.manifest)
+    }
+
+    #[test]
+    fn appended_and_compressed_archives_are_refused() {
+        let mut archive = Vec::new();
+        for _ in 0..2 {
+            let files: [(_, _, &mut dyn Read); 2] =
+                [(STATE, 1, &mut &b"s"[..]), (MANIFEST, 1, &mut &b"m"[..])];
+            write_archive(&mut archive, files).unwrap();
+        }
+        for (bytes, words) in [(&archive[..], "several backups"), (b"\x1f\x8b\x08", "zcat")] {
+            let error = read_archive(Path::new("b"), bytes, Path::new(".")).err().unwrap();
+            assert!(error.to_string().contains(words), "{error}");
+        }
     }
 
     #[test]

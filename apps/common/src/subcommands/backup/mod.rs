@@ -2,13 +2,16 @@
 
 mod files;
 mod restore;
+mod spool;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
-use paxos_actors::log::Snapshots;
+use paxos_actors::log::SnapshotContent;
 use paxos_core::{ClusterId, NodeId, RestoreError, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientError};
 use tokio::task::JoinSet;
@@ -16,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::files::{BackupManifest, BackupPlace};
 pub use self::restore::RestoreCommand;
+use self::spool::Spool;
 use crate::cli::app::poll;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
@@ -77,11 +81,11 @@ impl BackupCommand {
         let place = BackupPlace::of(&self.dir);
         place.check_is_free()?;
         let cluster = self.common.client_config()?.cluster;
-        let (needed, bytes) =
-            self.common.with_client(async |client| self.copy(client, output).await)?;
+        let (needed, mut snapshot) =
+            self.common.with_client(async |client| self.copy(client, &place, output).await)?;
         let progress = Progress::start(output, "checking and writing the backup".to_owned(), None);
-        let manifest = self.check(cluster, needed, &bytes, decode)?;
-        place.write(&manifest, &bytes)?;
+        let manifest = self.check(cluster, needed, &mut snapshot, decode)?;
+        place.write(&manifest, snapshot)?;
         drop(progress);
         let mut text =
             format!("{place}: everything up to slot {}, {} bytes", manifest.slot, manifest.bytes);
@@ -96,27 +100,36 @@ impl BackupCommand {
     }
 
     /// Returns the first slot that the backup need not cover, and a snapshot of all slots below it.
-    async fn copy(&self, client: &Client, output: &Output) -> anyhow::Result<(Slot, Vec<u8>)> {
+    async fn copy(
+        &self,
+        client: &Client,
+        place: &BackupPlace,
+        output: &Output,
+    ) -> anyhow::Result<(Slot, Spool)> {
         let timeout = self.common.timeout;
+        let copy =
+            async |node, end, spool| copy_from(client, node, end, spool, timeout, output).await;
         if self.without_quorum {
             let (node, next) = most_advanced(client, self.node.map(NodeId)).await?;
             if next == Slot::FIRST {
                 let text = "no node that answers knows an acknowledged command: nothing to copy";
                 return Err(Fault::new(Exit::NoQuorum, text).into());
             }
-            return Ok((next, copy_from(client, node, next, timeout, output).await?));
+            return Ok((next, copy(node, next, place.spool()?).await?));
         }
         let needed = client.read_index().await.map_err(unconfirmed)?;
         if let Some(node) = self.node {
-            return Ok((needed, copy_from(client, NodeId(node), needed, timeout, output).await?));
+            return Ok((needed, copy(NodeId(node), needed, place.spool()?).await?));
         }
         let mut failed = BTreeMap::new();
         loop {
             let node = up_to_date(client, needed, &failed, timeout).await?;
-            match copy_from(client, node, needed, timeout, output).await {
-                Ok(bytes) => return Ok((needed, bytes)),
-                // Every other node would reject the certificate too.
-                Err(error) if Exit::of(&error) == Exit::Certificate => return Err(error),
+            match copy(node, needed, place.spool()?).await {
+                Ok(snapshot) => return Ok((needed, snapshot)),
+                // With every other node, the certificate or the local disk would fail too.
+                Err(error) if Exit::of(&error) == Exit::Certificate || error.is::<io::Error>() => {
+                    return Err(error);
+                }
                 Err(error) => drop(failed.insert(node, failure_of(node, &error))),
             }
         }
@@ -127,12 +140,13 @@ impl BackupCommand {
         &self,
         cluster: ClusterId,
         needed: Slot,
-        bytes: &[u8],
+        snapshot: &mut Spool,
         decode: StateDecoder,
     ) -> anyhow::Result<BackupManifest> {
         let damaged =
             |why| Fault::new(Exit::Internal, format!("the received snapshot is damaged: {why}"));
-        let (end, state) = Snapshots::state_of(cluster, bytes.to_vec()).map_err(damaged)?;
+        let SnapshotContent { end, state, .. } =
+            SnapshotContent::read(cluster, snapshot.rewound()?)?.map_err(damaged)?;
         decode(&state).map_err(|RestoreError(why)| {
             let text =
                 format!("this program cannot decode the state, so it wrote no backup: {why}");
@@ -142,7 +156,7 @@ impl BackupCommand {
             let text = format!("the copy ends before slot {}, not before {}", end.0, needed.0);
             return Err(Fault::new(Exit::TryAgain, format!("{text}: try again")).into());
         }
-        Ok(BackupManifest::new(cluster, end.0 - 1, bytes.len() as u64, !self.without_quorum))
+        Ok(BackupManifest::new(cluster, end.0 - 1, snapshot.bytes()?, !self.without_quorum))
     }
 }
 
@@ -222,23 +236,22 @@ async fn copy_from(
     client: &Client,
     node: NodeId,
     end: Slot,
+    mut spool: Spool,
     timeout: Duration,
     output: &Output,
-) -> anyhow::Result<Vec<u8>> {
+) -> anyhow::Result<Spool> {
     save(client, node, end, timeout, output).await?;
-    let (snapshot, first) = client.snapshot_chunk(node, None, 0).await?;
+    let (snapshot, mut chunk) = client.snapshot_chunk(node, None, 0).await?;
     let progress =
         Progress::start(output, format!("copying from node {}", node.0), Some(snapshot.bytes));
-    progress.add(first.len());
-    let mut bytes = first.to_vec();
-    while (bytes.len() as u64) < snapshot.bytes {
-        let (_, chunk) =
-            client.snapshot_chunk(node, Some(snapshot.end), bytes.len() as u64).await?;
-        if chunk.is_empty() {
-            break;
-        }
+    let (to, mut offset) = (spool.rewound()?, 0);
+    loop {
+        to.write_all(&chunk).context("cannot store the copy")?;
         progress.add(chunk.len());
-        bytes.extend_from_slice(&chunk);
+        offset += chunk.len() as u64;
+        if offset >= snapshot.bytes || chunk.is_empty() {
+            return Ok(spool);
+        }
+        (_, chunk) = client.snapshot_chunk(node, Some(snapshot.end), offset).await?;
     }
-    Ok(bytes)
 }

@@ -10,7 +10,7 @@ use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 
-use super::files::BackupPlace;
+use super::files::{BackupPlace, CheckedBackup};
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -52,7 +52,8 @@ impl RestoreCommand {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
         let progress = Progress::start(output, "reading the backup".to_owned(), None);
-        let (manifest, state) = BackupPlace::of(&self.backup).read(|bytes| progress.add(bytes))?;
+        let CheckedBackup { manifest, content, mut snapshot } =
+            BackupPlace::of(&self.backup).read(&self.dir, &|bytes| progress.add(bytes))?;
         drop(progress);
         block_on(check_addresses_unused(&self.nodes))?;
         let preset = self.lease.apply(preset);
@@ -60,7 +61,8 @@ impl RestoreCommand {
             InitOptions { preset, ..InitOptions::new(self.dir.clone(), self.nodes.clone()) };
         let step = format!("checking the state and writing it for {} nodes", self.nodes.len());
         let progress = Progress::start(output, step, None);
-        let (cluster, membership) = paxos_actors::init_from_with::<S>(&options, &extended, &state)?;
+        let (cluster, membership) =
+            paxos_actors::init_from_file::<S>(&options, &extended, &content, snapshot.rewound()?)?;
         drop(progress);
         tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
         if let Some(warning) = manifest.warning() {
