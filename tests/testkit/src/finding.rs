@@ -38,6 +38,8 @@ pub enum FindingKind {
     NoProgress,
     /// A node has stopped, or has raised an alarm.
     Node,
+    /// After a crash, a database does not have the state of its last commit.
+    Commit,
 }
 
 impl Finding {

@@ -1,6 +1,7 @@
 //! A cluster in virtual time. Its nodes can be started, stopped, crashed and partitioned.
 
 mod clients;
+mod database;
 mod faults;
 mod links;
 mod monitor;
@@ -25,6 +26,7 @@ use paxos_actors::{
 };
 use paxos_core::{Ballot, Election, NodeId, Random, Recovered, Time};
 use paxos_net::{Client, Entropy, Network};
+use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
 
 pub use self::monitor::Monitor;
@@ -65,6 +67,7 @@ pub type Listener = Arc<Mutex<dyn FnMut(Duration, NodeId, &NodeStep<'_>) + Send>
 /// The machine of a node. It keeps its disk and clock while the node is down.
 struct Machine {
     disk: Arc<Mutex<MemoryDisk>>,
+    database: Option<TempDir>,
     clock: RuntimeClock,
     settings: NodeSettings,
     /// The duration of the next write, if the disk stalls.
@@ -224,7 +227,12 @@ impl VirtualCluster {
             election: Box::new(move |election| Box::new(change_election(election))),
             observer: Some(observer),
         };
-        let config = NodeConfig::new(self.spec.file.clone(), node, PathBuf::new());
+        let mut folder = PathBuf::new();
+        if self.spec.has_database {
+            let copy = database::copy_of(machine.database.take()).map_err(|it| it.to_string())?;
+            folder.push(machine.database.insert(copy).path());
+        }
+        let config = NodeConfig::new(self.spec.file.clone(), node, folder);
         match (self.spec.start)(environment, config, machine.settings.clone()) {
             Ok(_) if machine.damaged => Err(format!("recovery: {node} starts from a damaged disk")),
             Ok(started) => {
@@ -395,6 +403,7 @@ impl Machine {
         }
         Ok(Machine {
             disk,
+            database: None,
             clock,
             settings: spec.settings.clone(),
             next_stall: Arc::default(),

@@ -28,6 +28,8 @@ pub struct ClusterSpec {
     pub settings: NodeSettings,
     /// Starts a node of the service.
     pub start: fn(Environment, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
+    /// Whether the service has a database. Each machine then has a real, temporary folder for it.
+    pub has_database: bool,
     /// Whether the cluster begins with the formats of release 056cc99, and upgrades itself.
     pub upgrades: bool,
     /// The longest duration of a normal sync.
@@ -54,6 +56,7 @@ impl ClusterSpec {
             start: |environment, config, settings| {
                 Node::<S>::start_on_with(environment, config, settings).map(Node::into_handle)
             },
+            has_database: S::default().external_state().is_some(),
             upgrades: false,
             sync: Duration::from_millis(5),
             slow_syncs: false,

@@ -6,6 +6,7 @@
 //!                       +-----> replay after a second ------+
 //! ```
 
+mod crashes;
 mod diagnosis;
 mod replay;
 mod script;
@@ -36,7 +37,8 @@ const RECORDED_STEPS: usize = 200;
 /// Each seed gives a run of commands, queries, pauses, ends of sessions and changes of leader. Some
 /// commands share a batch. Every value passes through the encoding. After each slot, the invariants
 /// must hold, and a twin that restarts from snapshots must have the same replies, events, deadline
-/// and state. Some runs are repeated a second later, which shows a use of the clock.
+/// and state. Some runs are repeated a second later, which shows a use of the clock. A database
+/// is also dropped between a command and its commit, and must then have the state of the last commit.
 pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
     ServiceCheck {
         generators: Generators { commands: None, queries: None },

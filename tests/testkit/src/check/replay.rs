@@ -5,6 +5,7 @@ use paxos_core::{Event, Outcome, Replica, StateMachine};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::crashes::check_crashes;
 use super::script::{Action, Script};
 use super::timer::PendingTimer;
 use crate::driver::empty_replica;
@@ -86,7 +87,7 @@ pub(super) fn compare<S: StateMachine>(
         .filter_map(|it| Some((it.observed.len(), it.ended_by.clone()?)));
     let first = first.min_by_key(|(index, _)| *index);
     match first.or_else(|| Some((script.actions.len(), script.ended_by.clone()?))) {
-        None => Ok(replica.observed),
+        None => check_crashes::<S>(script).map(|()| replica.observed).map_err(Mismatch::Found),
         Some((index, finding)) => {
             Err(Mismatch::Found(Finding { steps: script.describe::<S>(index + 1), ..finding }))
         }

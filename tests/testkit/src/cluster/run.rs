@@ -42,6 +42,7 @@ pub(super) fn run<S: StateMachine>(check: &ClusterCheck<S>, seed: u64) -> Result
     let voters = (1..=check.workload.nodes).map(|id| (NodeId(id), node_address(NodeId(id))));
     let mut spec = ClusterSpec::of::<S>(Membership::of_voters(voters).expect("there are voters"));
     spec.file.snapshots.every_bytes = SNAPSHOT_BYTES;
+    spec.settings.commit_bytes = Some(SNAPSHOT_BYTES / 4);
     let mut finding = None;
     let ended = panics::catch(|| {
         let mut state = Reference {

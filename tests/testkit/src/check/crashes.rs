@@ -1,0 +1,57 @@
+//! Crashes the database of a service between its commands and their commit.
+
+use paxos_actors::Database;
+use paxos_core::{Replica, StateMachine};
+
+use super::script::{Action, Script};
+use crate::driver::empty_replica;
+use crate::finding::{Finding, FindingKind};
+use crate::{panics, values};
+
+const ADVICE: &str = "Keep all changes in one transaction, and end it only in `commit`, together \
+                      with the mark. Read what the service caches from the database in `open`.";
+
+/// Runs each part of a script twice: up to a crash, and then from the commit before it. A service
+/// in memory passes at once.
+pub(super) fn check_crashes<S: StateMachine>(script: &Script) -> Result<(), Finding> {
+    let mut done = 0;
+    let checked = panics::catch(|| {
+        let mut replica = empty_replica::<S>(S::VERSION);
+        if Database::of(&mut replica).is_none() {
+            return Ok(());
+        }
+        for actions in script.actions.split_inclusive(|it| matches!(it, Action::Snapshot)) {
+            done += actions.len();
+            let committed = state_of(&replica);
+            let mut crashed = replica;
+            replica = values::restored(&crashed)?;
+            apply_all(&mut crashed, actions)?;
+            Database::of(&mut crashed).map_or(Ok(()), Database::crash).map_err(finding)?;
+            if state_of(&crashed) != committed {
+                return Err(finding("the state differs from that of the last commit"));
+            }
+            apply_all(&mut replica, actions)?;
+        }
+        Ok(())
+    });
+    checked.map_err(|finding| Finding { steps: script.describe::<S>(done), ..finding })
+}
+
+/// The snapshot of a database outside of a node is a commit and its export.
+fn state_of<S: StateMachine>(replica: &Replica<S>) -> impl PartialEq + use<S> {
+    (replica.machine().next_deadline(), replica.machine().snapshot(S::VERSION))
+}
+
+fn apply_all<S: StateMachine>(replica: &mut Replica<S>, actions: &[Action]) -> Result<(), Finding> {
+    for action in actions {
+        if let Action::Apply(value) = action {
+            let applied = replica.apply(replica.next(), value);
+            applied.map_err(|error| values::unreadable("A command", error))?;
+        }
+    }
+    Ok(())
+}
+
+fn finding(why: impl std::fmt::Display) -> Finding {
+    Finding::new(FindingKind::Commit, format!("After a crash, {why}.\n{ADVICE}"))
+}
