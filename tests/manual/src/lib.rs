@@ -80,6 +80,8 @@ mod pages {
     mod readme {}
     #[doc = include_str!("../../../docs/clients.md")]
     mod clients {}
+    #[doc = include_str!("../../../docs/databases.md")]
+    mod databases {}
     #[doc = include_str!("../../../docs/embedding.md")]
     mod embedding {}
     #[doc = include_str!("../../../docs/programs.md")]

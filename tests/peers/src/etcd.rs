@@ -1,6 +1,7 @@
 //! Three nodes of etcd with their default settings. All clients use the leader.
 
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
@@ -103,6 +104,21 @@ impl Cluster {
 }
 
 pub async fn measure(workload: Workload, duration: Duration) -> anyhow::Result<Measurement> {
+    measure_with(workload, duration, |client| format!("bench-{client}")).await
+}
+
+/// Puts of 256 bytes to random keys, with 64 clients on each connection.
+pub async fn random_puts(clients: usize, duration: Duration) -> anyhow::Result<Measurement> {
+    let (operation, connections) = (Operation::Command { bytes: 256 }, clients.div_ceil(64));
+    let key = |client| format!("{:016x}", RandomState::new().hash_one(client));
+    measure_with(Workload { operation, clients, connections }, duration, key).await
+}
+
+async fn measure_with(
+    workload: Workload,
+    duration: Duration,
+    key_of: fn(usize) -> String,
+) -> anyhow::Result<Measurement> {
     let cluster = Cluster::start()?;
     let leader = &cluster.urls[leader(&cluster.urls).await?];
     let connect = |_| Ok(Grpc::new(Endpoint::from_shared(leader.clone())?.connect_lazy()));
@@ -110,7 +126,7 @@ pub async fn measure(workload: Workload, duration: Duration) -> anyhow::Result<M
         (0..workload.connections).map(connect).collect::<anyhow::Result<_>>()?;
     load::measure(workload, duration, async move |client| {
         let connection = connections[client % connections.len()].clone();
-        let key = format!("bench-{client}").into_bytes();
+        let key = key_of(client).into_bytes();
         let Empty {} = match workload.operation {
             Operation::Command { bytes } => {
                 let put = Put { key, value: vec![0x5a; bytes] };

@@ -5,9 +5,9 @@
 //! batch, and answers when two of three nodes have synced it.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -19,20 +19,14 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::{BufMut, Bytes, BytesMut};
 use clap::Args;
-use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, Endpoint, RecvStream, SendStream, ServerConfig,
-    TransportConfig, VarInt,
-};
-use rustls::RootCertStore;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use quinn::{Endpoint, RecvStream, SendStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::load::{self, Measurement, Process, Workload, free_ports};
+use crate::quic::{address, connect, create_certificate, listen};
 
 const NODES: usize = 3;
-const CERTIFICATE: &str = "certificate";
-const KEY: &str = "key";
 /// The size of the log file. When it is full, the log starts again at its beginning.
 const LOG_BYTES: usize = 64 << 20;
 /// The size of the client's place on its connection, which precedes each command.
@@ -70,9 +64,7 @@ pub async fn measure(
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
     let folder = tempfile::tempdir()?;
-    let created = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    fs::write(folder.path().join(CERTIFICATE), created.cert.der())?;
-    fs::write(folder.path().join(KEY), created.signing_key.serialize_der())?;
+    create_certificate(folder.path())?;
     let ports = free_ports(NODES)?;
     let mut nodes = Vec::new();
     // The leader is the last one, because it connects to the others.
@@ -98,33 +90,6 @@ pub async fn measure(
         connection.call(client / connections.len(), command_bytes).await
     })
     .await
-}
-
-fn address(port: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, port).into()
-}
-
-fn certificate(folder: &Path) -> anyhow::Result<CertificateDer<'static>> {
-    Ok(CertificateDer::from(fs::read(folder.join(CERTIFICATE))?))
-}
-
-/// The same settings for acknowledgements as in the project.
-fn transport() -> Arc<TransportConfig> {
-    let mut acknowledgements = AckFrequencyConfig::default();
-    acknowledgements.ack_eliciting_threshold(VarInt::from_u32(9));
-    let mut transport = TransportConfig::default();
-    transport.ack_frequency_config(Some(acknowledgements));
-    Arc::new(transport)
-}
-
-async fn connect(folder: &Path, to: SocketAddr) -> anyhow::Result<(Endpoint, Connection)> {
-    let mut roots = RootCertStore::empty();
-    roots.add(certificate(folder)?)?;
-    let mut config = ClientConfig::with_root_certificates(Arc::new(roots))?;
-    config.transport_config(transport());
-    let endpoint = Endpoint::client(address(0))?;
-    let connection = endpoint.connect_with(config, to, "localhost")?.await?;
-    Ok((endpoint, connection))
 }
 
 /// A connection of some clients, each with one command outstanding.
@@ -226,11 +191,7 @@ fn open_log(
 impl Node {
     /// Runs until the process is killed.
     pub async fn run(&self) -> anyhow::Result<()> {
-        let key = PrivatePkcs8KeyDer::from(fs::read(self.folder.join(KEY))?);
-        let chain = vec![certificate(&self.folder)?];
-        let mut config = ServerConfig::with_single_cert(chain, key.into())?;
-        config.transport_config(transport());
-        let endpoint = Endpoint::server(config, address(self.ports[self.node]))?;
+        let endpoint = listen(&self.folder, address(self.ports[self.node]))?;
         let log = self.folder.join(format!("log-{}", self.node));
         if self.node == 0 { self.lead(endpoint, log).await } else { follow(endpoint, log).await }
     }

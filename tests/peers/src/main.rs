@@ -6,11 +6,13 @@
 //! The systems run in turn, in several rounds, because other programs may use the machine too. So
 //! compare the ratios, not the figures themselves.
 
+mod copy;
 mod counter;
 mod etcd;
 mod limit;
 mod load;
 mod omnipaxos;
+mod quic;
 mod raft_rs;
 
 use std::path::PathBuf;
@@ -57,6 +59,10 @@ enum Command {
     Growth,
     /// Compare how long clients wait after the leader was killed
     Failover,
+    /// Print the puts of 256 bytes to random keys per second that etcd does, for `large-state`
+    RandomPuts { clients: usize },
+    /// Print the bytes per second at which bare QUIC copies a file, for `large-state`
+    Copy { file: PathBuf },
 }
 
 const SMALL: Operation = Operation::Command { bytes: 64 };
@@ -104,6 +110,15 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Memory) => line.compare_in_memory(),
         Some(Command::Growth) => runtime.block_on(line.compare(&GROWTH)),
         Some(Command::Failover) => runtime.block_on(line.compare_failover()),
+        Some(Command::RandomPuts { clients }) => {
+            let puts = etcd::random_puts(*clients, Duration::from_secs(line.seconds));
+            println!("{:.0}", runtime.block_on(puts)?.per_second);
+            Ok(())
+        }
+        Some(Command::Copy { file }) => {
+            println!("{:.0}", runtime.block_on(copy::measure(file))?);
+            Ok(())
+        }
         None => {
             runtime.block_on(line.compare(&WORKLOADS))?;
             line.compare_in_memory()

@@ -8,6 +8,7 @@ mod backups;
 mod certificates;
 mod chat;
 mod command_line;
+mod database;
 mod deletion;
 mod displays;
 mod doctor;

@@ -15,7 +15,9 @@ use counter::Counters;
 use leadership_traces::Trace;
 use lock::LockService;
 use parking_lot::Mutex;
-use paxos_actors::log::{DataIdentity, Log, LogOptions, MemoryDisk, OpenError, Snapshots, format};
+use paxos_actors::log::{
+    DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
+};
 use paxos_actors::{ClusterFile, InitError, InitOptions, PublicUrl, init_from};
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
@@ -142,12 +144,15 @@ fn open_log(disk: &Arc<Mutex<MemoryDisk>>) -> Result<(Log, Recovered), OpenError
         .map(|(log, recovered, _)| (log, recovered))
 }
 
-/// A snapshot file.
+/// A snapshot file. A node must accept it only if it is also valid as a stream.
 pub fn snapshot_file(input: &[u8]) -> bool {
+    let streamed = SnapshotContent::read(CLUSTER, &mut &*input).expect("a slice can be read");
     let disk = MemoryDisk::new().shared();
     disk.lock().overwrite(SNAPSHOT, input.to_vec());
     let Ok(mut snapshots) = Snapshots::open(Box::new(disk), CLUSTER, 2) else { return false };
-    matches!(snapshots.newest(), Ok(Some(_)))
+    let is_valid = matches!(snapshots.newest(), Ok(Some(_)));
+    assert!(!is_valid || streamed.is_ok());
+    is_valid
 }
 
 /// The state in a snapshot. The first byte selects the service. A restored state must give a

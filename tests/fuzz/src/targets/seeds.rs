@@ -54,7 +54,10 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "peer_frames" => peer_frames(),
         "public_url" => ["https://example.org/a/b", "HTTP://[::1]:80/"].map(Vec::from).into(),
         "service_values" => super::service_values::seeds(),
-        "snapshot_file" => vec![snapshot_file()],
+        "snapshot_file" => {
+            let with_export = [&[0xfe; 10][..], &4u64.to_le_bytes(), b"head", b"export"].concat();
+            vec![snapshot_file(b"state"), snapshot_file(&with_export)]
+        }
         "state" => {
             let [counter, lock, chat] = batches();
             select_services([
@@ -173,11 +176,11 @@ fn log() -> Vec<u8> {
     disk.contents(SEGMENT).expect("the log has a segment").to_vec()
 }
 
-fn snapshot_file() -> Vec<u8> {
+fn snapshot_file(state: &[u8]) -> Vec<u8> {
     let disk = MemoryDisk::new().shared();
     let mut snapshots =
         Snapshots::open(Box::new(disk.clone()), CLUSTER, 2).expect("an empty folder is valid");
-    snapshots.save(Slot(9), b"state").expect("the disk has space");
+    snapshots.save(Slot(9), state).expect("the disk has space");
     let disk = disk.lock();
     disk.contents(SNAPSHOT).expect("the snapshot is stored").to_vec()
 }

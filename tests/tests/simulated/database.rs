@@ -1,0 +1,121 @@
+//! The test kit with services that have a database.
+
+use std::io::{self, BufRead, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use counter::Command;
+use disk_kv::{Store, StoreCommand, StoreConfig, StoreQuery, StoreReply};
+use paxos_actors::{Context, DiskStateMachine, OnDisk};
+use paxos_testkit::{FindingKind, Local, Random, check, cluster};
+use paxos_tests::disk_counters::{DiskCounters, TIMER};
+
+/// A planted bug: each command is committed at once, with the old position.
+struct CommitsEachCommand(Store, Vec<u8>);
+
+impl DiskStateMachine for CommitsEachCommand {
+    const NAME: &'static str = "eager";
+    type Config = StoreConfig;
+    type View = <Store as DiskStateMachine>::View;
+    type Command = StoreCommand;
+    type Reply = StoreReply;
+    type Query = StoreQuery;
+    type Answer = Vec<(String, String)>;
+
+    fn open(config: &StoreConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let (store, mark) = Store::open(config, folder)?;
+        Ok((CommitsEachCommand(store, mark.clone().unwrap_or_default()), mark))
+    }
+
+    fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: StoreCommand,
+    ) -> io::Result<StoreReply> {
+        let reply = self.0.apply(context, command)?;
+        self.0.commit(&self.1).map(|()| reply)
+    }
+
+    fn query(&self, query: StoreQuery) -> io::Result<Self::Answer> {
+        self.0.query(query)
+    }
+
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.1 = mark.to_vec();
+        self.0.commit(mark)
+    }
+
+    fn view(&self) -> io::Result<Self::View> {
+        self.0.view()
+    }
+
+    fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()> {
+        Store::export(view, version, to)
+    }
+
+    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        self.0.import(version, from)
+    }
+}
+
+fn append(key: &str, value: &str) -> StoreCommand {
+    StoreCommand::Append { key: key.to_owned(), value: value.to_owned() }
+}
+
+fn range(from: &str, to: Option<&str>, limit: usize) -> StoreQuery {
+    StoreQuery::Range { from: from.to_owned(), to: to.map(str::to_owned), limit }
+}
+
+#[test]
+fn the_store_obeys_its_commands_across_a_restart() {
+    let mut store = Local::<OnDisk<Store>>::new();
+    let text = |text: &str| Some(text.to_owned());
+    let swap = |expected, value| StoreCommand::CompareAndSet { key: "b".into(), expected, value };
+    for command in [append("a", "1"), append("a", "2"), swap(None, text("x")), append("c", "3")] {
+        assert_eq!(store.execute(command), StoreReply::Done);
+    }
+    assert_eq!(store.execute(swap(None, None)), StoreReply::Differs { present: text("x") });
+    assert_eq!(store.execute(append("a", &"x".repeat(disk_kv::ENTRY_MAX))), StoreReply::TooLarge);
+    store.restart();
+    let values = |query| store.query(query).into_iter().map(|it| it.1).collect::<Vec<_>>();
+    assert_eq!(values(range("a", Some("c"), 9)), ["12", "x"]);
+    assert_eq!(values(range("b", None, 1)), ["x"]);
+    assert!(values(range("c", Some("a"), 9)).is_empty());
+    assert!(values(StoreQuery::Get { key: "aa".into() }).is_empty());
+    assert_eq!(store.execute(StoreCommand::Delete { key: "a".into() }), StoreReply::Done);
+    assert!(store.state().inspect(|store| store.get("a").unwrap().is_none()));
+}
+
+#[test]
+fn counters_with_a_timer_pass_the_check() {
+    let increment = |random: &mut Random, _: &_| Command::Incr {
+        name: [TIMER, "hits"][random.below(2) as usize].to_owned(),
+        by: 1,
+    };
+    check::<OnDisk<DiskCounters>>().commands(increment).seeds(0..3).steps(30).run();
+}
+
+#[test]
+fn the_check_finds_data_that_is_committed_apart_from_its_position() {
+    let check = check::<OnDisk<CommitsEachCommand>>().commands(|_, _| append("a", "x"));
+    assert_eq!(check.seeds(0..9).steps(4).try_run().unwrap_err().kind, FindingKind::Commit);
+}
+
+#[test]
+fn each_increment_runs_once_under_faults() {
+    for seed in 0..3 {
+        let values = Arc::new(Mutex::new(Vec::new()));
+        let increment = |values: Arc<Mutex<Vec<u64>>>| {
+            async move |client: &paxos_net::Client, _: &mut Random| {
+                let command = Command::Incr { name: "hits".repeat(30), by: 1 };
+                if let Ok(value) = client.execute_as::<OnDisk<DiskCounters>>(&command).await {
+                    values.lock().unwrap().push(value.unwrap());
+                }
+            }
+        };
+        // The nodes also compare their replies and their exports.
+        cluster::<OnDisk<DiskCounters>>().client(increment(values.clone())).seeds([seed]).run();
+        let values = values.lock().unwrap();
+        assert!(values.len() > 20 && values.is_sorted_by(|a, b| a < b), "{values:?}");
+    }
+}
