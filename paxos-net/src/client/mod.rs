@@ -46,6 +46,7 @@ use tokio::time::{Instant, timeout};
 use crate::pki::credentials::Credentials;
 use crate::transport::limits::Limits;
 use crate::transport::network::Network;
+use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError};
 use crate::wire::codec::{Codec, Protocol};
 use crate::wire::protocol::{Call, Refused, Response};
@@ -506,11 +507,9 @@ impl Client {
     }
 }
 
-fn tls_config(credentials: &Credentials, codec: Codec) -> Result<quinn::ClientConfig, TlsError> {
+fn tls_config(credentials: &Credentials, codec: Codec) -> Result<DialConfig, TlsError> {
     let crypto = tls::dialing(credentials, Protocol::Client.alpn(codec))?;
-    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-    config.transport_config(Arc::new(Limits::default().client()));
-    Ok(config)
+    Ok(DialConfig::new(quinn::ClientConfig::new(Arc::new(crypto)), || Limits::default().client()))
 }
 
 /// Binds a socket for IPv6 and IPv4, or for IPv4 alone if that fails.

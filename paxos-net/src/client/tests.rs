@@ -18,10 +18,11 @@ use crate::endpoint::{Endpoint, EndpointConfig};
 use crate::pki::authority::Authority;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
+use crate::transport::dial;
 use crate::transport::limits::Limits;
-use crate::transport::network::Network;
-use crate::transport::tls;
-use crate::wire::codec::{Codec, Protocol};
+use crate::transport::network::{Network, Sockets, Udp};
+use crate::transport::packets::DialConfig;
+use crate::wire::codec::Codec;
 use crate::wire::protocol::*;
 
 const CLUSTER: ClusterId = ClusterId(0xfeed);
@@ -55,11 +56,10 @@ impl Service for StoringService {
     fn refused(&self, _: NodeId, _: PeerRefusal) {}
 }
 
-#[tokio::test]
-async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
+/// A node on loopback, and the configuration of one of its clients.
+fn node(service: Arc<StoringService>) -> (Endpoint, DialConfig) {
     let authority = Authority::create(CLUSTER).unwrap();
     let issued = |identity| Credentials::of_leaf(&authority.issue(&identity).unwrap()).unwrap();
-    let service = Arc::new(StoringService::default());
     let endpoint = Endpoint::bind(EndpointConfig {
         node: NodeId(1),
         cluster: CLUSTER,
@@ -74,13 +74,46 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
         codec: Codec::Binary,
         limits: Limits::default(),
         addresses: BTreeMap::new(),
-        service: service.clone(),
+        service,
     })
     .unwrap();
     let ada = issued(Identity::client(CLUSTER, "ada").unwrap());
-    let alpn = Protocol::Client.alpn(Codec::Binary);
-    let mut config = quinn::ClientConfig::new(Arc::new(tls::dialing(&ada, alpn).unwrap()));
-    config.transport_config(Arc::new(Limits::default().client()));
+    (endpoint, super::tls_config(&ada, Codec::Binary).unwrap())
+}
+
+#[derive(Debug)]
+struct JumboFrames;
+
+impl Sockets for JumboFrames {
+    fn open(&self, address: SocketAddr) -> std::io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
+        Udp.open(address)
+    }
+
+    fn route_mtu(&self, _: SocketAddr) -> Option<u32> {
+        Some(9000)
+    }
+}
+
+#[tokio::test]
+async fn packets_grow_on_a_route_with_jumbo_frames() {
+    let (endpoint, config) = node(Arc::default());
+    let network = Network { sockets: Arc::new(JumboFrames), ..Network::default() };
+    let addresses = [endpoint.local_addr().unwrap().to_string()];
+    let quic = super::bind(&network).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let connection =
+        dial::connect(&quic, &network.sockets, config, CLUSTER, NodeId(1), &addresses, deadline);
+    let connection = connection.await.unwrap();
+    while connection.stats().path.current_mtu < 5000 {
+        assert!(connection.close_reason().is_none(), "{:?}", connection.stats().path);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
+    let service = Arc::new(StoringService::default());
+    let (endpoint, config) = node(service.clone());
     let network = Network::default();
     let quic = super::bind(&network).unwrap();
     let latest_addresses = Arc::default();

@@ -21,6 +21,7 @@ use super::local::{LocalConnection, LocalNode};
 use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
+use crate::transport::packets::DialConfig;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::extension::{EARLY_OPEN_ID, ExtendedCall, ExtendedFrame, ExtendedResponse};
@@ -126,7 +127,7 @@ struct WaitingCall {
 #[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) quic: quinn::Endpoint,
-    pub(crate) config: Arc<Mutex<quinn::ClientConfig>>,
+    pub(crate) config: Arc<Mutex<DialConfig>>,
     pub(crate) codec: Codec,
     pub(crate) cluster: ClusterId,
     /// The expected service; empty: any.

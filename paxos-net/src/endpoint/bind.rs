@@ -26,6 +26,7 @@ use crate::pki::identity::Identity;
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
 use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
+use crate::transport::packets::LARGE_PACKET_BYTES;
 use crate::transport::tls::TlsError;
 use crate::wire::codec::Codec;
 use crate::wire::protocol::{Hello, VERSION};
@@ -224,6 +225,7 @@ fn endpoint_config(secret: &[u8]) -> quinn::EndpointConfig {
     let id_key = derive(b"paxos connection ids");
     let id_key = id_key.as_ref().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
     let mut config = quinn::EndpointConfig::new(Arc::new(reset));
+    config.max_udp_payload_size(LARGE_PACKET_BYTES).expect("QUIC allows this size");
     config.min_reset_interval(RESET_INTERVAL);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
     config

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::{ClusterId, LinkMeasurement, NodeId};
-use quinn::{ClientConfig, ConnectError, Connection, ConnectionError, Endpoint};
+use quinn::{ConnectError, Connection, ConnectionError, Endpoint};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::pki::identity::server_name;
 use crate::transport::network::Sockets;
+use crate::transport::packets::DialConfig;
 use crate::wire::close;
 use crate::wire::frame::Ended;
 use crate::wire::protocol::PeerRefusal;
@@ -115,7 +116,7 @@ impl DialError {
 pub(crate) async fn connect(
     quic: &Endpoint,
     sockets: &Arc<dyn Sockets>,
-    config: ClientConfig,
+    config: DialConfig,
     cluster: ClusterId,
     node: NodeId,
     addresses: &[String],
@@ -143,7 +144,7 @@ pub(crate) fn hello_deadline(connection: &Connection, deadline: Instant) -> Inst
 async fn connect_to_host(
     quic: Endpoint,
     sockets: Arc<dyn Sockets>,
-    config: ClientConfig,
+    config: DialConfig,
     name: String,
     address: String,
 ) -> Result<Connection, DialError> {
@@ -155,7 +156,7 @@ async fn connect_to_host(
         let sockets = sockets.clone();
         async move {
             let connecting = quic
-                .connect_with(config, target, &name)
+                .connect_with(config.towards(target, &*sockets), target, &name)
                 .map_err(|error: ConnectError| DialError::Failed(error.to_string()))?;
             let closed = async {
                 sleep(CLOSED_PORT_DELAY).await;

@@ -6,5 +6,7 @@ pub mod dial;
 pub mod https;
 pub mod limits;
 pub mod network;
+pub(crate) mod packets;
 pub(crate) mod round_trips;
+mod system;
 pub mod tls;

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::future::pending;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,8 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::transport::system;
 
 /// Interval at which [`Udp`] checks whether a port is closed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
@@ -67,6 +69,12 @@ pub trait Sockets: fmt::Debug + Send + Sync {
     fn closed_port(&self, _: SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(pending())
     }
+
+    /// The size of the largest IP packet that this host can send to an address, if it is known.
+    /// The default implementation knows none, and QUIC then sends at most 1,500 bytes.
+    fn route_mtu(&self, _: SocketAddr) -> Option<u32> {
+        None
+    }
 }
 
 /// UDP sockets of the operating system.
@@ -97,17 +105,26 @@ impl Sockets for Udp {
             }
         })
     }
+
+    fn route_mtu(&self, address: SocketAddr) -> Option<u32> {
+        let socket = std::net::UdpSocket::bind(any_port_for(address)).ok()?;
+        socket.connect(address).ok()?;
+        system::route_mtu(&socket)
+    }
+}
+
+fn any_port_for(target: SocketAddr) -> SocketAddr {
+    match target {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    }
 }
 
 /// Sends datagrams of one byte, which QUIC ignores. If the port is closed, the host answers with
 /// the ICMP message "port unreachable". Only a connected socket receives it, so this takes a socket
 /// of its own.
 async fn probe_until_closed(address: SocketAddr) -> io::Result<()> {
-    let any = match address {
-        SocketAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
-        SocketAddr::V6(_) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
-    };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind(any_port_for(address)).await?;
     socket.connect(address).await?;
     loop {
         let next = Instant::now() + PROBE_INTERVAL;

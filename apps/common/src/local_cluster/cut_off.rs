@@ -50,6 +50,10 @@ impl Sockets for CutOff {
     fn closed_port(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Udp.closed_port(address)
     }
+
+    fn route_mtu(&self, address: SocketAddr) -> Option<u32> {
+        Udp.route_mtu(address)
+    }
 }
 
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use crate::endpoint::state::Shared;
 use crate::pki::credentials::{CertificateReport, Credentials};
 use crate::transport::congestion::CongestionControl;
 use crate::transport::limits::Limits;
+use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError, Verifier};
 use crate::wire::codec::{Codec, Protocol};
 
@@ -43,14 +44,14 @@ impl EndpointCertificate {
 
 /// What an endpoint derives from its current credentials.
 pub(crate) struct CurrentCertificate {
-    dialing: Mutex<ClientConfig>,
+    dialing: Mutex<DialConfig>,
     /// Verifies the certificates of others. Every connection verifies again after a change.
     verifier: watch::Sender<Verifier>,
     report: Mutex<CertificateReport>,
 }
 
 impl CurrentCertificate {
-    pub(crate) fn new(credentials: &Credentials, dialing: ClientConfig) -> Result<Self, TlsError> {
+    pub(crate) fn new(credentials: &Credentials, dialing: DialConfig) -> Result<Self, TlsError> {
         Ok(CurrentCertificate {
             dialing: Mutex::new(dialing),
             verifier: watch::Sender::new(tls::verifier(credentials)?),
@@ -67,11 +68,11 @@ impl CurrentCertificate {
         self.verifier.subscribe()
     }
 
-    pub(crate) fn dialing_config(&self) -> ClientConfig {
+    pub(crate) fn dialing_config(&self) -> DialConfig {
         self.dialing.lock().clone()
     }
 
-    fn replace(&self, credentials: &Credentials, dialing: ClientConfig) -> Result<(), TlsError> {
+    fn replace(&self, credentials: &Credentials, dialing: DialConfig) -> Result<(), TlsError> {
         *self.dialing.lock() = dialing;
         *self.report.lock() = credentials.report();
         self.verifier.send_replace(tls::verifier(credentials)?);
@@ -85,11 +86,10 @@ pub(crate) fn tls_configs(
     limits: &Limits,
     codec: Codec,
     congestion: CongestionControl,
-) -> Result<(ServerConfig, ClientConfig), TlsError> {
+) -> Result<(ServerConfig, DialConfig), TlsError> {
     let mut server = ServerConfig::with_crypto(Arc::new(tls::listening(credentials)?));
     limits.apply(&mut server, congestion);
     let alpn = Protocol::Peer.alpn(codec);
-    let mut dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
-    dialing.transport_config(Arc::new(limits.link(congestion)));
-    Ok((server, dialing))
+    let dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
+    Ok((server, DialConfig::new(dialing, || limits.link(congestion))))
 }
