@@ -125,8 +125,9 @@ impl DivergenceCheck {
         push_bounded(&mut self.history, digest, HISTORY_MAX);
     }
 
-    /// The node has stored a snapshot.
+    /// The node has stored a snapshot, or has read the same state again.
     pub fn on_snapshot(&mut self, digest: StateDigest) {
+        self.own.states.retain(|earlier| earlier.next != digest.next);
         push_bounded(&mut self.own.states, digest, STATES_MAX);
     }
 
@@ -243,7 +244,8 @@ impl fmt::Display for Divergence {
             }
             (_, Evidence::Content) => {
                 "The service is not deterministic, or the nodes run different programs. Look for \
-                 clocks, random numbers and iteration over a `HashMap` in `apply`"
+                 clocks, random numbers and iteration over a `HashMap` in `apply`, or for a \
+                 damaged database"
             }
             (_, Evidence::Order) => {
                 "Only the order within a sequence differs, and order cannot be told from content \
@@ -251,7 +253,8 @@ impl fmt::Display for Divergence {
             }
             (_, Evidence::Bytes) => {
                 "The service encodes its own snapshots, so order cannot be told from content. A \
-                 `HashMap` alone causes this without harm; a `BTreeMap` rules that out"
+                 `HashMap` alone causes this without harm; a `BTreeMap` rules that out. If the \
+                 service has a database, one of the two may be damaged"
             }
         };
         let (NodeId(node), NodeId(peer)) = (self.node, self.peer);

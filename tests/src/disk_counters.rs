@@ -1,5 +1,5 @@
-//! The service `counter` on the store of `disk_kv`, so that the clients and the tests of the counter
-//! can use a node with a database. An increment must not run twice.
+//! The service `counter` on the store of `disk_kv`, so that the clients and the tests of the
+//! counter can use a node with a database. An increment must not run twice.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;
@@ -17,6 +17,9 @@ pub const TIMER: &str = "timer";
 
 /// This counter gets the first number of a restored cluster.
 pub const FIRST_NUMBER: &str = "first number";
+
+/// A database with this mark reports none.
+pub const NO_MARK: &[u8] = b"";
 
 /// It sorts before all names of counters.
 const DEADLINE: &str = "\0deadline";
@@ -63,6 +66,7 @@ impl DiskStateMachine for DiskCounters {
 
     fn open(faults: &DatabaseFaults, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         let (mut store, mark) = Store::open(&StoreConfig::default(), folder)?;
+        let mark = mark.filter(|mark| mark != NO_MARK);
         if faults.has_extra_entry {
             store.set("\0extra", Some("1"))?;
         }

@@ -13,7 +13,8 @@ pub enum DatabaseError {
     /// A call has failed.
     #[error(
         "the database in {} failed: {source}. Check the disk and its free space, and restart the \
-         node. If the database is damaged, move that folder away first",
+         node. If the database is damaged, move that folder away first. If every node fails at the \
+         same command, the service must return this error as a reply",
         path.display()
     )]
     Io {

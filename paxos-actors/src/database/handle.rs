@@ -110,6 +110,28 @@ impl Database {
         }
     }
 
+    /// For tests: commits a temporary database. The result exports a view of that commit.
+    ///
+    /// # Errors
+    /// If the database fails, or belongs to a node.
+    pub fn delayed_export(
+        &mut self,
+        version: u32,
+    ) -> io::Result<impl FnOnce() -> io::Result<Vec<u8>> + use<>> {
+        self.usable()?;
+        let DatabasePlace::Temporary { commits, .. } = &mut self.place else {
+            return Err(io::Error::other("the database belongs to a node"));
+        };
+        *commits += 1;
+        let mark = commits.to_le_bytes();
+        self.commit(&mark)?;
+        let view = self.view(version)?;
+        Ok(|| {
+            let mut export = Vec::new();
+            view.export(&mut export).map(|()| export)
+        })
+    }
+
     pub(super) fn new(opener: Opener) -> Self {
         let place = DatabasePlace::Nowhere;
         Database { opener, open: None, place, error: None, has_failed: false }
@@ -185,17 +207,14 @@ impl Database {
     }
 
     pub(super) fn snapshot(&mut self, version: u32) -> io::Result<Vec<u8>> {
-        let mut export = Vec::new();
+        let export;
         let stored = match &mut self.place {
             DatabasePlace::Nowhere => StoredState::Empty,
             DatabasePlace::Node { first_number } => {
                 StoredState::Elsewhere { first_number: *first_number }
             }
-            DatabasePlace::Temporary { commits, .. } => {
-                *commits += 1;
-                let mark = commits.to_le_bytes();
-                self.commit(&mark)?;
-                self.view(version)?.export(&mut export)?;
+            DatabasePlace::Temporary { .. } => {
+                export = self.delayed_export(version)?()?;
                 StoredState::Export(&export)
             }
         };

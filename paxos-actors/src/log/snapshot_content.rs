@@ -1,4 +1,4 @@
-//! Reads and checks a snapshot file. The export of a database passes through a buffer of fixed size.
+//! Reads and checks a snapshot file. The export of a database passes through a fixed buffer.
 
 use std::io::{self, Read};
 

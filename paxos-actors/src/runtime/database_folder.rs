@@ -45,7 +45,7 @@ impl DatabaseFolder {
         trimmed: Slot,
     ) -> Result<BoxedReplica, StartError> {
         let path = self.data.join(LIVE);
-        let opened = self.remove_temporary().and_then(|()| self.open(&path));
+        let opened = self.remove_temporary().and_then(|()| self.open_live(trimmed));
         let (database, mark) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };
         let head = mark.as_deref().map(|mark| head_of(self.cluster, mark).ok_or_else(foreign));
@@ -54,6 +54,7 @@ impl DatabaseFolder {
         let is_newer = |end: &Slot| *end > replica.next() && *end >= trimmed;
         if let Some(end) = snapshots.stored().last().map(|newest| newest.end).filter(is_newer) {
             let SnapshotContent { state, export_offset, .. } = snapshots.content(end)?;
+            tracing::warn!(%end, "the database is missing or old, importing this node's export");
             let mut imported = service.recover(Some(&state), genesis)?;
             let offset =
                 export_offset.ok_or_else(|| RestoreError("it has no export".to_owned()))?;
@@ -153,6 +154,27 @@ impl DatabaseFolder {
         self.data.join(format!("{TEMPORARY}{}", end.0))
     }
 
+    /// Opens the live database, or creates it.
+    fn open_live(&self, trimmed: Slot) -> io::Result<Opened> {
+        let path = self.data.join(LIVE);
+        if path.try_exists()? {
+            let (database, mark) = self.open(&path)?;
+            if mark.is_some() || trimmed > Slot::FIRST {
+                return Ok((database, mark));
+            }
+            // The whole log is applied, so data without a mark would get its commands twice.
+            drop(database);
+            fs::rename(&path, self.data.join(format!("{TEMPORARY}old")))?;
+            self.remove_temporary()?;
+        }
+        // It gets its name when it is complete, because half of a database may not open.
+        let new = self.data.join(format!("{TEMPORARY}new"));
+        drop(self.open(&new)?);
+        sync_all_in(&new)?;
+        fs::rename(&new, &path)?;
+        self.open(&path)
+    }
+
     /// Invariant: the names of the folder and its files are durable before a commit allows a trim.
     fn open(&self, path: &Path) -> io::Result<Opened> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -181,8 +203,20 @@ fn version_of(replica: &dyn AnyReplica) -> u32 {
     replica.configurations().at(replica.next()).service_version
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn sync_all_in(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        match entry.file_type()? {
+            kind if kind.is_dir() => sync_all_in(&entry.path())?,
+            kind if kind.is_file() => sync(&entry.path())?,
+            _ => {}
+        }
+    }
+    sync(folder)
 }
 
 fn remove(folder: &Path) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! What the actors of a node with a database share: its durable commits, and the export in progress.
+//! What the actors of a node with a database share: its commits, and the export in progress.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 
-use paxos_actors::{DatabaseError, Failure, Node, NodeHandle, NodeId, OnDisk};
-use paxos_tests::disk_counters::{DatabaseFaults, DiskCounters, FIRST_NUMBER, TIMER};
+use disk_kv::{Store, StoreConfig};
+use paxos_actors::{DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, OnDisk};
+use paxos_tests::disk_counters::{DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{run_app, run_command};
 use paxos_tests::processes::{Cluster, until};
@@ -57,6 +58,13 @@ fn copy(from: PathBuf, to: PathBuf) {
     let mut cp = Command::new("cp");
     cp.arg("-a").args([from, to]);
     run_command(cp).assert_ok();
+}
+
+/// Sets a counter in the database of a stopped node.
+fn edit(cluster: &Cluster, node: u64, name: &str, value: &str) {
+    let (mut store, mark) = Store::open(&StoreConfig::default(), &database(cluster, node)).unwrap();
+    store.set(name, Some(value)).unwrap();
+    store.commit(&mark.unwrap()).unwrap();
 }
 
 async fn spawn(cluster: &Cluster, faults: DatabaseFaults) -> NodeHandle {
@@ -178,6 +186,39 @@ fn a_damaged_value_stops_its_node_before_a_client_or_a_peer_gets_it() {
         node.stderr().contains("is damaged").then_some(())
     });
     node.wait().assert_error(74, &["the entry \"rare\" is damaged"]);
+}
+
+#[test]
+fn snapshot_now_finds_a_change_after_the_last_export() {
+    let mut cluster = started();
+    incr_often(&cluster, 0..3);
+    cluster.transfer_leadership(1);
+    cluster.await_caught_up();
+    cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+    cluster.kill(3);
+    edit(&cluster, 3, "hits", "7");
+    cluster.start(3);
+    until("the alarm is raised", || {
+        cluster.run_as_admin(&["snapshot", "now"]);
+        cluster.run(&["status"]).stdout.contains("the states of node").then_some(())
+    });
+}
+
+#[test]
+fn data_without_a_mark_does_not_get_its_commands_twice() {
+    let mut cluster = Cluster::with_http(PROGRAM, &["init"]);
+    cluster.start_all();
+    incr_often(&cluster, 0..3);
+    cluster.kill(1);
+    let (mut store, _) = Store::open(&StoreConfig::default(), &database(&cluster, 1)).unwrap();
+    store.set("hits", Some("3")).unwrap();
+    store.commit(NO_MARK).unwrap();
+    drop(store);
+    cluster.start(1);
+    incr_often(&cluster, 3..4);
+    await_hits(&cluster, 1, 4);
+    cluster.await_caught_up();
+    assert_eq!(value_at(&cluster, 1, "hits"), 4);
 }
 
 #[tokio::test]

@@ -58,6 +58,52 @@ impl DiskStateMachine for CommitsEachCommand {
     }
 }
 
+/// A planted bug: a view shows the newest commit.
+struct LiveView(Store, Arc<Mutex<Option<<Store as DiskStateMachine>::View>>>);
+
+impl DiskStateMachine for LiveView {
+    const NAME: &'static str = "live";
+    type Config = StoreConfig;
+    type View = Arc<Mutex<Option<<Store as DiskStateMachine>::View>>>;
+    type Command = StoreCommand;
+    type Reply = StoreReply;
+    type Query = ();
+    type Answer = ();
+
+    fn open(config: &StoreConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
+        Store::open(config, folder).map(|(store, mark)| (LiveView(store, Arc::default()), mark))
+    }
+
+    fn apply(
+        &mut self,
+        context: &mut Context<'_>,
+        command: StoreCommand,
+    ) -> io::Result<StoreReply> {
+        self.0.apply(context, command)
+    }
+
+    fn query(&self, (): ()) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.0.commit(mark)?;
+        self.0.view().map(|view| *self.1.lock().unwrap() = Some(view))
+    }
+
+    fn view(&self) -> io::Result<Self::View> {
+        Ok(self.1.clone())
+    }
+
+    fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()> {
+        Store::export(view.lock().unwrap().take().unwrap(), version, to)
+    }
+
+    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        self.0.import(version, from)
+    }
+}
+
 fn append(key: &str, value: &str) -> StoreCommand {
     StoreCommand::Append { key: key.to_owned(), value: value.to_owned() }
 }
@@ -99,6 +145,13 @@ fn counters_with_a_timer_pass_the_check() {
 fn the_check_finds_data_that_is_committed_apart_from_its_position() {
     let check = check::<OnDisk<CommitsEachCommand>>().commands(|_, _| append("a", "x"));
     assert_eq!(check.seeds(0..9).steps(4).try_run().unwrap_err().kind, FindingKind::Commit);
+}
+
+#[test]
+fn the_check_finds_a_view_that_shows_later_commits() {
+    let check = check::<OnDisk<LiveView>>().commands(|_, _| append("a", "x"));
+    let finding = check.seeds(0..9).steps(4).try_run().unwrap_err();
+    assert!(finding.to_string().contains("a view has other data"), "{finding}");
 }
 
 #[test]

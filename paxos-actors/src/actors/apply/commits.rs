@@ -109,11 +109,13 @@ impl Committer {
             return None;
         }
         let is_new = next > exports.retention.exported_end().max(Slot::FIRST);
-        if std::mem::take(&mut exports.is_wanted) && is_new {
+        let is_due = log_bytes / self.comparison_bytes > before / self.comparison_bytes
+            && exports.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now());
+        let is_wanted = std::mem::take(&mut exports.is_wanted);
+        if is_wanted && is_new {
             exports.running = Some(ViewUse::Export);
-        } else if log_bytes / self.comparison_bytes > before / self.comparison_bytes
-            && exports.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now())
-        {
+        } else if is_wanted || is_due {
+            // A database can be damaged after its export, without any command.
             exports.running = Some(ViewUse::Comparison);
         }
         exports.running

@@ -1,4 +1,4 @@
-//! Crashes the database of a service between its commands and their commit.
+//! Crashes the database of a service between its commands and their commit, and delays its exports.
 
 use paxos_actors::Database;
 use paxos_core::{Replica, StateMachine};
@@ -10,6 +10,9 @@ use crate::{panics, values};
 
 const ADVICE: &str = "Keep all changes in one transaction, and end it only in `commit`, together \
                       with the mark. Read what the service caches from the database in `open`.";
+
+const VIEW_ADVICE: &str = "`view` must begin a read transaction that does not block commits. Some \
+                           databases begin it only with its first read.";
 
 /// Runs each part of a script twice: up to a crash, and then from the commit before it. A service
 /// in memory passes at once.
@@ -25,6 +28,7 @@ pub(super) fn check_crashes<S: StateMachine>(script: &Script) -> Result<(), Find
             let committed = state_of(&replica);
             let mut crashed = replica;
             replica = values::restored(&crashed)?;
+            check_view(values::restored(&crashed)?, actions)?;
             apply_all(&mut crashed, actions)?;
             Database::of(&mut crashed).map_or(Ok(()), Database::crash).map_err(finding)?;
             if state_of(&crashed) != committed {
@@ -35,6 +39,23 @@ pub(super) fn check_crashes<S: StateMachine>(script: &Script) -> Result<(), Find
         Ok(())
     });
     checked.map_err(|finding| Finding { steps: script.describe::<S>(done), ..finding })
+}
+
+/// A node exports a view while it applies and commits further commands.
+fn check_view<S: StateMachine>(mut replica: Replica<S>, actions: &[Action]) -> Result<(), Finding> {
+    let failed = |why: &dyn std::fmt::Display| {
+        Finding::new(FindingKind::Commit, format!("After later commands, {why}.\n{VIEW_ADVICE}"))
+    };
+    let Some(database) = Database::of(&mut replica) else { return Ok(()) };
+    let export = |database: &mut Database| database.delayed_export(S::VERSION);
+    let at_once = export(database).and_then(|export| export()).map_err(|error| failed(&error))?;
+    let delayed = export(database).map_err(|error| failed(&error))?;
+    apply_all(&mut replica, actions)?;
+    Database::of(&mut replica).map(export).transpose().map_err(|error| failed(&error))?;
+    match delayed().map_err(|error| failed(&error))? == at_once {
+        true => Ok(()),
+        false => Err(failed(&"a view has other data than before")),
+    }
 }
 
 /// The snapshot of a database outside of a node is a commit and its export.

@@ -37,7 +37,8 @@ const CLOCK: &str = "The result changes over time. It probably depends on `Syste
 const OR_ORDER: &str = "The order of a large `HashMap` can have the same effect.";
 
 const SNAPSHOT: &str = "The snapshot lacks something that matters, such as a field with \
-    `#[serde(skip)]`. Store that field, or compute it again in `restore`.";
+    `#[serde(skip)]`. Store that field, or compute it again in `restore`. With a database, \
+    check `export` and `import`.";
 
 const UNREPEATABLE: &str = "Two replicas with the same log have differed once, and not again. Look \
     for random numbers, threads, and variables outside of the state.";

@@ -38,7 +38,7 @@ const RECORDED_STEPS: usize = 200;
 /// commands share a batch. Every value passes through the encoding. After each slot, the invariants
 /// must hold, and a twin that restarts from snapshots must have the same replies, events, deadline
 /// and state. Some runs are repeated a second later, which shows a use of the clock. A database
-/// is also dropped between a command and its commit, and must then have the state of the last commit.
+/// is also dropped between a command and its commit, and must then have its committed state.
 pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
     ServiceCheck {
         generators: Generators { commands: None, queries: None },

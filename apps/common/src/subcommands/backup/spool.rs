@@ -1,4 +1,4 @@
-//! Holds a snapshot until it is checked. A large one is in a file, because it may exceed the memory.
+//! Holds a snapshot until it is checked. A large one is in a file: it may exceed the memory.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
