@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_app::app::block_on;
+use paxos_app::children::Layout;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::{Common, read_level};
 use paxos_app::output::Output;
@@ -20,7 +21,7 @@ use paxos_core::{ReadLevel, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::CountingService;
 use crate::latency::{Latency, LatencySummary, Quantiles, table};
@@ -60,6 +61,15 @@ pub struct Bench {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     connections: Option<u64>,
 
+    /// Number of nodes to start; not available with --cluster [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    nodes: Option<u8>,
+
+    /// Operations per second of all clients together. The latency of a late operation includes its
+    /// delay [default: as many as possible]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    rate: Option<u64>,
+
     /// How long to measure
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
     duration: Duration,
@@ -98,6 +108,8 @@ struct BenchReport {
     payload: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     reads: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rate: Option<u64>,
     seconds: f64,
     operations: u64,
     throughput: f64,
@@ -119,6 +131,15 @@ struct Load {
     observed: Mutex<Observed>,
 }
 
+/// When the clients send their operations.
+#[derive(Clone, Copy)]
+struct Pace {
+    start: Instant,
+    end: Instant,
+    clients: u64,
+    rate: Option<u64>,
+}
+
 #[derive(Default)]
 struct Observed {
     /// Latency of the successful commands.
@@ -137,6 +158,9 @@ impl Bench {
     /// errors.
     pub fn run<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
         self.common.require_cluster_option()?;
+        if self.nodes.is_some() && self.common.names_cluster() {
+            return Err(Fault::usage("--nodes starts a temporary cluster: omit --cluster").into());
+        }
         if self.payload > 0 && !padded::is_enabled() {
             if self.common.names_cluster() {
                 let message = "--payload needs nodes that this command starts: omit --cluster";
@@ -148,7 +172,9 @@ impl Bench {
     }
 
     async fn measure<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
-        let cluster = TestCluster::open::<S>(&self.common, &PolicyOptions::default()).await?;
+        let layout = Layout { voters: self.nodes.unwrap_or(3).into(), ..Layout::THREE_VOTERS };
+        let policy = PolicyOptions::default();
+        let cluster = TestCluster::open_with::<S>(&self.common, &policy, layout).await?;
         let connections = self.connections();
         let sessions_max = self.clients.div_ceil(connections) as usize;
         // Each connection has a socket of its own, which is faster than a shared one.
@@ -169,8 +195,9 @@ impl Bench {
             reply?;
         }
         let start = Instant::now();
-        let end = start + self.duration;
-        let working = (0..self.clients).map(|client| load.clone().work::<S>(client, end));
+        let pace =
+            Pace { start, end: start + self.duration, clients: self.clients, rate: self.rate };
+        let working = (0..self.clients).map(|client| load.clone().work::<S>(client, pace));
         tokio::select! {
             _ = working.collect::<JoinSet<_>>().join_all() => {}
             () = load.show_progress(output) => {}
@@ -190,6 +217,7 @@ impl Bench {
             connections,
             payload: self.payload,
             reads: self.reads.map(ReadLevel::name),
+            rate: self.rate,
             seconds,
             operations: count,
             throughput: count as f64 / seconds,
@@ -226,10 +254,28 @@ impl fmt::Display for BenchReport {
             None => writeln!(f, "{seconds:.1} s, on {} temporary local nodes", self.nodes.len())?,
         }
         write!(f, "{}\n{throughput:.0} {operations}/s", table(&[(row, latency)]))?;
+        if let Some(rate) = self.rate {
+            write!(f, " of {rate} offered")?;
+        }
         if self.busy + self.failed > 0 {
             write!(f, ", {} busy, {} failed", self.busy, self.failed)?;
         }
         Ok(())
+    }
+}
+
+impl Pace {
+    /// Waits until the operation with this number is due. Returns the start of its latency, or
+    /// `None` at the end. The delay of a late one counts: a real caller would have waited.
+    async fn await_turn(&self, number: u64) -> Option<Instant> {
+        let now = Instant::now();
+        let due = |rate| self.start + Duration::from_secs_f64(number as f64 / rate as f64);
+        let due = self.rate.map_or(now, due);
+        if due <= now {
+            return (now < self.end).then_some(due);
+        }
+        sleep_until(due.min(self.end).into()).await;
+        (due < self.end).then(Instant::now)
     }
 }
 
@@ -246,10 +292,10 @@ impl Load {
         }
     }
 
-    /// Sends one operation after the other until `end`.
-    async fn work<S: CountingService>(self: Arc<Self>, client: u64, end: Instant) {
-        while Instant::now() < end {
-            let start = Instant::now();
+    /// Sends one operation after the other.
+    async fn work<S: CountingService>(self: Arc<Self>, client: u64, pace: Pace) {
+        for number in (client..).step_by(pace.clients as usize) {
+            let Some(start) = pace.await_turn(number).await else { return };
             let reply = self.clone().operate::<S>(client, self.padding.clone()).await;
             let elapsed = start.elapsed();
             match reply {
@@ -323,6 +369,15 @@ mod tests {
         assert_eq!(connections(&["--clients", "2", "--connections", "8"]), 2);
     }
 
+    #[tokio::test]
+    async fn a_late_operation_counts_from_the_time_at_which_it_was_due() {
+        let (start, hour) = (Instant::now(), Duration::from_secs(3600));
+        let pace = Pace { start, end: start + hour, clients: 1, rate: Some(1000) };
+        sleep(Duration::from_millis(3)).await;
+        assert_eq!(pace.await_turn(2).await, Some(start + Duration::from_millis(2)));
+        assert_eq!(Pace { end: start, ..pace }.await_turn(2).await, None);
+    }
+
     #[test]
     fn several_counters_take_turns_and_have_names_of_the_given_length() {
         let names = [0, 1, 2, 3].map(|number| counter_name(number, 3, 10));
@@ -343,6 +398,7 @@ mod tests {
             connections,
             payload,
             reads: None,
+            rate: None,
             seconds,
             operations,
             throughput,

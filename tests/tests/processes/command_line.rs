@@ -305,8 +305,16 @@ fn bench_measures_large_commands_on_its_own_nodes() {
 }
 
 #[test]
+fn bench_offers_a_rate_to_a_number_of_nodes() {
+    let output = run(["bench", "--nodes", "5", "--rate", "20", "--duration", "1s", "-o", "json"]);
+    let report: serde_json::Value = serde_json::from_str(output.assert_ok()).unwrap();
+    assert_eq!(report["nodes"].as_array().map(Vec::len), Some(5), "{report}");
+    assert!((1..=20).contains(&report["operations"].as_u64().unwrap()), "{report}");
+}
+
+#[test]
 fn wrong_usage_exits_with_64_and_explains_the_error() {
-    let cases: [(&[&str], &str); 10] = [
+    let cases: [(&[&str], &str); 11] = [
         (&[], "Usage"),
         (&["increment"], "increment"),
         (&["incr", "hits", "--by", "two"], "two"),
@@ -317,6 +325,7 @@ fn wrong_usage_exits_with_64_and_explains_the_error() {
         (&["serve"], "--node"),
         (&["torture", "--kill-leader-every", "2s", "--cluster", "c.toml"], "--cluster"),
         (&["bench", "--payload", "9", "--cluster", "c.toml"], "omit --cluster"),
+        (&["bench", "--nodes", "5", "--cluster", "c.toml"], "omit --cluster"),
     ];
     for (line, words) in cases {
         let output = run(line);
