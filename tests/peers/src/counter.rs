@@ -1,13 +1,14 @@
-//! The counter of this project. Its own benchmark starts three nodes and the clients.
+//! The counter of this project. Its own benchmark starts the nodes and the clients.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 
-use crate::load::{Measurement, Operation, Workload};
+use crate::http;
+use crate::load::{Measurement, Operation, Process, Workload, free_ports};
 
 /// An increment without padding has about this many bytes.
 const INCREMENT_BYTES: usize = 8;
@@ -19,14 +20,15 @@ struct Report {
     p99_us: f64,
 }
 
-pub fn measure(
+pub async fn measure(
     program: &Path,
     workload: Workload,
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
-    let Workload { operation, clients, connections } = workload;
+    let Workload { operation, clients, connections, nodes, rate } = workload;
     let (option, value) = match operation {
         Operation::Command { bytes } => ("--payload", (bytes - INCREMENT_BYTES).to_string()),
+        Operation::Http => return measure_http(program, workload, duration).await,
         Operation::LinearizableRead => ("--reads", "linearizable".to_owned()),
         Operation::LeaseRead => ("--reads", "lease".to_owned()),
     };
@@ -34,6 +36,8 @@ pub fn measure(
     command
         .args(["bench", "-o", "json", "--quiet"])
         .args(["--clients", &clients.to_string(), "--connections", &connections.to_string()])
+        .args(["--nodes", &nodes.to_string()])
+        .args(rate.map(|rate| format!("--rate={rate}")))
         .args(["--duration", &format!("{}s", duration.as_secs()), option, &value]);
     let report: Report = serde_json::from_slice(&output_of(&mut command)?)?;
     Ok(Measurement {
@@ -41,6 +45,36 @@ pub fn measure(
         p50_ms: report.p50_us / 1000.0,
         p99_ms: report.p99_us / 1000.0,
     })
+}
+
+async fn measure_http(
+    program: &Path,
+    workload: Workload,
+    duration: Duration,
+) -> anyhow::Result<Measurement> {
+    #[derive(Deserialize)]
+    struct Status {
+        leader: usize,
+    }
+    let folder = tempfile::tempdir()?;
+    let counter = |words: &[&str]| {
+        let mut command = Command::new(program);
+        command.current_dir(folder.path()).args(words).stdout(Stdio::piped());
+        command
+    };
+    let ports = free_ports(workload.nodes)?;
+    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    output_of(&mut counter(&["init", "--nodes", &hosts.join(",")]))?;
+    let serve = |(index, host): (usize, &String)| {
+        let mut node = counter(&["serve", "--node", &(index + 1).to_string(), "--http", host]);
+        node.stderr(Stdio::null()).spawn().map(Process)
+    };
+    let _nodes = hosts.iter().enumerate().map(serve).collect::<Result<Vec<_>, _>>()?;
+    output_of(&mut counter(&["incr", "bench", "--timeout", "20s"]))?;
+    let Status { leader } =
+        serde_json::from_slice(&output_of(&mut counter(&["status", "-ojson"]))?)?;
+    let (host, increment) = (hosts[leader - 1].clone(), r#"{"by":1}"#.to_owned());
+    http::measure(workload, duration, host, "/v1/counters/bench/incr", increment).await
 }
 
 /// The longest time in ms without an answer, in a run that kills at least three leaders.
@@ -55,12 +89,12 @@ pub fn failover(program: &Path) -> anyhow::Result<f64> {
     Ok(report.longest_gap_ms)
 }
 
-/// Commands per second of the counter's core in memory.
-pub fn measure_core(program: &Path, clients: usize, commands: usize) -> anyhow::Result<f64> {
+/// Commands per second of `core-speed` or `graph-speed`.
+pub fn measure_in_memory(program: &Path, clients: usize, commands: usize) -> anyhow::Result<f64> {
     let mut command = Command::new(program);
     command.args(["--clients", &clients.to_string(), "--commands", &commands.to_string()]);
     let text = String::from_utf8(output_of(&mut command)?)?;
-    let (rate, _) = text.split_once(' ').context("core-speed prints a rate")?;
+    let (rate, _) = text.split_once(' ').context("the program prints a rate")?;
     Ok(rate.parse()?)
 }
 

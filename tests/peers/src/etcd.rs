@@ -1,4 +1,4 @@
-//! Three nodes of etcd with their default settings. All clients use the leader.
+//! Nodes of etcd with their default settings. All clients use the leader.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
+use crate::http;
 use crate::load::{self, Measurement, Operation, Process, Workload, free_ports};
 
 /// Time limit for the election of the first leader.
@@ -66,11 +67,13 @@ struct Header {
     member: u64,
 }
 
-pub fn is_installed() -> bool {
-    Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_ok()
+/// The first line of `etcd --version`, if etcd is installed.
+pub fn version() -> Option<String> {
+    let output = Command::new("etcd").arg("--version").output().ok()?;
+    String::from_utf8(output.stdout).ok()?.lines().next().map(str::to_owned)
 }
 
-/// Three running nodes.
+/// Running nodes.
 struct Cluster {
     nodes: Vec<Process>,
     urls: Vec<String>,
@@ -78,10 +81,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start() -> anyhow::Result<Self> {
+    fn start(nodes: usize) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
-        let ports = free_ports(6)?;
-        let (clients, peers) = ports.split_at(3);
+        let ports = free_ports(2 * nodes)?;
+        let (clients, peers) = ports.split_at(nodes);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let members: Vec<_> =
             peers.iter().enumerate().map(|(node, peer)| format!("n{node}={}", url(peer))).collect();
@@ -111,7 +114,7 @@ pub async fn measure(workload: Workload, duration: Duration) -> anyhow::Result<M
 pub async fn random_puts(clients: usize, duration: Duration) -> anyhow::Result<Measurement> {
     let (operation, connections) = (Operation::Command { bytes: 256 }, clients.div_ceil(64));
     let key = |client| format!("{:016x}", RandomState::new().hash_one(client));
-    measure_with(Workload { operation, clients, connections }, duration, key).await
+    measure_with(Workload { connections, ..Workload::of(operation, clients) }, duration, key).await
 }
 
 async fn measure_with(
@@ -119,8 +122,14 @@ async fn measure_with(
     duration: Duration,
     key_of: fn(usize) -> String,
 ) -> anyhow::Result<Measurement> {
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::start(workload.nodes)?;
     let leader = &cluster.urls[leader(&cluster.urls).await?];
+    if workload.operation == Operation::Http {
+        // "bench" and "1" in Base64.
+        let put = r#"{"key":"YmVuY2g=","value":"MQ=="}"#.to_owned();
+        let host = leader.trim_start_matches("http://").to_owned();
+        return http::measure(workload, duration, host, "/v3/kv/put", put).await;
+    }
     let connect = |_| Ok(Grpc::new(Endpoint::from_shared(leader.clone())?.connect_lazy()));
     let connections: Vec<Grpc<Channel>> =
         (0..workload.connections).map(connect).collect::<anyhow::Result<_>>()?;
@@ -132,9 +141,7 @@ async fn measure_with(
                 let put = Put { key, value: vec![0x5a; bytes] };
                 call(connection, "/etcdserverpb.KV/Put", put).await?
             }
-            Operation::LinearizableRead | Operation::LeaseRead => {
-                call(connection, "/etcdserverpb.KV/Range", Range { key }).await?
-            }
+            _ => call(connection, "/etcdserverpb.KV/Range", Range { key }).await?,
         };
         Ok(())
     })
@@ -143,7 +150,7 @@ async fn measure_with(
 
 /// The longest time without an answer to any client after the leader was killed.
 pub async fn failover() -> anyhow::Result<Duration> {
-    let mut cluster = Cluster::start()?;
+    let mut cluster = Cluster::start(3)?;
     let leader = leader(&cluster.urls).await?;
     let connect = |url: &String| Ok(Grpc::new(Endpoint::from_shared(url.clone())?.connect_lazy()));
     let connections: Vec<_> = cluster.urls.iter().map(connect).collect::<anyhow::Result<_>>()?;

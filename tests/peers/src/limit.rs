@@ -1,8 +1,8 @@
-//! The practical limit: three processes that replicate commands over QUIC, and do nothing else.
+//! The practical limit: processes that replicate commands over QUIC, and do nothing else.
 //!
 //! Like a node of the project, each has a thread for the network and one for its log, which syncs
 //! all batches that wait. Node 0 always leads. It combines the commands that have arrived into a
-//! batch, and answers when two of three nodes have synced it.
+//! batch, and answers when a majority has synced it.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -26,7 +26,6 @@ use tokio::sync::oneshot;
 use crate::load::{self, Measurement, Process, Workload, free_ports};
 use crate::quic::{address, connect, create_certificate, listen};
 
-const NODES: usize = 3;
 /// The size of the log file. When it is full, the log starts again at its beginning.
 const LOG_BYTES: usize = 64 << 20;
 /// The size of the client's place on its connection, which precedes each command.
@@ -57,7 +56,7 @@ enum Event {
     Synced { node: usize, batch: u64 },
 }
 
-/// Starts three nodes, and measures commands of this size.
+/// Starts the nodes, and measures commands of this size.
 pub async fn measure(
     workload: Workload,
     command_bytes: usize,
@@ -65,10 +64,10 @@ pub async fn measure(
 ) -> anyhow::Result<Measurement> {
     let folder = tempfile::tempdir()?;
     create_certificate(folder.path())?;
-    let ports = free_ports(NODES)?;
+    let ports = free_ports(workload.nodes)?;
     let mut nodes = Vec::new();
     // The leader is the last one, because it connects to the others.
-    for node in (0..NODES).rev() {
+    for node in (0..workload.nodes).rev() {
         let mut process = Command::new(std::env::current_exe()?)
             .args(["limit", &node.to_string(), &command_bytes.to_string()])
             .arg(folder.path())
@@ -223,7 +222,7 @@ impl Node {
         tokio::spawn(accept_clients(endpoint, request_bytes, events));
         println!("ready");
 
-        let (mut synced, mut last, mut open) = ([0; NODES], 0, VecDeque::new());
+        let (mut synced, mut last, mut open) = (vec![0; self.ports.len()], 0, VecDeque::new());
         let mut arrived = Vec::new();
         while queue.recv_many(&mut arrived, ITEMS_MAX).await > 0 {
             let (mut commands, mut requests) = (BytesMut::new(), Vec::new());
@@ -249,10 +248,10 @@ impl Node {
                 log.send((last, batch))?;
                 open.push_back((last, requests));
             }
-            let mut sorted = synced;
+            let mut sorted = synced.clone();
             sorted.sort_unstable();
-            // Two of three nodes have synced this batch.
-            let chosen = sorted[1];
+            // A majority has synced this batch.
+            let chosen = sorted[(sorted.len() - 1) / 2];
             while let Some((_, requests)) = open.pop_front_if(|(batch, _)| *batch <= chosen) {
                 for (bytes, answers) in requests {
                     let places =

@@ -19,6 +19,17 @@ pub struct Workload {
     pub operation: Operation,
     pub clients: usize,
     pub connections: usize,
+    pub nodes: usize,
+    /// The operations per second of all clients together; `None`: as many as possible.
+    pub rate: Option<u64>,
+}
+
+impl Workload {
+    /// Three nodes at full load, with at most 64 connections.
+    pub const fn of(operation: Operation, clients: usize) -> Self {
+        let connections = if clients < 64 { clients } else { 64 };
+        Workload { operation, clients, connections, nodes: 3, rate: None }
+    }
 }
 
 /// An operation of a client.
@@ -26,6 +37,8 @@ pub struct Workload {
 pub enum Operation {
     /// A command of this size in bytes.
     Command { bytes: usize },
+    /// A small command as JSON over HTTP.
+    Http,
     /// A read that a quorum confirms.
     LinearizableRead,
     /// A read under a leader lease. Etcd has no such reads, so it runs linearizable ones.
@@ -34,10 +47,14 @@ pub enum Operation {
 
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Workload { operation, clients, connections } = self;
+        let Workload { operation, clients, connections, nodes, .. } = self;
+        if *nodes != 3 {
+            write!(f, "{nodes} nodes, ")?;
+        }
         write!(f, "{clients} x {connections}, ")?;
         match operation {
             Operation::Command { bytes } => write!(f, "{bytes} B"),
+            Operation::Http => f.write_str("HTTP"),
             Operation::LinearizableRead => f.write_str("read"),
             Operation::LeaseRead => f.write_str("lease read"),
         }
@@ -61,7 +78,8 @@ pub async fn measure(
 ) -> anyhow::Result<Measurement> {
     let call = Rc::new(call);
     let latencies = Rc::new(RefCell::new(Histogram::<u64>::new(3)?));
-    let start = Instant::now() + WARM_UP;
+    let began = Instant::now();
+    let start = began + WARM_UP;
     let end = start + duration;
     let mut clients = JoinSet::new();
     let set = LocalSet::new();
@@ -69,8 +87,9 @@ pub async fn measure(
         let (call, latencies) = (call.clone(), latencies.clone());
         clients.spawn_local_on(
             async move {
-                while Instant::now() < end {
-                    let sent = Instant::now();
+                for number in (client..).step_by(workload.clients) {
+                    let due = |rate| began + Duration::from_secs_f64(number as f64 / rate as f64);
+                    let Some(sent) = await_turn(workload.rate.map(due), end).await else { break };
                     call(client).await?;
                     if sent >= start {
                         latencies.borrow_mut().record(sent.elapsed().as_micros() as u64)?;
@@ -92,6 +111,20 @@ pub async fn measure(
     let millis = |quantile| latencies.value_at_quantile(quantile) as f64 / 1000.0;
     let per_second = latencies.len() as f64 / seconds;
     Ok(Measurement { per_second, p50_ms: millis(0.5), p99_ms: millis(0.99) })
+}
+
+/// Waits until an operation is due. Returns the start of its latency, or `None` after `end`. A late
+/// client counts its delay, because a real one would not have waited for the previous answer.
+async fn await_turn(due: Option<Instant>, end: Instant) -> Option<Instant> {
+    let now = Instant::now();
+    match due.unwrap_or(now) {
+        due if due.max(now) >= end => None,
+        due if due <= now => Some(due),
+        due => {
+            tokio::time::sleep_until(due.into()).await;
+            Some(Instant::now())
+        }
+    }
 }
 
 /// A process that is killed when it is dropped.

@@ -1,4 +1,4 @@
-//! Compares the counter with etcd, raft-rs, OmniPaxos and the practical limit, on this machine.
+//! Compares the counter with etcd, openraft, raft-rs, OmniPaxos and the practical limit.
 //!
 //! The limit is [`limit`]: three processes that replicate commands over QUIC with the same threads,
 //! batches and syncs, but without Paxos, sessions, a state and client certificates.
@@ -9,11 +9,14 @@
 mod copy;
 mod counter;
 mod etcd;
+mod http;
 mod limit;
 mod load;
 mod omnipaxos;
+mod openraft;
 mod quic;
 mod raft_rs;
+mod service;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +29,7 @@ use crate::load::{Measurement, Operation, Workload};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Compare the counter with etcd, raft-rs, OmniPaxos and the practical limit
+/// Compare the counter with etcd, openraft, raft-rs, OmniPaxos and the practical limit
 #[derive(Parser)]
 struct Line {
     /// The program of the counter
@@ -35,6 +38,9 @@ struct Line {
     /// The program that runs the core of the counter in memory
     #[arg(long, value_name = "FILE", default_value = "target/release/core-speed")]
     core: PathBuf,
+    /// The program that runs three nodes of the counter in one process
+    #[arg(long, value_name = "FILE", default_value = "target/release/graph-speed")]
+    graph: PathBuf,
     /// How often each system runs each workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -53,10 +59,12 @@ enum Command {
     /// Run a node of the practical limit; the benchmark calls this itself
     #[command(hide = true)]
     Limit(limit::Node),
-    /// Compare only the core of the counter with raft-rs and OmniPaxos, in memory
+    /// Compare only in memory: the core with raft-rs and OmniPaxos, the actors with openraft
     Memory,
     /// Compare the throughput with larger commands and more clients
     Growth,
+    /// Compare the latency at 50 and 90 % of the highest rate of each system
+    Latency,
     /// Compare how long clients wait after the leader was killed
     Failover,
     /// Print the puts of 256 bytes to random keys per second that etcd does, for `large-state`
@@ -68,24 +76,26 @@ enum Command {
 const SMALL: Operation = Operation::Command { bytes: 64 };
 const LARGE: Operation = Operation::Command { bytes: 64 << 10 };
 
-const WORKLOADS: [Workload; 6] = [
-    Workload { operation: SMALL, clients: 1, connections: 1 },
-    Workload { operation: SMALL, clients: 64, connections: 64 },
-    Workload { operation: SMALL, clients: 1024, connections: 64 },
-    Workload { operation: LARGE, clients: 64, connections: 64 },
-    Workload { operation: Operation::LinearizableRead, clients: 64, connections: 64 },
-    Workload { operation: Operation::LeaseRead, clients: 64, connections: 64 },
+const WORKLOADS: [Workload; 10] = [
+    Workload::of(SMALL, 1),
+    Workload::of(SMALL, 64),
+    Workload::of(SMALL, 1024),
+    Workload::of(LARGE, 64),
+    Workload::of(Operation::Command { bytes: 1_000_000 }, 64),
+    Workload::of(Operation::LinearizableRead, 64),
+    Workload::of(Operation::LeaseRead, 64),
+    Workload::of(Operation::Http, 64),
+    Workload { nodes: 5, ..Workload::of(SMALL, 64) },
+    Workload { nodes: 7, ..Workload::of(SMALL, 64) },
 ];
 
 /// Larger commands, and then more clients.
-const GROWTH: [Workload; 7] = [
-    Workload { operation: Operation::Command { bytes: 16 }, clients: 64, connections: 64 },
-    Workload { operation: Operation::Command { bytes: 1 << 10 }, clients: 64, connections: 64 },
-    Workload { operation: Operation::Command { bytes: 16 << 10 }, clients: 64, connections: 64 },
-    Workload { operation: Operation::Command { bytes: 1_000_000 }, clients: 64, connections: 64 },
-    Workload { operation: SMALL, clients: 16, connections: 16 },
-    Workload { operation: SMALL, clients: 256, connections: 64 },
-    Workload { operation: SMALL, clients: 4096, connections: 64 },
+const GROWTH: [Workload; 5] = [
+    Workload::of(Operation::Command { bytes: 1 << 10 }, 64),
+    Workload::of(Operation::Command { bytes: 16 << 10 }, 64),
+    Workload::of(SMALL, 16),
+    Workload::of(SMALL, 256),
+    Workload::of(SMALL, 4096),
 ];
 
 /// The number of commands in each measurement in memory.
@@ -109,6 +119,7 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Limit(node)) => runtime.block_on(node.run()),
         Some(Command::Memory) => line.compare_in_memory(),
         Some(Command::Growth) => runtime.block_on(line.compare(&GROWTH)),
+        Some(Command::Latency) => runtime.block_on(line.compare_latency()),
         Some(Command::Failover) => runtime.block_on(line.compare_failover()),
         Some(Command::RandomPuts { clients }) => {
             let puts = etcd::random_puts(*clients, Duration::from_secs(line.seconds));
@@ -121,22 +132,27 @@ fn main() -> anyhow::Result<()> {
         }
         None => {
             runtime.block_on(line.compare(&WORKLOADS))?;
+            runtime.block_on(line.compare_latency())?;
             line.compare_in_memory()
         }
     }
 }
 
 impl Line {
-    async fn compare(&self, workloads: &[Workload]) -> anyhow::Result<()> {
+    fn systems(&self) -> Vec<(System, &'static str)> {
         let mut systems = SYSTEMS.to_vec();
         systems.retain(|(system, _)| self.only.is_none_or(|only| *system == only));
-        if systems.iter().any(|(system, _)| *system == System::Etcd) && !etcd::is_installed() {
-            println!("etcd is not installed (Debian package etcd-server): it is left out");
-            systems.retain(|(system, _)| *system != System::Etcd);
-        }
+        systems.retain(|(system, _)| *system != System::Etcd || etcd::version().is_some());
+        systems
+    }
+
+    async fn compare(&self, workloads: &[Workload]) -> anyhow::Result<()> {
+        let systems = self.systems();
+        let missing = "etcd is not installed (Debian package etcd-server): it is left out";
+        println!("{}", etcd::version().as_deref().unwrap_or(missing));
         println!("medians of {} rounds [range]\n", self.rounds);
         println!(
-            "clients x connections  system           operations/s               p50 ms  p99 ms"
+            "clients x connections    system           operations/s               p50 ms  p99 ms"
         );
         for &workload in workloads {
             let mut systems = systems.clone();
@@ -157,7 +173,7 @@ impl Line {
                     (rates.clone().fold(f64::MAX, f64::min), rates.fold(0.0, f64::max));
                 let rate = format!("{:.0} [{low:.0}, {high:.0}]", median.per_second);
                 println!(
-                    "{:<22} {name:<16} {rate:<26} {:>6.2} {:>7.2}",
+                    "{:<24} {name:<16} {rate:<26} {:>6.2} {:>7.2}",
                     workload.to_string(),
                     median.p50_ms,
                     median.p99_ms
@@ -181,6 +197,32 @@ impl Line {
         Ok(())
     }
 
+    async fn compare_latency(&self) -> anyhow::Result<()> {
+        println!("\n1024 x 64, 64 B   share  offered/s  reached/s  p50 ms  p99 ms");
+        let full = Workload::of(SMALL, 1024);
+        for (system, name) in self.systems() {
+            let capacity = self.median_of(system, full).await?.per_second;
+            for percent in [50, 90] {
+                let rate = capacity as u64 * percent / 100;
+                let Measurement { per_second, p50_ms, p99_ms } =
+                    self.median_of(system, Workload { rate: Some(rate), ..full }).await?;
+                println!(
+                    "{name:<17} {percent:>3} % {rate:>10} {per_second:>10.0} {p50_ms:>7.2} \
+                     {p99_ms:>7.2}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn median_of(&self, system: System, workload: Workload) -> anyhow::Result<Measurement> {
+        let mut results = Vec::new();
+        for _ in 0..self.rounds {
+            results.push(self.measure(system, workload).await?);
+        }
+        Ok(medians(&results))
+    }
+
     /// Kills the leader under load, and compares the longest time without an answer to any client.
     async fn compare_failover(&self) -> anyhow::Result<()> {
         let (mut own, mut etcd) = (Vec::new(), Vec::new());
@@ -193,21 +235,26 @@ impl Line {
         Ok(())
     }
 
-    /// Compares the core of the counter, which has sessions and replies, with other libraries.
+    /// All of them decode each command, run it in a session, and encode its reply.
     fn compare_in_memory(&self) -> anyhow::Result<()> {
-        println!("\nin memory: clients  counter/s  raft-rs/s  OmniPaxos/s");
+        let [raft, omnipaxos, openraft] = ["raft", "omnipaxos", "openraft"].map(version_of);
+        println!(
+            "\nin memory, commands/s: raft-rs {raft}, OmniPaxos {omnipaxos}, openraft {openraft}"
+        );
+        println!("clients       core    raft-rs  OmniPaxos     actors   openraft");
         for clients in [64, 1024] {
-            let mut measured = [const { Vec::new() }; 3];
+            let mut measured = [const { Vec::new() }; 5];
             for _ in 0..self.rounds {
                 let results = [
-                    counter::measure_core(&self.core, clients, COMMANDS_IN_MEMORY)?,
+                    counter::measure_in_memory(&self.core, clients, COMMANDS_IN_MEMORY)?,
                     raft_rs::measure(clients, COMMANDS_IN_MEMORY)?,
                     omnipaxos::measure(clients, COMMANDS_IN_MEMORY)?,
+                    counter::measure_in_memory(&self.graph, clients, COMMANDS_IN_MEMORY)?,
+                    openraft::measure(clients, COMMANDS_IN_MEMORY)?,
                 ];
                 measured.iter_mut().zip(results).for_each(|(rates, rate)| rates.push(rate));
             }
-            let [own, raft, omnipaxos] = measured.map(median);
-            println!("{clients:>18} {own:>10.0} {raft:>10.0} {omnipaxos:>12.0}");
+            println!("{clients:>7}{}", measured.map(|it| format!("{:>11.0}", median(it))).concat());
         }
         Ok(())
     }
@@ -216,15 +263,22 @@ impl Line {
         let duration = Duration::from_secs(self.seconds);
         match system {
             System::Etcd => etcd::measure(workload, duration).await,
-            System::Counter => counter::measure(&self.counter, workload, duration),
+            System::Counter => counter::measure(&self.counter, workload, duration).await,
             System::Limit => {
                 let Operation::Command { bytes } = workload.operation else {
-                    bail!("the practical limit has no reads")
+                    bail!("the practical limit has only commands")
                 };
                 limit::measure(workload, bytes, duration).await
             }
         }
     }
+}
+
+/// The version of a crate in this program.
+fn version_of(name: &str) -> &'static str {
+    let found =
+        include_str!("../Cargo.lock").split_once(&format!("name = \"{name}\"\nversion = \""));
+    found.and_then(|(_, rest)| rest.split('"').next()).expect("the crate is a dependency")
 }
 
 /// The median of each figure.

@@ -1,23 +1,21 @@
-//! Three nodes of OmniPaxos in memory, without a network or disks. Like the counter, each adds all
-//! decided commands to a map.
+//! Three nodes of OmniPaxos in memory, without a network or disks.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::Context;
+use bytes::Bytes;
 use omnipaxos::storage::{Entry, NoSnapshot};
 use omnipaxos::util::LogEntry;
 use omnipaxos::{ClusterConfig, OmniPaxos, OmniPaxosConfig, ServerConfig};
 use omnipaxos_storage::memory_storage::MemoryStorage;
 
+use crate::service::{self, Service};
+
 /// Ticks within which a leader must be elected.
 const ELECTION_TICKS: usize = 1000;
 
 #[derive(Clone, Debug)]
-struct Increment {
-    name: String,
-    by: u64,
-}
+struct Increment(Bytes);
 
 impl Entry for Increment {
     type Snapshot = NoSnapshot;
@@ -26,7 +24,7 @@ impl Entry for Increment {
 struct Node {
     paxos: OmniPaxos<Increment, MemoryStorage<Increment>>,
     applied: usize,
-    values: BTreeMap<String, u64>,
+    service: Service,
 }
 
 /// Commands per second if this many clients send one command each, and all are decided together.
@@ -41,14 +39,15 @@ pub fn measure(clients: usize, commands: usize) -> anyhow::Result<f64> {
     let leader = leader.context("OmniPaxos elects no leader")?;
     let (start, rounds) = (Instant::now(), commands.div_ceil(clients));
     for round in 1..=rounds {
-        for _ in 0..clients {
-            let increment = Increment { name: "hits".to_owned(), by: 1 };
+        let command = service::command();
+        for client in 0..clients {
+            let increment = Increment(service::entry(client, round, &command));
             nodes[leader].paxos.append(increment).ok().context("a command was refused")?;
         }
         deliver(&mut nodes);
-        nodes.iter_mut().for_each(Node::apply);
-        let decided = nodes[leader].values["hits"];
-        anyhow::ensure!(decided == (round * clients) as u64, "only {decided} were decided");
+        nodes.iter_mut().try_for_each(Node::apply)?;
+        let decided = nodes[leader].service.count();
+        anyhow::ensure!(decided == round * clients, "only {decided} were decided");
     }
     Ok((rounds * clients) as f64 / start.elapsed().as_secs_f64())
 }
@@ -61,16 +60,17 @@ impl Node {
         let cluster = ClusterConfig { configuration_id: 1, nodes, flexible_quorum: None };
         let config = OmniPaxosConfig { cluster_config: cluster, server_config: server };
         let paxos = config.build(MemoryStorage::default())?;
-        Ok(Node { paxos, applied: 0, values: BTreeMap::new() })
+        Ok(Node { paxos, applied: 0, service: Service::default() })
     }
 
-    fn apply(&mut self) {
+    fn apply(&mut self) -> anyhow::Result<()> {
         for entry in self.paxos.read_decided_suffix(self.applied).into_iter().flatten() {
             self.applied += 1;
-            if let LogEntry::Decided(Increment { name, by }) = entry {
-                *self.values.entry(name).or_default() += by;
+            if let LogEntry::Decided(Increment(entry)) = entry {
+                self.service.apply(&entry)?;
             }
         }
+        Ok(())
     }
 }
 

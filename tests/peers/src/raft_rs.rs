@@ -1,17 +1,17 @@
-//! Three nodes of raft-rs in memory, without a network or disks. Like the counter, each decodes all
-//! committed commands and adds them to a map.
+//! Three nodes of raft-rs in memory, without a network or disks.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use raft::eraftpb::{Entry, Message};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode};
 
+use crate::service::{self, Service};
+
 struct Node {
     raft: RawNode<MemStorage>,
-    values: BTreeMap<String, u64>,
+    service: Service,
 }
 
 /// Commands per second if this many clients send one command each, and all are committed together.
@@ -21,12 +21,13 @@ pub fn measure(clients: usize, commands: usize) -> anyhow::Result<f64> {
     deliver(&mut nodes)?;
     let (start, rounds) = (Instant::now(), commands.div_ceil(clients));
     for round in 1..=rounds {
-        for _ in 0..clients {
-            nodes[0].raft.propose(Vec::new(), b"hits".to_vec())?;
+        let command = service::command();
+        for client in 0..clients {
+            nodes[0].raft.propose(Vec::new(), service::entry(client, round, &command).into())?;
         }
         deliver(&mut nodes)?;
-        let committed = nodes[0].values.get("hits").copied().unwrap_or_default();
-        ensure!(committed == (round * clients) as u64, "only {committed} were committed");
+        let committed = nodes[0].service.count();
+        ensure!(committed == round * clients, "only {committed} were committed");
     }
     Ok((rounds * clients) as f64 / start.elapsed().as_secs_f64())
 }
@@ -37,7 +38,7 @@ impl Node {
             Config { id, max_size_per_msg: 1 << 20, max_inflight_msgs: 256, ..Config::default() };
         let storage = MemStorage::new_with_conf_state((vec![1, 2, 3], vec![]));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        Ok(Node { raft: RawNode::new(&config, storage, &logger)?, values: BTreeMap::new() })
+        Ok(Node { raft: RawNode::new(&config, storage, &logger)?, service: Service::default() })
     }
 
     /// Stores new entries, applies committed ones, and returns the messages to send.
@@ -69,8 +70,7 @@ impl Node {
         for entry in entries {
             // The first entry of a leader is empty.
             if !entry.data.is_empty() {
-                let name = std::str::from_utf8(&entry.data).context("the name is text")?;
-                *self.values.entry(name.to_owned()).or_default() += 1;
+                self.service.apply(&entry.data)?;
             }
         }
         Ok(())

@@ -1,0 +1,72 @@
+//! The work that the counter does for each command, for the libraries that leave it to their users:
+//! decode it, run it once in its session, and store the encoded reply.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
+
+const NAME: &str = "hits";
+
+#[derive(Serialize, Deserialize)]
+struct Request<'a> {
+    session: u64,
+    sequence: u64,
+    command: &'a [u8],
+}
+
+#[derive(Serialize, Deserialize)]
+struct Increment {
+    name: String,
+    by: u64,
+}
+
+#[derive(Clone, Default)]
+struct Session {
+    sequence: u64,
+    /// A repeated command must be the same one.
+    hash: u64,
+    reply: Bytes,
+}
+
+/// Counters with sessions.
+#[derive(Clone, Default)]
+pub struct Service {
+    sessions: BTreeMap<u64, Session>,
+    values: BTreeMap<String, u64>,
+}
+
+/// An encoded increment.
+pub fn command() -> Vec<u8> {
+    postcard::to_stdvec(&Increment { name: NAME.to_owned(), by: 1 }).expect("a command encodes")
+}
+
+/// An entry for the log. The sequence numbers of a session begin with 1.
+pub fn entry(session: usize, sequence: usize, command: &[u8]) -> Bytes {
+    let request = Request { session: session as u64, sequence: sequence as u64, command };
+    postcard::to_stdvec(&request).expect("a request encodes").into()
+}
+
+impl Service {
+    /// Returns the reply.
+    pub fn apply(&mut self, entry: &[u8]) -> anyhow::Result<Bytes> {
+        let Request { session, sequence, command } = postcard::from_bytes(entry)?;
+        let (session, hash) =
+            (self.sessions.entry(session).or_default(), XxHash3_64::oneshot(command));
+        if sequence == session.sequence + 1 {
+            let Increment { name, by } = postcard::from_bytes(command)?;
+            let value = self.values.entry(name).or_default();
+            *value += by;
+            *session = Session { sequence, hash, reply: postcard::to_stdvec(value)?.into() };
+        }
+        ensure!((sequence, hash) == (session.sequence, session.hash), "a command is out of order");
+        Ok(session.reply.clone())
+    }
+
+    /// The number of increments so far.
+    pub fn count(&self) -> usize {
+        self.values.get(NAME).map_or(0, |value| *value as usize)
+    }
+}
