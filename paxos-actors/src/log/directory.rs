@@ -7,12 +7,13 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
 use super::segment::{self, SEGMENT_BYTES_MAX};
+use super::system;
 
 /// The maximum number of open files: the current segment, the previous one, the prepared one, and
 /// one more.
@@ -27,6 +28,10 @@ const SMALL_CHUNK: usize = 512 << 10;
 /// After each small chunk, the preparation pauses for this many times as long as the chunk took.
 /// Otherwise, the syncs of the log would have to wait for it.
 const PAUSE_FACTOR: u32 = 4;
+
+/// The same after each part of an export, for which a peer may be waiting.
+const EXPORT_PAUSE_FACTOR: u32 = 2;
+const EXPORT_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// A directory of the file system. Only its owner can read its files.
 #[derive(Debug)]
@@ -259,6 +264,16 @@ impl Disk for Directory {
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
         let synced = self.file(name, DiskOperation::Sync)?.sync_data();
         synced.map_err(|source| DiskError::new(DiskOperation::Sync, self.join(name), source))
+    }
+
+    fn sync_part(&mut self, name: &str) -> Result<(), DiskError> {
+        let begun = Instant::now();
+        self.sync(name)?;
+        let pause = (begun.elapsed() * EXPORT_PAUSE_FACTOR).min(EXPORT_PAUSE_MAX);
+        // An export is as large as the database, and would take its place in the cache.
+        system::evict_from_cache(self.file(name, DiskOperation::Sync)?);
+        thread::sleep(pause);
+        Ok(())
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {

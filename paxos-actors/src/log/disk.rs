@@ -88,6 +88,15 @@ pub trait Disk: fmt::Debug {
     /// Disk errors.
     fn sync(&mut self, name: &str) -> Result<(), DiskError>;
 
+    /// Like [`Disk::sync`], after a part of an export. The log has priority over an export, so the
+    /// call may pause afterwards. Default: [`Disk::sync`].
+    ///
+    /// # Errors
+    /// Disk errors.
+    fn sync_part(&mut self, name: &str) -> Result<(), DiskError> {
+        self.sync(name)
+    }
+
     /// Renames a file. Replaces any file with the new name.
     ///
     /// # Errors

@@ -28,6 +28,7 @@ mod segment_report;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
+mod system;
 mod writer;
 
 pub use directory::Directory;

@@ -9,7 +9,10 @@
 use paxos_core::Manifest;
 
 use super::disk::{Disk, DiskError};
-use super::snapshot_file::{CHUNK, HEADER, SYNC_STEP_MAX, manifest_of};
+use super::snapshot_file::{CHUNK, HEADER, manifest_of};
+
+/// A very large snapshot is synced in steps of this many bytes.
+const SYNC_STEP_MAX: u64 = 4 << 20;
 
 /// The file with the received part of a snapshot.
 pub(super) const SNAPSHOT: &str = "fetched.tmp";

@@ -5,9 +5,6 @@ use paxos_core::{ClusterId, FrameworkVersion, Manifest, Slot, VersionEnvelope};
 /// The size of a chunk in bytes. Snapshots are written and synced chunk by chunk.
 pub(super) const CHUNK: usize = 1 << 20;
 
-/// A very large snapshot is synced in steps of this many bytes.
-pub(super) const SYNC_STEP_MAX: u64 = 4 << 20;
-
 /// The size of the header in bytes: magic number and version, slot, length of the state, checksum.
 pub(super) const HEADER: usize = 32;
 /// The header has not changed since format 4, and `backup` of release 056cc99 accepts no other

@@ -8,9 +8,7 @@ use super::{SnapshotError, Snapshots, UNFINISHED};
 use crate::log::disk::{Disk, DiskError, DiskOperation};
 use crate::log::partial;
 use crate::log::snapshot_content::SnapshotContent;
-use crate::log::snapshot_file::{
-    CHUNK, EXPORT_MARK, HEADER, SYNC_STEP_MAX, crc_of, header_of, name_of,
-};
+use crate::log::snapshot_file::{CHUNK, EXPORT_MARK, HEADER, crc_of, header_of, name_of};
 
 /// Appends to the unfinished snapshot.
 struct StateWriter<'a> {
@@ -97,8 +95,8 @@ impl Write for StateWriter<'_> {
         if self.error.is_none() {
             let appended = self.disk.append(UNFINISHED, HEADER as u64 + self.length, bytes);
             // Sync in steps. One large sync at the end would delay the syncs of the log.
-            let is_due = self.length % SYNC_STEP_MAX + bytes.len() as u64 >= SYNC_STEP_MAX;
-            let sync = |()| if is_due { self.disk.sync(UNFINISHED) } else { Ok(()) };
+            let is_due = (self.length % CHUNK as u64) as usize + bytes.len() >= CHUNK;
+            let sync = |()| if is_due { self.disk.sync_part(UNFINISHED) } else { Ok(()) };
             self.error = appended.and_then(sync).err();
         }
         if let Some(error) = &self.error {
