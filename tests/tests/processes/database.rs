@@ -6,7 +6,9 @@ use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use disk_kv::{Store, StoreConfig};
-use paxos_actors::{DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, OnDisk};
+use paxos_actors::{
+    DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, NodeSettings, OnDisk,
+};
 use paxos_tests::disk_counters::{DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER};
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::{run_app, run_command};
@@ -17,10 +19,14 @@ use crate::http_client::send;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_disk-counter");
 
-/// A cluster that trims its log after a few commands.
+/// A cluster that trims its log after a few commands, also after an export for a slow node.
 fn cluster(command: &[&str]) -> Cluster {
     let cluster = Cluster::with_http(PROGRAM, command);
     cluster.edit("every_bytes = 33554432", "every_bytes = 500");
+    for node in 1..=3 {
+        let settings = cluster.node_folder(node).join(NodeSettings::FILE);
+        fs::write(settings, "catch_up_bytes = 500\n").unwrap();
+    }
     cluster
 }
 
@@ -91,6 +97,8 @@ fn a_lagging_node_and_a_new_one_import_an_export() {
     cluster.await_caught_up();
     cluster.kill(3);
     incr_often(&cluster, 5..60);
+    // A node trims only slots that it has applied.
+    (1..=2).for_each(|node| await_hits(&cluster, node, 60));
     cluster.start(3);
     await_hits(&cluster, 3, 60);
     until("the import is logged", || cluster.node(3).stderr().contains("importing").then_some(()));
