@@ -2,7 +2,8 @@
 //!
 //! Like a node of the project, each has a thread for the network and one for its log, which syncs
 //! all batches that wait. Node 0 always leads. It combines the commands that have arrived into a
-//! batch, and answers when a majority has synced it.
+//! batch, and answers when a majority has synced it. The limit of reads is a single process that
+//! echoes each request.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,14 +17,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use bytes::{BufMut, Bytes, BytesMut};
 use clap::Args;
 use quinn::{Endpoint, RecvStream, SendStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
-use crate::load::{self, Measurement, Process, Workload, free_ports};
+use crate::load::{self, Measurement, Operation, Process, Workload, free_ports};
 use crate::quic::{address, connect, create_certificate, listen};
 
 /// The size of the log file. When it is full, the log starts again at its beginning.
@@ -40,7 +41,7 @@ const ITEMS_MAX: usize = 4096;
 pub struct Node {
     /// Its number; node 0 leads
     node: usize,
-    /// The size of a command in bytes
+    /// The size of a command in bytes; with 0, the node only echoes requests
     command_bytes: usize,
     /// The folder with the certificate
     folder: PathBuf,
@@ -56,18 +57,19 @@ enum Event {
     Synced { node: usize, batch: u64 },
 }
 
-/// Starts the nodes, and measures commands of this size.
-pub async fn measure(
-    workload: Workload,
-    command_bytes: usize,
-    duration: Duration,
-) -> anyhow::Result<Measurement> {
+/// Starts the nodes, and measures them.
+pub async fn measure(workload: Workload, duration: Duration) -> anyhow::Result<Measurement> {
+    let (count, command_bytes) = match workload.operation {
+        Operation::Command { bytes } => (workload.nodes, bytes),
+        Operation::LinearizableRead | Operation::LeaseRead => (1, 0),
+        Operation::Http => bail!("the practical limit has no HTTP"),
+    };
     let folder = tempfile::tempdir()?;
     create_certificate(folder.path())?;
-    let ports = free_ports(workload.nodes)?;
+    let ports = free_ports(count)?;
     let mut nodes = Vec::new();
     // The leader is the last one, because it connects to the others.
-    for node in (0..workload.nodes).rev() {
+    for node in (0..count).rev() {
         let mut process = Command::new(std::env::current_exe()?)
             .args(["limit", &node.to_string(), &command_bytes.to_string()])
             .arg(folder.path())
@@ -191,6 +193,9 @@ impl Node {
     /// Runs until the process is killed.
     pub async fn run(&self) -> anyhow::Result<()> {
         let endpoint = listen(&self.folder, address(self.ports[self.node]))?;
+        if self.command_bytes == 0 {
+            return echo(endpoint).await;
+        }
         let log = self.folder.join(format!("log-{}", self.node));
         if self.node == 0 { self.lead(endpoint, log).await } else { follow(endpoint, log).await }
     }
@@ -279,6 +284,21 @@ async fn accept_clients(endpoint: Endpoint, request_bytes: usize, events: Unboun
             Some(())
         });
     }
+}
+
+async fn echo(endpoint: Endpoint) -> anyhow::Result<()> {
+    println!("ready");
+    while let Some(incoming) = endpoint.accept().await {
+        tokio::spawn(async move {
+            let connection = incoming.await.ok()?;
+            let (mut send, mut receive) = connection.accept_bi().await.ok()?;
+            while let Some(chunk) = receive.read_chunk(usize::MAX, true).await.ok()? {
+                send.write_chunk(chunk.bytes).await.ok()?;
+            }
+            Some(())
+        });
+    }
+    Ok(())
 }
 
 async fn follow(endpoint: Endpoint, log: PathBuf) -> anyhow::Result<()> {

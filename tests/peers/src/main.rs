@@ -21,7 +21,7 @@ mod service;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::load::{Measurement, Operation, Workload};
@@ -33,7 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 struct Line {
     /// The program of the counter
-    #[arg(long, value_name = "FILE", default_value = "target/dist/counter")]
+    #[arg(long, value_name = "FILE", default_value = "target/release/counter")]
     counter: PathBuf,
     /// The program that runs the core of the counter in memory
     #[arg(long, value_name = "FILE", default_value = "target/release/core-speed")]
@@ -156,7 +156,7 @@ impl Line {
         );
         for &workload in workloads {
             let mut systems = systems.clone();
-            if !matches!(workload.operation, Operation::Command { .. }) {
+            if workload.operation == Operation::Http {
                 systems.retain(|(system, _)| *system != System::Limit);
             }
             let mut measured = vec![Vec::new(); systems.len()];
@@ -264,12 +264,7 @@ impl Line {
         match system {
             System::Etcd => etcd::measure(workload, duration).await,
             System::Counter => counter::measure(&self.counter, workload, duration).await,
-            System::Limit => {
-                let Operation::Command { bytes } = workload.operation else {
-                    bail!("the practical limit has only commands")
-                };
-                limit::measure(workload, bytes, duration).await
-            }
+            System::Limit => limit::measure(workload, duration).await,
         }
     }
 }
