@@ -33,6 +33,16 @@ pub enum DatabaseError {
         /// The folder of the database.
         path: PathBuf,
     },
+    /// The folder of the database is a symbolic link.
+    #[error(
+        "{} is a link, but an import replaces this folder: put the database there, and the whole \
+         data directory on the other disk",
+        path.display()
+    )]
+    Linked {
+        /// The link.
+        path: PathBuf,
+    },
     /// The log no longer has the slots that the database lacks.
     #[error(
         "the database in {} is missing or too old: it ends before slot {}, and the log begins with \

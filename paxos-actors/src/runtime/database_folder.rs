@@ -45,6 +45,9 @@ impl DatabaseFolder {
         trimmed: Slot,
     ) -> Result<BoxedReplica, StartError> {
         let path = self.data.join(LIVE);
+        if path.is_symlink() {
+            return Err(DatabaseError::Linked { path }.into());
+        }
         let opened = self.remove_temporary().and_then(|()| self.open_live(trimmed));
         let (database, mark) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };

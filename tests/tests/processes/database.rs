@@ -1,6 +1,7 @@
 //! Nodes with their state in a database.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::Ordering;
@@ -164,6 +165,9 @@ fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     refusal("move that folder away");
     fs::remove_dir_all(database(&cluster, 1)).unwrap();
     refusal("missing or too old");
+    fs::remove_dir_all(database(&cluster, 1)).unwrap();
+    symlink(database(&other, 2), database(&cluster, 1)).unwrap();
+    refusal("is a link");
 
     incr_often(&cluster, 80..100);
     cluster.kill(3);
