@@ -52,7 +52,7 @@ groups:
       - alert: PaxosAlarm
         expr: paxos_alarms_total > 0
         annotations:
-          summary: "{{ $labels.instance }} has found contradictory data: read its log at once"
+          summary: "{{ $labels.instance }} has contradictory data or a blocked state machine: read its log at once"
       - alert: PaxosCertificateExpires
         expr: paxos_certificate_days_left < 30
         annotations:

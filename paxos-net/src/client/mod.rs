@@ -378,7 +378,8 @@ impl Client {
     }
 
     /// Runs a command exactly once under an idempotency key: if a client with the same identity
-    /// sends the command again within an hour, through any node, it gets the first reply.
+    /// sends the command again while the key is kept, by default an hour, it gets the first reply
+    /// from any node.
     ///
     /// # Errors
     /// See [`ClientError`]. After [`ClientError::KeyedOutcomeUnknown`], repeat the call.

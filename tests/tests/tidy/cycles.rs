@@ -7,13 +7,14 @@ use std::path::Path;
 use crate::repository::{assert_none, code, root, rust_files};
 
 /// The folders of the libraries. The simulator is a test: its files share one simulated world.
-const LIBRARIES: [&str; 13] = [
+const LIBRARIES: [&str; 14] = [
     "paxos-core",
     "paxos-net",
     "paxos-actors",
     "apps/common",
     "apps/chat",
     "apps/counter",
+    "apps/disk_kv",
     "apps/leadership",
     "apps/leadership/traces",
     "apps/load",

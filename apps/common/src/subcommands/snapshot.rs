@@ -74,7 +74,8 @@ enum Action {
     List(NodeOptions),
     /// Verify the snapshots in a node's folder: their checksums, and that the service decodes them
     ///
-    /// If a snapshot is damaged, the message names its file, and the exit code is 74.
+    /// If a snapshot is damaged, the message names its file, and the exit code is 74. The export of
+    /// a database is not imported, so only its checksum is verified.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(NodeOptions),
 }
