@@ -136,15 +136,10 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
         return [member["node"] for member in cluster.json(f"members list {PATIENT}")["members"]]
 
     cluster.run(f"members add ADDRESS {ADMIN}")
-    cluster.start(4)
-
-    def reports_refusal() -> bool:
-        check = cluster.attempt("status --check", new)
-        return check.returncode == 1 and "refuses node 4" in check.stdout
-
-    until("`status --check` fails for the added node with the old program", reports_refusal)
-    until("the peers refuse it", lambda: "upgrade the older one" in cluster.log("node-4"))
-    cluster.stop(4)
+    code = cluster.spawn("node-4", cluster.serve_line(4)).wait(TIMEOUT)
+    log = cluster.log("node-4")
+    require(code and "start the node with the new program" in log, f"an old node joins: {log}")
+    require(cluster.attempt("status --check", new).returncode == 1, "`status --check` passes")
     cluster.start(4, program=new)
     require(members() == [*NODES, 4], "node 4 is not a member")
     require(cluster.run(f"get hits --via 4 {PATIENT}") == value, "node 4 has another value")
@@ -164,8 +159,9 @@ def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identit
     cluster.stop(1)
     (cluster.folder / IDENTITY).write_bytes(old_identity)
     refusal = cluster.attempt(cluster.serve_line(1))
-    # A snapshot may cover the switch already.
-    reasons = ("cannot apply slot", "the newest snapshot cannot be used")
+    # A snapshot may cover the switch already, or the version of the service may have risen first.
+    reasons = ("cannot apply slot", "the newest snapshot cannot be used",
+               "runs version 2 of the service")
     stops = refusal.returncode and any(reason in refusal.stderr for reason in reasons)
     require(stops, f"an old node passes the switch: {refusal.stderr}")
     cluster.start(1, program=new)
