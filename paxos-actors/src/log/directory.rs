@@ -29,8 +29,11 @@ const SMALL_CHUNK: usize = 512 << 10;
 /// Otherwise, the syncs of the log would have to wait for it.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The same after each part of an export, for which a peer may be waiting.
+/// After each part, an export pauses for this many times as long as its sync took. The factor is
+/// low, because a peer may be waiting for the export.
 const EXPORT_PAUSE_FACTOR: u32 = 2;
+
+/// The longest such pause.
 const EXPORT_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// A directory of the file system. Only its owner can read its files.

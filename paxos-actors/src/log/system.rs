@@ -5,10 +5,10 @@ use std::fs::File;
 /// Asks the system to free the memory in which it caches the synced bytes of a file.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub(super) fn evict_from_cache(file: &File) {
-    // The file is correct without it.
+    // This is only a hint, so an error does no harm.
     rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).ok();
 }
 
-/// Other systems decide that alone.
+/// Does nothing on other systems.
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub(super) fn evict_from_cache(_: &File) {}

@@ -8,7 +8,7 @@ use quinn::{ClientConfig, MtuDiscoveryConfig, TransportConfig};
 
 use crate::transport::network::Sockets;
 
-/// The largest UDP payload. quinn passes ten packets to the kernel at once, which takes 64 KiB.
+/// The largest UDP payload. quinn sends ten packets in one system call of at most 64 KiB.
 pub(crate) const LARGE_PACKET_BYTES: u16 = 6000;
 
 /// The headers of IPv6 and UDP.
