@@ -339,11 +339,11 @@ impl<S: StateMachine> Replica<S> {
         let undecodable = Undecodable { slot };
         let Commands { origin, identities, entries } =
             Commands::decode(&batch.bytes).ok_or(undecodable)?;
-        let decoded = entries.into_iter().map(|entry| {
-            let operation = Decoded::of(entry.operation, |bytes| self.decode_command(bytes))?;
-            Some((entry.identity, operation))
-        });
-        let operations = decoded.collect::<Option<Vec<_>>>().ok_or(undecodable)?;
+        let mut operations = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let operation = Decoded::of(entry.operation, |bytes| self.decode_command(bytes));
+            operations.push((entry.identity, operation.ok_or(undecodable)?));
+        }
         self.advance_time(self.context(slot, "", &mut events), batch);
         let mut outcomes = Vec::with_capacity(operations.len());
         for (index, (identity, operation)) in operations.into_iter().enumerate() {

@@ -27,6 +27,8 @@ pub struct Sessions {
     table: Slab<Session>,
     /// The key of each session in `table`.
     keys: BTreeMap<SessionId, usize>,
+    /// Keys that were looked up before, by the low bits of their id. A key may be outdated.
+    hints: Vec<usize>,
     /// All sessions.
     all: List,
     owners: Slab<Owner>,
@@ -305,12 +307,24 @@ impl Sessions {
         self.table.is_empty()
     }
 
-    fn key_of(&self, id: SessionId, identity: &str) -> Result<usize, Rejection> {
-        let key = *self.keys.get(&id).ok_or(Rejection::SessionExpired { session: id })?;
+    fn key_of(&mut self, id: SessionId, identity: &str) -> Result<usize, Rejection> {
+        let key = self.find(id).ok_or(Rejection::SessionExpired { session: id })?;
         if *self.owners[self.table[key].owner].identity != *identity {
             return Err(Rejection::NotYourSession { session: id });
         }
         Ok(key)
+    }
+
+    /// Ids are consecutive, so most open sessions have a hint of their own and need no search.
+    fn find(&mut self, id: SessionId) -> Option<usize> {
+        if self.hints.len() <= self.table.len() {
+            self.hints = vec![0; (self.table.len() + 1).next_power_of_two()];
+        }
+        let place = id.0 as usize & (self.hints.len() - 1);
+        if self.table.get(self.hints[place]).is_none_or(|session| session.id != id) {
+            self.hints[place] = *self.keys.get(&id)?;
+        }
+        Some(self.hints[place])
     }
 
     /// Makes a session the last used one.
@@ -419,6 +433,21 @@ mod tests {
         assert_eq!(sessions.close(id, ADA), Ok(()));
         let closed = sessions.admit(NOW, id, ADA, 1, b"a");
         assert_eq!(closed, Err(Rejection::SessionExpired { session: id }));
+    }
+
+    #[test]
+    fn a_hint_never_leads_to_another_session() {
+        let mut sessions = Sessions::default();
+        let (old, mut last) = (sessions.open(NOW, ADA), sessions.open(NOW, ADA));
+        // Each new session gets the key of the closed one, and some share the hint of the old one.
+        for sequence in 1..=10 {
+            run(&mut sessions, old, sequence, b"a");
+            run(&mut sessions, last, 1, b"b");
+            assert_eq!(sessions.close(last, ADA), Ok(()));
+            let session = std::mem::replace(&mut last, sessions.open(NOW, ADA));
+            let closed = sessions.admit(NOW, session, ADA, 1, b"b");
+            assert_eq!(closed, Err(Rejection::SessionExpired { session }));
+        }
     }
 
     #[test]
