@@ -29,6 +29,11 @@ const SMALL_CHUNK: usize = 512 << 10;
 /// Otherwise, the syncs of the log would have to wait for it.
 const PAUSE_FACTOR: u32 = 4;
 
+/// If the writes to a segment have this many bytes on average, the file system marks the next one
+/// as zeros. Writing them would halve the throughput. Smaller writes gain more from written zeros,
+/// because their syncs then change no metadata.
+const LARGE_WRITE: u64 = 128 << 10;
+
 /// After each part, an export pauses for this many times as long as its sync took. The factor is
 /// low, because a peer may be waiting for the export.
 const EXPORT_PAUSE_FACTOR: u32 = 2;
@@ -46,6 +51,8 @@ pub struct Directory {
     /// The size of the file that is being prepared, and the bytes written to others meanwhile.
     prepared_size: u64,
     written: u64,
+    /// The number of those writes.
+    writes: u64,
 }
 
 /// A running file preparation, or its result.
@@ -73,7 +80,7 @@ impl Directory {
     /// The directory at `path`. It need not exist; [`Disk::list`] returns an error if it does not.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let (path, open) = (path.into(), VecDeque::new());
-        Directory { path, open, preparing: None, prepared_size: 0, written: 0 }
+        Directory { path, open, preparing: None, prepared_size: 0, written: 0, writes: 0 }
     }
 
     /// Creates the directory and its missing parents.
@@ -158,9 +165,10 @@ impl Disk for Directory {
         let (sender, pauses) = channel();
         // The first file is needed soon, and nothing else uses the disk yet.
         let sender = Some(sender).filter(|_| self.written > 0);
-        (self.prepared_size, self.written) = (size, 0);
+        let has_large_writes = self.written > self.writes * LARGE_WRITE;
+        (self.prepared_size, self.written, self.writes) = (size, 0, 0);
         let thread = builder.spawn(move || {
-            write_zeros(&path, size, &pauses).inspect_err(|error| {
+            create_zeros(&path, size, has_large_writes, &pauses).inspect_err(|error| {
                 if is_no_space(error) {
                     // An incomplete file is useless, and snapshots may need the space.
                     fs::remove_file(&path).ok();
@@ -254,6 +262,7 @@ impl Disk for Directory {
 
     fn write_at(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.written += bytes.len() as u64;
+        self.writes += 1;
         if let Some((_, Preparing::Running(_, pauses))) = &mut self.preparing
             && self.written > self.prepared_size / 2
         {
@@ -308,14 +317,23 @@ impl Drop for Directory {
     }
 }
 
-/// Creates a file of zeros. It pauses between small chunks until the sender of `pauses` is dropped.
-fn write_zeros(path: &Path, size: u64, pauses: &Receiver<()>) -> io::Result<File> {
+/// Creates a file of zeros. With `may_mark`, they are not written if the file system can mark them.
+fn create_zeros(path: &Path, size: u64, may_mark: bool, pauses: &Receiver<()>) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let mut file = open(options.write(true).create(true).truncate(false).mode(0o600), path)?;
+    let file = open(options.write(true).create(true).truncate(false).mode(0o600), path)?;
     // An existing file keeps its disk blocks. Surplus blocks are released.
     if file.metadata()?.len() > size {
         file.set_len(size)?;
     }
+    if !(may_mark && system::mark_as_zeros(&file, size)) {
+        write_zeros(&file, size, pauses)?;
+    }
+    file.sync_all()?;
+    Ok(file)
+}
+
+/// Pauses between small chunks until the sender of `pauses` is dropped.
+fn write_zeros(mut file: &File, size: u64, pauses: &Receiver<()>) -> io::Result<()> {
     let chunk = vec![0; ZERO_CHUNK.min(size as usize)];
     let (mut left, mut has_time) = (size, true);
     while left > 0 {
@@ -330,8 +348,7 @@ fn write_zeros(path: &Path, size: u64, pauses: &Receiver<()>) -> io::Result<File
             has_time = pause != Err(RecvTimeoutError::Disconnected);
         }
     }
-    file.sync_all()?;
-    Ok(file)
+    Ok(())
 }
 
 /// Opens a regular file. A symbolic link could lead to a file of another program, and a named pipe

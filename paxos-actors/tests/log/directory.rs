@@ -178,3 +178,18 @@ fn a_directory_that_others_can_write_is_refused() {
     fs::set_permissions(place.path(), fs::Permissions::from_mode(0o755)).unwrap();
     DirectoryLock::acquire(place.path()).unwrap();
 }
+
+#[test]
+fn a_reused_file_has_only_zeros_after_small_and_large_writes() {
+    const SIZE: usize = 1 << 20;
+    let place = tempfile::tempdir().unwrap();
+    let mut disk = Directory::new(place.path());
+    disk.create("current", SIZE as u64).unwrap();
+    for (write_bytes, old_bytes) in [(100, SIZE), (SIZE, SIZE), (SIZE, 2 * SIZE), (SIZE, 5000)] {
+        fs::write(place.path().join("next"), vec![7; old_bytes]).unwrap();
+        disk.write_at("current", 0, &vec![7; write_bytes]).unwrap();
+        disk.prepare("next", SIZE as u64);
+        disk.ready("next").unwrap();
+        assert!(disk.read("next").unwrap() == vec![0; SIZE], "{write_bytes}, {old_bytes}");
+    }
+}
