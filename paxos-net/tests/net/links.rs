@@ -307,3 +307,26 @@ async fn a_port_in_use_is_named() {
     let error = paxos_net::endpoint::Endpoint::bind(config).err().unwrap().to_string();
     assert!(error.contains("in use") && error.contains(&address(&first)), "{error}");
 }
+
+#[tokio::test]
+async fn chosen_waits_for_the_next_message_and_arrives_without_one() {
+    let world = World::new();
+    let (one, two) = (Stub::new(1), Stub::new(2));
+    let (first, second) = (world.endpoint(&one), world.endpoint(&two));
+    let link = first.link(NodeId(2), address(&second));
+    until("the link is up", || one.is_up(2)).await;
+    let chosen = |slot| {
+        Message::Learner(LearnerMessage::Chosen { ballot: BALLOT, slot: Slot(slot), value: None })
+    };
+    let mut messages = vec![chosen(1), accepted(2)];
+    messages.extend((3..=100).map(chosen));
+
+    let sent_after = |message| {
+        link.send(message);
+        link.report().sent
+    };
+    let sent: Vec<_> = messages.iter().map(sent_after).collect();
+    assert_eq!([sent[0], sent[1], sent[99]], [0, 2, 67], "at most 64 wait");
+    until("all have arrived", || two.messages.lock().len() == messages.len()).await;
+    assert!(two.messages.lock().iter().map(|(_, message)| message).eq(&messages));
+}

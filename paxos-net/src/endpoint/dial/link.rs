@@ -49,6 +49,7 @@ impl Link {
 
     /// Sends a message, or drops it if the link is down or the message's lane is full. Never waits.
     /// A message with values is also dropped while a copy is under way, and for 1 s after that.
+    /// `Chosen` without a value waits up to 2 ms for the next message.
     ///
     /// # Panics
     /// If the message is local to one node: such messages have no encoding.
@@ -59,6 +60,7 @@ impl Link {
     /// Sends an extended message like [`Link::send`], unless the peer does not support it.
     pub fn send_extended(&self, message: &ExtendedMessage) {
         let state = &self.state;
+        state.queue_lingering();
         // The lock keeps the message from reaching a later connection with a lower version.
         let up = state.up.lock();
         if up.as_ref().is_some_and(|(_, version)| *version >= message.since()) {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::routing::Lane;
-use paxos_core::{FrameworkVersion, LinkMeasurement, Message, NodeId};
+use paxos_core::{FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId};
 use quinn::Connection;
 use serde::Serialize;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use crate::endpoint::dial::gauge::Gauge;
 use crate::endpoint::dial::ledger::{CopyKey, Ledger};
@@ -20,6 +22,13 @@ use crate::wire::frame::{
     CONTROL, LANES, NotQueued, Outbox, PEER_FRAME_MAX, RELAY, SNAPSHOTS, VALUES,
 };
 use crate::wire::receipts::LaneBytes;
+
+/// `Chosen` waits this long for another frame to share its packet. No reply depends on it, and a
+/// packet of its own would delay the reply of the leader.
+const LINGER: Duration = Duration::from_millis(1);
+
+/// The most messages that wait in this way.
+const LINGERING_MAX: usize = 64;
 
 /// Where an address of a peer comes from. Links try the addresses in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +54,9 @@ pub(super) struct LinkState {
     /// The queue and the ledger of each lane, by its number.
     outboxes: [Outbox; 4],
     ledgers: Mutex<[Ledger; 4]>,
+    /// See [`LINGER`].
+    lingering: Mutex<Vec<Message>>,
+    began_to_linger: Notify,
     gauge: Mutex<Gauge>,
     pub(super) sent: AtomicU64,
     pub(super) dropped: AtomicU64,
@@ -63,6 +75,8 @@ impl LinkState {
             refusal: Mutex::new(None),
             outboxes: LANES.map(|lane| Outbox::new(limit(lane))),
             ledgers: Mutex::default(),
+            lingering: Mutex::default(),
+            began_to_linger: Notify::new(),
             gauge: Mutex::default(),
             sent: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
@@ -97,10 +111,12 @@ impl LinkState {
     pub(super) fn send(&self, message: &Message) {
         let lane = match message.lane() {
             Lane::Datagram => {
+                self.queue_lingering();
                 let bytes = Bytes::from(self.codec.encode(message));
                 return self
                     .count(self.connection().is_some_and(|it| it.send_datagram(bytes).is_ok()));
             }
+            Lane::Control if self.try_linger(message) => return,
             Lane::Control => CONTROL,
             Lane::Values => VALUES,
             Lane::Snapshots => SNAPSHOTS,
@@ -110,6 +126,40 @@ impl LinkState {
 
     /// Queues a frame, unless a copy is under way. Returns false if the frame is lost.
     pub(super) fn queue(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
+        self.queue_lingering();
+        self.push(lane, frame, key)
+    }
+
+    /// Queues the lingering messages if no other frame does so. It never returns.
+    pub(super) async fn limit_lingering<T>(&self) -> T {
+        loop {
+            self.began_to_linger.notified().await;
+            sleep(LINGER).await;
+            self.queue_lingering();
+        }
+    }
+
+    pub(super) fn queue_lingering(&self) {
+        for message in self.lingering.lock().drain(..) {
+            self.push(CONTROL, &message, None);
+        }
+    }
+
+    fn try_linger(&self, message: &Message) -> bool {
+        let is_chosen = matches!(message, Message::Learner(LearnerMessage::Chosen { .. }));
+        if !is_chosen || self.up.lock().is_none() {
+            return false;
+        }
+        let mut lingering = self.lingering.lock();
+        let has_room = lingering.len() < LINGERING_MAX;
+        if has_room {
+            lingering.push(message.clone());
+            self.began_to_linger.notify_one();
+        }
+        has_room
+    }
+
+    fn push(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
         // The lock keeps the frame and its entry on the same connection.
         let up = self.up.lock();
         if up.is_none() {
@@ -171,6 +221,7 @@ impl LinkState {
     /// Closes the connection and clears the queues. Returns whether the link was up.
     pub(super) fn disconnect(&self) -> bool {
         let was = self.up.lock().take();
+        self.lingering.lock().clear();
         self.outboxes.iter().for_each(Outbox::clear);
         *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()

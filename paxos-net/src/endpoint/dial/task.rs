@@ -82,6 +82,8 @@ async fn stay_connected(
         for lane in LANES {
             lanes.spawn(write(connection.clone(), state.clone(), lane));
         }
+        let lingering = state.clone();
+        lanes.spawn(async move { lingering.limit_lingering().await });
         lanes.spawn(track_arrivals(connection.clone(), state.clone(), version));
         let reason = tokio::select! {
             biased;
