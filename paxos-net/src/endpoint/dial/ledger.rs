@@ -48,7 +48,9 @@ impl CopyKey {
             Message::Learner(LearnerMessage::Fill { first, chosen, .. }) if !chosen.is_empty() => {
                 Self::Fill(*first)
             }
-            Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, .. }) => {
+            Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, bytes })
+                if !bytes.is_empty() =>
+            {
                 Self::Chunk(snapshot.end, *offset)
             }
             _ => return None,
@@ -138,6 +140,13 @@ mod tests {
         ledger.on_arrived(later, 100);
         assert!(ledger.has_copy(later + GRACE / 2, KEY));
         assert!(!ledger.has_copy(later + GRACE, KEY));
+    }
+
+    #[test]
+    fn the_first_chunk_is_no_copy_of_the_request_to_wait_for_it() {
+        let snapshot = paxos_core::Manifest::unexported(Slot(7));
+        let wait = SnapshotMessage::Chunk { snapshot, offset: 0, bytes: bytes::Bytes::new() };
+        assert_eq!(CopyKey::of_message(&Message::Snapshot(wait)), None);
     }
 
     #[test]
