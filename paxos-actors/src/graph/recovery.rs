@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, EventBufferOptions, HostedRoles, Learner,
-    LearnerOptions, Membership, MembershipStatus, Recovered, Slot, SnapshotSchedule, SnapshotSync,
-    SnapshotSyncOptions,
+    LearnerOptions, Membership, MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule,
+    SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
@@ -156,8 +156,7 @@ impl State {
             target: LOG_TARGET,
             commands, "commands after the snapshot applied in {seconds:.3} s"
         );
-        let options = SnapshotSyncOptions::paced(options.fetch_bytes_per_second);
-        let snapshot_sync = SnapshotSync::new(me, options).exports_on_demand(folder.is_some());
+        let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
         Ok(State {
             learner,
             replica,
@@ -168,6 +167,15 @@ impl State {
             database,
         })
     }
+}
+
+/// Only the disk limits an export, because no node loads it into memory.
+fn snapshot_sync(me: NodeId, bytes_per_second: u64, has_database: bool) -> SnapshotSync {
+    let mut options = SnapshotSyncOptions::paced(bytes_per_second);
+    if has_database {
+        options.snapshot_bytes_max = u64::MAX;
+    }
+    SnapshotSync::new(me, options).exports_on_demand(has_database)
 }
 
 /// The replica of a service in memory.
@@ -214,4 +222,27 @@ fn retention(
         }
     }
     retention
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{Effect, Input, LocalMessage, Manifest, Message, Role, SnapshotMessage, Time};
+
+    use super::*;
+
+    #[test]
+    fn only_an_export_may_exceed_the_limit_of_snapshots() {
+        let (me, peer, end) = (NodeId(1), NodeId(2), Slot(9));
+        let snapshot = Manifest { end, bytes: 100 << 30, crc32c: 7 };
+        let chunk = SnapshotMessage::Chunk { snapshot, offset: 0, bytes: vec![7].into() };
+        for has_database in [true, false] {
+            let (mut role, mut effects) = (snapshot_sync(me, 1 << 20, has_database), Vec::new());
+            let missing = Message::Local(LocalMessage::MissingSlots { peer, end });
+            for (from, message) in [(me, missing), (peer, Message::Snapshot(chunk.clone()))] {
+                role.handle(Time(1), Input::Message(from, message), &mut effects);
+            }
+            let is_written = effects.iter().any(|it| matches!(it, Effect::WriteChunk { .. }));
+            assert_eq!(is_written, has_database);
+        }
+    }
 }
