@@ -1,26 +1,22 @@
 //! The snapshot store creates, sends and receives snapshots. All of this is slow, so it has its own
-//! thread. In virtual time nothing is slow, and the actor does the work itself.
+//! threads. In virtual time nothing is slow, and the actor does the work itself.
 
+mod chunks;
 mod exports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
 use std::thread::JoinHandle;
 
 use actix::{Actor, ActorContext, Context, Handler};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::{
-    Configurations, Effect, Envelope, LocalMessage, Manifest, Message, NodeId, RestoreError, Slot,
-    SnapshotMessage, Value,
-};
-
-use paxos_net::Caller;
-use paxos_net::protocol::{ClientResponse, Refused, Response};
+use paxos_core::{Configurations, Effect, LocalMessage, Manifest, RestoreError, Slot, Value};
 use tokio::time::Instant;
 
+use self::chunks::{ChunkSender, READS_MAX, is_read, refuse};
 use crate::log::{ChunkResult, SnapshotContent, Snapshots};
 use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::failure::Failure;
@@ -30,14 +26,6 @@ use crate::runtime::service::{AnyService, BoxedReplica};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::snapshot_store";
-
-/// Maximum number of chunks to read for peers and clients. Further requests are dropped or answered
-/// "busy", and repeated later.
-const READS_MAX: usize = 16;
-
-/// Maximum size of a chunk for a client in bytes. It fits into a frame even if bytes are encoded as
-/// text.
-const CHUNK_BYTES: u64 = 512 << 10;
 
 /// States of fetched snapshots that the learner has not restored yet, by the first slot that they
 /// do not cover.
@@ -53,7 +41,8 @@ pub fn take_applied(fetched: &FetchedStates, next: Slot) -> BTreeMap<Slot, Boxed
 /// Performs the jobs, on whatever thread it runs.
 pub struct SnapshotStore {
     service: AnyService,
-    snapshots: Snapshots,
+    /// Shared with the [`ChunkSender`].
+    snapshots: Arc<Mutex<Snapshots>>,
     /// `None` if the state is in memory.
     database: Option<DatabaseFolder>,
     genesis: Configurations,
@@ -77,7 +66,7 @@ impl SnapshotStore {
     ) -> Self {
         SnapshotStore {
             service,
-            snapshots,
+            snapshots: Arc::new(Mutex::new(snapshots)),
             database,
             genesis,
             fetched,
@@ -98,17 +87,15 @@ impl SnapshotStore {
                 self.router.load.creating_snapshot.store(false, Ordering::Relaxed);
                 created
             }
-            SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, offset, bytes }) => {
-                self.send_to_peer(to, snapshot, offset, bytes)
-            }
             SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset, bytes }) => {
                 self.write_chunk(&snapshot, offset, &bytes)
             }
-            SnapshotInput::SendToClient { caller, id, end, offset } => {
-                self.send_to_client(&caller, id, end, offset)
-            }
-            SnapshotInput::Effect(_) | SnapshotInput::Shutdown => Ok(()),
+            _ => self.chunk_sender().run(job),
         }
+    }
+
+    fn chunk_sender(&self) -> ChunkSender {
+        ChunkSender { snapshots: self.snapshots.clone(), router: self.router.clone() }
     }
 
     /// Saves the state. If it was not encoded yet, creates it from the previous snapshot and the
@@ -123,16 +110,17 @@ impl SnapshotStore {
         let mut values = std::mem::take(&mut self.unsaved);
         values.extend(new_values);
         let mut encoding = Ok(());
+        let newest = self.snapshots.lock().stored().last().cloned();
         let (end, state) = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.
-            Some((end, _)) if self.snapshots.stored().last().is_some_and(|it| it.end >= end) => {
-                let bytes = self.snapshots.bytes();
+            Some((end, _)) if newest.as_ref().is_some_and(|it| it.end >= end) => {
+                let bytes = self.snapshots.lock().bytes();
                 self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
                 return Ok(());
             }
             Some(state) => state,
             None => {
-                let previous = self.snapshots.newest()?;
+                let previous = self.snapshots.lock().newest()?;
                 let mut replica =
                     (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
                 drop(previous);
@@ -153,7 +141,7 @@ impl SnapshotStore {
             return Ok(());
         };
         self.router.load.saving.store(true, Ordering::Relaxed);
-        let saved = self.snapshots.save(end, &state);
+        let saved = self.snapshots.lock().save(end, &state);
         self.router.load.saving.store(false, Ordering::Relaxed);
         match saved {
             Err(error) if error.is_no_space() => {
@@ -170,45 +158,6 @@ impl SnapshotStore {
         tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
         self.report_stored();
-        Ok(())
-    }
-
-    fn send_to_peer(
-        &mut self,
-        to: NodeId,
-        snapshot: Manifest,
-        offset: u64,
-        bytes: u64,
-    ) -> Result<(), Failure> {
-        if let Some(chunk) = self.snapshots.read_chunk(&snapshot, offset, bytes)? {
-            let bytes = Bytes::from(chunk);
-            let chunk = SnapshotMessage::Chunk { snapshot, offset, bytes };
-            let (from, message) = (self.router.me, Message::Snapshot(chunk));
-            self.router.dispatch([Envelope { from, to, message }]);
-        }
-        Ok(())
-    }
-
-    fn send_to_client(
-        &mut self,
-        caller: &Caller,
-        id: u64,
-        end: Option<Slot>,
-        offset: u64,
-    ) -> Result<(), Failure> {
-        let stored = self.snapshots.stored();
-        let found = match end {
-            Some(end) => stored.iter().find(|stored| stored.end == end),
-            None => stored.last(),
-        };
-        let mut response = Response::Refused(Refused::NoSnapshot);
-        if let Some(snapshot) = found.cloned() {
-            let bytes = snapshot.bytes.saturating_sub(offset).min(CHUNK_BYTES);
-            if let Some(chunk) = self.snapshots.read_chunk(&snapshot, offset, bytes)? {
-                response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };
-            }
-        }
-        caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
         Ok(())
     }
 
@@ -247,13 +196,14 @@ impl SnapshotStore {
                 %end, offset, bytes = snapshot.bytes, "fetching a snapshot"
             );
         }
-        let content = match self.snapshots.append_chunk(snapshot, offset, bytes)? {
+        let appended = self.snapshots.lock().append_chunk(snapshot, offset, bytes)?;
+        let content = match appended {
             Some(ChunkResult::Written(offset)) => {
                 self.router.send_local(LocalMessage::ChunkWritten { end, offset });
                 return Ok(());
             }
             Some(_) => None,
-            None => self.snapshots.received()?,
+            None => self.snapshots.lock().received()?,
         };
         let Some(content) = content else {
             tracing::warn!(
@@ -281,7 +231,7 @@ impl SnapshotStore {
                     target: LOG_TARGET,
                     %end, %error, "a peer's snapshot cannot be used here"
                 );
-                self.snapshots.discard()?;
+                self.snapshots.lock().discard()?;
                 self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
                 return Ok(());
             }
@@ -289,7 +239,7 @@ impl SnapshotStore {
         match export_offset {
             Some(offset) if !self.import_and_store(&mut *replica, offset)? => return Ok(()),
             Some(_) => {}
-            None => self.snapshots.store()?,
+            None => self.snapshots.lock().store()?,
         }
         self.unsaved.retain(|(slot, _)| *slot >= end);
         if self.unsaved.is_empty() {
@@ -305,15 +255,13 @@ impl SnapshotStore {
 
     fn report_stored(&self) {
         *self.router.load.snapshot_stored.lock() = Some(Instant::now());
-        let stored = self.snapshots.stored();
+        let stored = self.snapshots.lock().stored().to_vec();
         match self.router.load.exports.get().map(Mutex::lock) {
             Some(mut exports) => {
-                exports.retention.set_files(stored);
+                exports.retention.set_files(&stored);
                 self.router.send_local(exports.stored());
             }
-            None => {
-                self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored.to_vec() })
-            }
+            None => self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored }),
         }
     }
 }
@@ -326,70 +274,53 @@ fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
     )
 }
 
-/// The actor of a snapshot store. It passes the jobs to a thread, or performs them itself.
+/// The actor of a snapshot store. It passes the jobs to threads, or performs them itself.
 pub struct SnapshotStoreActor {
-    worker: Worker,
+    /// `None` after the threads were told to end.
+    worker: Option<Worker>,
+    threads: Vec<JoinHandle<()>>,
     router: SharedRouter,
-    reads: Arc<AtomicUsize>,
 }
 
 enum Worker {
-    Thread { jobs: Option<Sender<SnapshotInput>>, thread: Option<JoinHandle<()>> },
+    Threads { jobs: Sender<SnapshotInput>, reads: SyncSender<SnapshotInput> },
     Inline(Box<SnapshotStore>),
 }
 
 impl SnapshotStoreActor {
-    /// The actor of a snapshot store, with a thread if `threads` is set.
+    /// The actor of a snapshot store, with threads if `threads` is set.
     ///
     /// # Errors
     /// The system's error if no thread can be started.
-    pub fn new(snapshot_store: SnapshotStore, threads: bool) -> std::io::Result<Self> {
-        let (router, reads) = (snapshot_store.router.clone(), Arc::<AtomicUsize>::default());
-        let worker = if threads {
-            let (jobs, queue) = channel();
-            let counted = reads.clone();
-            let work = move || run_all(snapshot_store, &queue, &counted);
-            let thread = router.spawn_thread("snapshots", "snapshot store", work)?;
-            Worker::Thread { jobs: Some(jobs), thread: Some(thread) }
-        } else {
-            Worker::Inline(Box::new(snapshot_store))
-        };
-        Ok(SnapshotStoreActor { worker, router, reads })
-    }
-}
-
-fn is_read(job: &SnapshotInput) -> bool {
-    matches!(
-        job,
-        SnapshotInput::Effect(Effect::ReadChunk { .. }) | SnapshotInput::SendToClient { .. }
-    )
-}
-
-/// Refuses a read because too many are waiting. Clients are answered "busy", peers repeat the
-/// request.
-fn refuse(job: &SnapshotInput) {
-    if let SnapshotInput::SendToClient { caller, id, .. } = job {
-        let response = Response::Refused(Refused::Busy);
-        caller.replies.send(vec![ClientResponse { id: *id, leader: None, response }]);
-    }
-}
-
-/// The thread: performs one job after the other, until the node stops or a job fails.
-fn run_all(
-    mut snapshot_store: SnapshotStore,
-    queue: &Receiver<SnapshotInput>,
-    reads: &AtomicUsize,
-) {
-    for job in queue {
-        if snapshot_store.router.load.stopping.load(Ordering::Relaxed) {
-            return;
+    pub fn new(mut store: SnapshotStore, threads: bool) -> std::io::Result<Self> {
+        let router = store.router.clone();
+        if !threads {
+            let worker = Some(Worker::Inline(Box::new(store)));
+            return Ok(SnapshotStoreActor { worker, threads: Vec::new(), router });
         }
-        let is_read = is_read(&job);
-        if let Err(failure) = snapshot_store.run(job) {
-            return snapshot_store.router.fail(failure);
-        }
-        reads.fetch_sub(usize::from(is_read), Ordering::Relaxed);
+        let (chunk_sender, (reads, queue)) = (store.chunk_sender(), sync_channel(READS_MAX));
+        let reader = spawn(&router, "snapshot-chunks", queue, move |job| chunk_sender.run(job))?;
+        let (jobs, queue) = channel();
+        let writer = spawn(&router, "snapshots", queue, move |job| store.run(job))?;
+        let worker = Some(Worker::Threads { jobs, reads });
+        Ok(SnapshotStoreActor { worker, threads: vec![reader, writer], router })
     }
+}
+
+/// The thread performs one job after the other, until the node stops or a job fails.
+fn spawn(
+    router: &SharedRouter,
+    name: &str,
+    queue: Receiver<SnapshotInput>,
+    mut run: impl FnMut(SnapshotInput) -> Result<(), Failure> + Send + 'static,
+) -> std::io::Result<JoinHandle<()>> {
+    let shared = router.clone();
+    router.spawn_thread(name, "snapshot store", move || {
+        let mut jobs = queue.iter().take_while(|_| !shared.load.stopping.load(Ordering::Relaxed));
+        if let Err(failure) = jobs.try_for_each(&mut run) {
+            shared.fail(failure);
+        }
+    })
 }
 
 impl Actor for SnapshotStoreActor {
@@ -399,11 +330,9 @@ impl Actor for SnapshotStoreActor {
 impl Drop for SnapshotStoreActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("snapshot store"));
-        if let Worker::Thread { jobs, thread } = &mut self.worker {
-            *jobs = None;
-            if let Some(thread) = thread.take() {
-                thread.join().ok();
-            }
+        self.worker = None;
+        for thread in self.threads.drain(..) {
+            thread.join().ok();
         }
     }
 }
@@ -415,31 +344,26 @@ impl Handler<SnapshotInput> for SnapshotStoreActor {
         if matches!(job, SnapshotInput::Shutdown) {
             return context.stop();
         }
-        if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
-            && let Some(exports) = self.router.load.exports.get()
-        {
+        if let Some(exports) = self.router.load.exports.get().filter(|_| is_read(&job)) {
             exports.lock().served_at = Some(self.router.clock.now());
-            if snapshot.is_unexported() {
+            if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
+                && snapshot.is_unexported()
+            {
                 return exports::request_for_peer(&self.router, *to, snapshot.clone());
             }
         }
+        // A thread stops early only after an error, which it has reported.
         match &mut self.worker {
-            Worker::Inline(snapshot_store) => {
-                if let Err(failure) = snapshot_store.run(job) {
-                    self.router.fail(failure);
+            Some(Worker::Inline(store)) => {
+                store.run(job).unwrap_or_else(|failure| self.router.fail(failure));
+            }
+            Some(Worker::Threads { reads, .. }) if is_read(&job) => {
+                if let Err(TrySendError::Full(job)) = reads.try_send(job) {
+                    refuse(&job);
                 }
             }
-            Worker::Thread { jobs: Some(jobs), .. } => {
-                if is_read(&job) {
-                    if self.reads.load(Ordering::Relaxed) >= READS_MAX {
-                        return refuse(&job);
-                    }
-                    self.reads.fetch_add(1, Ordering::Relaxed);
-                }
-                // The thread stops early only after an error, which it has reported.
-                jobs.send(job).ok();
-            }
-            Worker::Thread { jobs: None, .. } => {}
+            Some(Worker::Threads { jobs, .. }) => drop(jobs.send(job)),
+            None => {}
         }
     }
 }

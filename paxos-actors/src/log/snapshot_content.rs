@@ -83,8 +83,9 @@ mod tests {
 
     fn file(head: &[u8], export: &[u8]) -> Vec<u8> {
         let disk = MemoryDisk::new().shared();
-        let mut snapshots = Snapshots::open(Box::new(disk.clone()), CLUSTER, 1).unwrap();
-        snapshots.save_export(Slot(9), head, |to| to.write_all(export)).unwrap();
+        let snapshots = Snapshots::open(Box::new(disk.clone()), CLUSTER, 1).unwrap();
+        Snapshots::save_export(&snapshots.into(), Slot(9), head, |to| to.write_all(export))
+            .unwrap();
         let disk = disk.lock();
         disk.contents(&disk.names()[0]).unwrap().to_vec()
     }

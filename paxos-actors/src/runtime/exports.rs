@@ -21,7 +21,7 @@ pub(crate) struct Exports {
     pub(crate) view: Option<(Slot, Bytes, View)>,
     /// When the last export has found the disk full, unless a later one has succeeded.
     pub(crate) failed_at: Option<Time>,
-    /// When a peer has last asked for a chunk.
+    /// When a peer or a client has last asked for a chunk.
     pub(crate) served_at: Option<Time>,
 }
 

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod compat;
+mod database;
 mod election_policy;
 mod external_detector;
 mod handle;

@@ -9,7 +9,7 @@ use paxos_core::{Envelope, Manifest, Message, NodeId, Slot, SnapshotMessage, Sta
 
 use super::{LOG_TARGET, SnapshotStore};
 use crate::database::View;
-use crate::log::SnapshotError;
+use crate::log::{SnapshotError, Snapshots};
 use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::exports::ViewUse;
 use crate::runtime::failure::Failure;
@@ -82,8 +82,10 @@ impl SnapshotStore {
         view: View,
     ) -> Result<(), SnapshotError> {
         let router = &self.router;
-        self.snapshots.save_export(end, head, |to| export(router, Some(folder), end, view, to))?;
-        tracing::info!(target: LOG_TARGET, %end, bytes = self.snapshots.bytes(), "snapshot saved");
+        let export = |to: &mut dyn Write| export(router, Some(folder), end, view, to);
+        Snapshots::save_export(&self.snapshots, end, head, export)?;
+        let bytes = self.snapshots.lock().bytes();
+        tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot saved");
         router.load.exports().lock().failed_at = None;
         self.report_stored();
         Ok(())
@@ -99,18 +101,18 @@ impl SnapshotStore {
         let (Some(folder), router) = (&self.database, &self.router) else { return Ok(false) };
         let end = replica.next();
         tracing::info!(target: LOG_TARGET, %end, "importing a snapshot");
-        let (stream, check) =
-            (self.snapshots.read_received(offset), || check(router, Some(folder)));
+        let mut snapshots = self.snapshots.lock();
+        let (stream, check) = (snapshots.read_received(offset), || check(router, Some(folder)));
         let file = Interruptible { stream, check, crc: 0 };
         let imported = folder.import(replica, &mut BufReader::with_capacity(BUFFER_BYTES, file));
         if let Err(error) = imported {
             tracing::error!(target: LOG_TARGET, %end, %error, "an import failed, retrying later");
             folder.discard(end);
-            self.snapshots.discard()?;
+            snapshots.discard()?;
             router.send_to_state_machine(ApplyInput::FetchLater(end));
             return Ok(false);
         }
-        self.snapshots.store().inspect_err(|_| folder.discard(end))?;
+        snapshots.store().inspect_err(|_| folder.discard(end))?;
         router.load.exports().lock().retention.add(end, replica.log_bytes().unwrap_or(0), true);
         Ok(true)
     }

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
+use parking_lot::Mutex;
 use paxos_core::{ClusterId, Manifest, Slot};
 
 use super::{SnapshotError, Snapshots, UNFINISHED};
@@ -12,7 +13,7 @@ use crate::log::snapshot_file::{CHUNK, EXPORT_MARK, HEADER, crc_of, header_of, n
 
 /// Appends to the unfinished snapshot.
 struct StateWriter<'a> {
-    disk: &'a mut dyn Disk,
+    snapshots: &'a Mutex<Snapshots>,
     length: u64,
     crc: u32,
     /// The service sees only a copy of it, and may wrap or drop that.
@@ -27,16 +28,18 @@ struct FileReader<'a> {
 
 impl Snapshots {
     /// Like [`Snapshots::save`], for the head of a replica and the export of its database.
+    /// It holds the lock only while it writes a part, so that stored snapshots can be read.
     pub(crate) fn save_export(
-        &mut self,
+        snapshots: &Mutex<Self>,
         end: Slot,
         head: &[u8],
         export: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<(), SnapshotError> {
-        if let Err(error) = self.disk.create(UNFINISHED, HEADER as u64) {
-            return self.finish(Err(error));
+        let created = snapshots.lock().disk.create(UNFINISHED, HEADER as u64);
+        if let Err(error) = created {
+            return snapshots.lock().finish(Err(error));
         }
-        let writer = StateWriter { disk: &mut *self.disk, length: 0, crc: 0, error: None };
+        let writer = StateWriter { snapshots, length: 0, crc: 0, error: None };
         let mut to = BufWriter::with_capacity(CHUNK, writer);
         let exported = [&EXPORT_MARK, &(head.len() as u64).to_le_bytes()[..], head]
             .into_iter()
@@ -44,17 +47,18 @@ impl Snapshots {
             .and_then(|()| export(&mut to))
             .and_then(|()| to.flush());
         let StateWriter { length, crc, error, .. } = to.into_parts().0;
+        let mut snapshots = snapshots.lock();
         if let Some(error) = error {
-            return self.finish(Err(error));
+            return snapshots.finish(Err(error));
         }
         if let Err(error) = exported {
-            self.disk.remove(UNFINISHED)?;
+            snapshots.disk.remove(UNFINISHED)?;
             return Err(SnapshotError::Export(error));
         }
-        let header = header_of(self.cluster, end, length, crc);
+        let header = header_of(snapshots.cluster, end, length, crc);
         let manifest = Manifest { end, bytes: HEADER as u64 + length, crc32c: crc_of(&header) };
-        let written = self.disk.write_at(UNFINISHED, 0, &header);
-        self.finish(written.map(|()| manifest))
+        let written = snapshots.disk.write_at(UNFINISHED, 0, &header);
+        snapshots.finish(written.map(|()| manifest))
     }
 
     /// Reads and checks the stored snapshot with this end.
@@ -93,10 +97,11 @@ impl Write for StateWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(CHUNK)];
         if self.error.is_none() {
-            let appended = self.disk.append(UNFINISHED, HEADER as u64 + self.length, bytes);
+            let disk = &mut self.snapshots.lock().disk;
+            let appended = disk.append(UNFINISHED, HEADER as u64 + self.length, bytes);
             // Sync in steps. One large sync at the end would delay the syncs of the log.
             let is_due = (self.length % CHUNK as u64) as usize + bytes.len() >= CHUNK;
-            let sync = |()| if is_due { self.disk.sync_part(UNFINISHED) } else { Ok(()) };
+            let sync = |()| if is_due { disk.sync_part(UNFINISHED) } else { Ok(()) };
             self.error = appended.and_then(sync).err();
         }
         if let Some(error) = &self.error {

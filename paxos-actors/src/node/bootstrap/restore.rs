@@ -116,7 +116,7 @@ fn restore<S: StateMachine>(
         let disk = Box::new(Directory::new(data.join(SNAPSHOTS)));
         let mut snapshots = Snapshots::open(disk, identity.cluster, 1)?;
         match &mut export {
-            Some(export) => snapshots.save_export(next, &state, export)?,
+            Some(export) => Snapshots::save_export(&snapshots.into(), next, &state, export)?,
             None => snapshots.save(next, &state)?,
         }
         // A node that loses the snapshot must not consider the first slots of the cluster empty.
