@@ -150,9 +150,21 @@ fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     cluster.kill(1);
     copy(database(&cluster, 1), old.clone());
     cluster.start(1);
-    incr_often(&cluster, 20..80);
-    cluster.await_caught_up();
-    cluster.kill(1);
+    incr_often(&cluster, 20..25);
+    let after_old = cluster.node_status(2)["applied"].as_u64();
+    incr_often(&cluster, 25..80);
+    // A node that has just imported an export may be killed before it trims its log.
+    until("the log begins after the old database", || {
+        cluster.await_caught_up();
+        cluster.kill(1);
+        let verified = cluster.run(&["log", "verify", "--node", "1", "-o", "json"]);
+        let log: Value = serde_json::from_str(verified.assert_ok()).unwrap();
+        if log["trimmed"].as_u64() > after_old {
+            return Some(());
+        }
+        cluster.start(1);
+        None
+    });
     // With an export, the node would repair its database by itself.
     fs::remove_dir_all(cluster.node_folder(1).join("data/snapshots")).ok();
     let refusal = |words| cluster.serve(1, &[]).wait().assert_error(74, &[words]);
