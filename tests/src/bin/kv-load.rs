@@ -36,15 +36,24 @@ struct LoadOptions {
     /// Fill an empty store with this many values, under ascending keys among the random ones
     #[arg(long)]
     fill: Option<u64>,
-    /// The pause of each client after a put
-    #[arg(long, default_value_t = 0)]
-    pause_ms: u64,
+    /// Puts per second of all clients together [default: as many as possible]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    rate: Option<u64>,
 }
 
 struct SharedLoad {
     options: LoadOptions,
     puts: AtomicU64,
     is_stopped: AtomicBool,
+    began: Instant,
+}
+
+/// The time of a put until its reply.
+#[derive(Clone, Copy)]
+struct PutTime {
+    /// This includes the wait for the earlier puts of its client.
+    since_due: Duration,
+    since_sent: Duration,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -54,14 +63,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = file.client(Credentials::load(&options.folder.join("client"))?);
     let connect =
         || Client::new(ClientConfig { timeout: Duration::from_secs(300), ..config.clone() });
-    let load = Arc::new(SharedLoad { options, puts: 0.into(), is_stopped: AtomicBool::new(false) });
+    let began = Instant::now();
+    let load = Arc::new(SharedLoad { options, puts: 0.into(), is_stopped: false.into(), began });
     let watcher = load.clone();
     std::thread::spawn(move || {
         std::io::read_to_string(std::io::stdin()).ok();
         watcher.is_stopped.store(true, Ordering::Relaxed);
     });
 
-    let (began, mut clients, mut client) = (Instant::now(), JoinSet::new(), connect()?);
+    let (mut clients, mut client) = (JoinSet::new(), connect()?);
     let appender = tokio::spawn(append(connect()?, load.clone()));
     for number in 1..=load.options.clients {
         clients.spawn(put(client.clone(), load.clone(), number));
@@ -69,44 +79,47 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             client = connect()?;
         }
     }
-    let mut latencies = clients.join_all().await.concat();
+    let times = clients.join_all().await.concat();
     let seconds = began.elapsed().as_secs_f64();
     load.is_stopped.store(true, Ordering::Relaxed);
-    latencies.sort_unstable();
-    let millis = |share: f64| {
-        let index = (latencies.len().saturating_sub(1) as f64 * share) as usize;
-        latencies.get(index).map(|latency| latency.as_secs_f64() * 1e3)
+    let millis = |part: fn(&PutTime) -> Duration, share: f64| {
+        let mut sorted: Vec<_> = times.iter().map(part).collect();
+        sorted.sort_unstable();
+        let index = (sorted.len().saturating_sub(1) as f64 * share) as usize;
+        sorted.get(index).map(|latency| latency.as_secs_f64() * 1e3)
     };
     let report = json!({
-        "per_second": latencies.len() as f64 / seconds,
-        "p50_ms": millis(0.5),
-        "p99_ms": millis(0.99),
-        "max_ms": millis(1.0),
+        "per_second": times.len() as f64 / seconds,
+        "p50_ms": millis(|time| time.since_due, 0.5),
+        "p99_ms": millis(|time| time.since_due, 0.99),
+        "p99_since_sent_ms": millis(|time| time.since_sent, 0.99),
         "appended": appender.await?,
     });
     println!("{report}");
     Ok(())
 }
 
-/// Returns the latency of each put.
-async fn put(client: Client, load: Arc<SharedLoad>, number: u64) -> Vec<Duration> {
-    let LoadOptions { run, value_bytes, fill, pause_ms, .. } = load.options;
-    let (mut random, mut latencies) = (Random::new(run << 32 | number), Vec::new());
+async fn put(client: Client, load: Arc<SharedLoad>, number: u64) -> Vec<PutTime> {
+    let LoadOptions { run, value_bytes, fill, rate, .. } = load.options;
+    let (mut random, mut times) = (Random::new(run << 32 | number), Vec::new());
     while !load.is_stopped.load(Ordering::Relaxed) {
-        let key = match (fill, load.puts.fetch_add(1, Ordering::Relaxed)) {
-            (Some(fill), index) if index >= fill => break,
-            (Some(fill), index) => u64::MAX / fill * index,
-            (None, _) => random.draw(),
+        let index = load.puts.fetch_add(1, Ordering::Relaxed);
+        let key = match fill {
+            Some(fill) if index >= fill => break,
+            Some(fill) => u64::MAX / fill * index,
+            None => random.draw(),
         };
         let (key, value) = (format!("{key:016x}"), "v".repeat(value_bytes));
+        let due = rate.map(|rate| load.began + Duration::from_secs_f64(index as f64 / rate as f64));
+        if let Some(due) = due.filter(|due| *due > Instant::now()) {
+            tokio::time::sleep_until(due.into()).await;
+        }
         let sent = Instant::now();
         execute(&client, StoreCommand::Put { key, value }).await;
-        latencies.push(sent.elapsed());
-        if pause_ms > 0 {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        }
+        let (since_due, since_sent) = (due.unwrap_or(sent).elapsed(), sent.elapsed());
+        times.push(PutTime { since_due, since_sent });
     }
-    latencies
+    times
 }
 
 /// Returns how many numbers were acknowledged.
