@@ -33,7 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 struct Line {
     /// The program of the counter
-    #[arg(long, value_name = "FILE", default_value = "target/release/counter")]
+    #[arg(long, value_name = "FILE", default_value = "target/dist/counter")]
     counter: PathBuf,
     /// The program that runs the core of the counter in memory
     #[arg(long, value_name = "FILE", default_value = "target/release/core-speed")]

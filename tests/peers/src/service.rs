@@ -1,5 +1,5 @@
 //! The work that the counter does for each command, for the libraries that leave it to their users:
-//! decode it, run it once in its session, and store the encoded reply.
+//! decode it, run it once in its session, store the encoded reply, and publish the new value.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 const NAME: &str = "hits";
+
+/// The core drops its events after each batch.
+const EVENTS_MAX: usize = 64;
 
 #[derive(Serialize, Deserialize)]
 struct Request<'a> {
@@ -36,6 +39,8 @@ struct Session {
 pub struct Service {
     sessions: BTreeMap<u64, Session>,
     values: BTreeMap<String, u64>,
+    /// The topic and the content of the latest events.
+    events: Vec<(String, Bytes)>,
 }
 
 /// An encoded increment.
@@ -57,9 +62,14 @@ impl Service {
             (self.sessions.entry(session).or_default(), XxHash3_64::oneshot(command));
         if sequence == session.sequence + 1 {
             let Increment { name, by } = postcard::from_bytes(command)?;
+            let topic = name.clone();
             let value = self.values.entry(name).or_default();
             *value += by;
-            *session = Session { sequence, hash, reply: postcard::to_stdvec(value)?.into() };
+            if self.events.len() == EVENTS_MAX {
+                self.events.clear();
+            }
+            self.events.push((topic, encode(*value)?));
+            *session = Session { sequence, hash, reply: encode(*value)? };
         }
         ensure!((sequence, hash) == (session.sequence, session.hash), "a command is out of order");
         Ok(session.reply.clone())
@@ -69,4 +79,9 @@ impl Service {
     pub fn count(&self) -> usize {
         self.values.get(NAME).map_or(0, |value| *value as usize)
     }
+}
+
+/// With one allocation, as in the counter.
+fn encode(value: u64) -> anyhow::Result<Bytes> {
+    Ok(Bytes::copy_from_slice(postcard::to_slice(&value, &mut [0; 10])?))
 }
