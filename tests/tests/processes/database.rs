@@ -158,7 +158,7 @@ fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
         cluster.await_caught_up();
         cluster.kill(1);
         let verified = cluster.run(&["log", "verify", "--node", "1", "-o", "json"]);
-        let log: Value = serde_json::from_str(verified.assert_ok()).unwrap();
+        let log: Value = serde_json::from_str(verified.assert_ok().lines().last()?).unwrap();
         if log["trimmed"].as_u64() > after_old {
             return Some(());
         }
