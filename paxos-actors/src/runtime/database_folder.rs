@@ -48,6 +48,7 @@ impl DatabaseFolder {
         if path.is_symlink() {
             return Err(DatabaseError::Linked { path }.into());
         }
+        let is_missing = matches!(path.try_exists(), Ok(false));
         let opened = self.remove_temporary().and_then(|()| self.open_live(trimmed));
         let (database, mark) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };
@@ -65,6 +66,11 @@ impl DatabaseFolder {
             self.replace(&mut replica, imported)?;
         }
         if replica.next() < trimmed {
+            if is_missing {
+                // Otherwise `cp -r` would copy the database of another node into the empty one.
+                database_of(&mut *replica).close();
+                remove(&path).map_err(|error| self.failed(error))?;
+            }
             return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
         }
         Ok(replica)

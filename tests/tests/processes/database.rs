@@ -177,7 +177,7 @@ fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     refusal("move that folder away");
     fs::remove_dir_all(database(&cluster, 1)).unwrap();
     refusal("missing or too old");
-    fs::remove_dir_all(database(&cluster, 1)).unwrap();
+    assert!(!database(&cluster, 1).exists(), "a refusal leaves no empty database");
     symlink(database(&other, 2), database(&cluster, 1)).unwrap();
     refusal("is a link");
 
