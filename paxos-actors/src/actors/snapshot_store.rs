@@ -196,12 +196,11 @@ impl SnapshotStore {
                 %end, offset, bytes = snapshot.bytes, "fetching a snapshot"
             );
         }
-        let appended = self.snapshots.lock().append_chunk(snapshot, offset, bytes)?;
+        let on_written =
+            |offset| self.router.send_local(LocalMessage::ChunkWritten { end, offset });
+        let appended = self.snapshots.lock().append_chunk(snapshot, offset, bytes, on_written)?;
         let content = match appended {
-            Some(ChunkResult::Written(offset)) => {
-                self.router.send_local(LocalMessage::ChunkWritten { end, offset });
-                return Ok(());
-            }
+            Some(ChunkResult::Written(_)) => return Ok(()),
             Some(_) => None,
             None => self.snapshots.lock().received()?,
         };

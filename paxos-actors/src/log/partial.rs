@@ -141,14 +141,21 @@ impl Partial {
         self.written
     }
 
-    /// Writes the next chunk and updates the marks.
-    pub(super) fn append(&mut self, disk: &mut dyn Disk, chunk: &[u8]) -> Result<(), DiskError> {
+    /// Writes the next chunk and updates the marks. Unless it is the last one, `on_written` gets the
+    /// new length before any sync, so that the following chunk can travel meanwhile.
+    pub(super) fn append(
+        &mut self,
+        disk: &mut dyn Disk,
+        chunk: &[u8],
+        on_written: impl FnOnce(u64),
+    ) -> Result<(), DiskError> {
         disk.write_at(SNAPSHOT, self.written, chunk)?;
         self.written += chunk.len() as u64;
         self.crc32c = crc32c::crc32c_append(self.crc32c, chunk);
         if self.written >= self.manifest.bytes {
             return Ok(());
         }
+        on_written(self.written);
         // Sync in steps. One large sync at the end would delay the syncs of the log.
         if self.written - self.synced
             >= (self.manifest.bytes / 64).clamp(CHUNK as u64, SYNC_STEP_MAX)

@@ -368,7 +368,7 @@ impl Snapshots {
         offset: u64,
         chunk: &[u8],
     ) -> Result<ChunkResult, SnapshotError> {
-        if let Some(result) = self.append_chunk(snapshot, offset, chunk)? {
+        if let Some(result) = self.append_chunk(snapshot, offset, chunk, drop)? {
             return Ok(result);
         }
         if let Ok(state) = self.state_in(partial::SNAPSHOT, snapshot)? {
@@ -378,12 +378,14 @@ impl Snapshots {
         Ok(ChunkResult::Damaged)
     }
 
-    /// Like [`Snapshots::write_chunk`], but returns `None` after the last chunk.
+    /// Like [`Snapshots::write_chunk`], but returns `None` after the last chunk. The length
+    /// in [`ChunkResult::Written`] also goes to `on_written`, as early as possible.
     pub(crate) fn append_chunk(
         &mut self,
         snapshot: &Manifest,
         offset: u64,
         chunk: &[u8],
+        on_written: impl FnOnce(u64),
     ) -> Result<Option<ChunkResult>, SnapshotError> {
         if offset == 0 {
             self.partial = None;
@@ -391,9 +393,10 @@ impl Snapshots {
         }
         let Some(partial) = &mut self.partial else { return Ok(Some(ChunkResult::Damaged)) };
         if partial.manifest() != snapshot || partial.written() != offset {
+            on_written(partial.written());
             return Ok(Some(ChunkResult::Written(partial.written())));
         }
-        if let Err(error) = partial.append(&mut *self.disk, chunk) {
+        if let Err(error) = partial.append(&mut *self.disk, chunk, on_written) {
             if error.is_no_space() {
                 self.discard()?;
             }
