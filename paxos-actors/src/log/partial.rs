@@ -141,8 +141,8 @@ impl Partial {
         self.written
     }
 
-    /// Writes the next chunk and updates the marks. Unless it is the last one, `on_written` gets the
-    /// new length before any sync, so that the following chunk can travel meanwhile.
+    /// Writes the next chunk and updates the marks. Unless it is the last one, `on_written` gets
+    /// the new length before any sync, so that the following chunk can travel meanwhile.
     pub(super) fn append(
         &mut self,
         disk: &mut dyn Disk,
