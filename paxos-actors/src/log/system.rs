@@ -13,8 +13,8 @@ pub(super) fn evict_from_cache(file: &File) {
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub(super) fn evict_from_cache(_: &File) {}
 
-/// Lets the first bytes of a file read as zeros, and reserves their disk blocks, without writing
-/// them. After `false`, their content is undefined.
+/// Marks the first bytes of a file as zeros and reserves their disk blocks. It writes no data.
+/// Returns false if that fails; the content of these bytes is then undefined.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub(super) fn mark_as_zeros(file: &File, bytes: u64) -> bool {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, bytes).is_ok()

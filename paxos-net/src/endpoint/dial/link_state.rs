@@ -23,8 +23,8 @@ use crate::wire::frame::{
 };
 use crate::wire::receipts::LaneBytes;
 
-/// `Chosen` waits this long for another frame to share its packet. No reply depends on it, and a
-/// packet of its own would delay the reply of the leader.
+/// `Chosen` waits this long for another frame to share its packet. A packet of its own would delay
+/// the leader's reply to the client, which does not depend on it.
 const LINGER: Duration = Duration::from_millis(1);
 
 /// The most messages that wait in this way.
