@@ -32,6 +32,12 @@ fn the_lease_follows_the_round_trip_within_its_bounds() {
 }
 
 #[test]
+fn the_lease_grows_after_one_second() {
+    assert!(proposed(100, LeaseSetting::default(), &[(100, 1000)]).is_empty());
+    assert_eq!(proposed(100, LeaseSetting::default(), &[(100, 1050)]), [300]);
+}
+
+#[test]
 fn peaks_and_small_changes_leave_the_lease_alone() {
     let phases = [(100, 2000), (400, 900), (100, 100), (1, 9000), (80, 60_000)];
     assert_eq!(proposed(100, LeaseSetting::default(), &phases), [300]);

@@ -1,6 +1,8 @@
 //! Tests of the roles and the replica, without threads, disks or sockets.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod announcements;
+mod content_hashes;
 mod durability;
 mod exports;
 mod golden;
@@ -8,9 +10,13 @@ mod hooks;
 mod learner;
 mod lease_length;
 mod measurements;
+mod priorities;
 mod quorums;
 mod random_messages;
+mod released;
 mod scenarios;
 mod single_decree;
 mod stamps;
 mod status;
+#[path = "../support/sum.rs"]
+mod sum;

@@ -9,7 +9,7 @@ use paxos_core::{
     Slot, Time, Value,
 };
 
-use super::sum::Sum;
+use crate::sum::Sum;
 
 #[test]
 fn cli6_a_command_of_the_maximum_size_fits_into_all_messages() {

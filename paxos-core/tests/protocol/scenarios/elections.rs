@@ -66,7 +66,8 @@ fn b14_proc2_an_old_leader_does_not_depose_the_new_one_after_its_first_nack() {
 
 #[test]
 fn b18_heartbeats_of_an_old_leader_do_not_prevent_an_election() {
-    for policy in [ElectionPolicy::Heartbeat, ElectionPolicy::Fixed, ElectionPolicy::Phi] {
+    assert_eq!(ElectionPolicy::built_in().count(), 3);
+    for policy in ElectionPolicy::built_in() {
         let mut cluster = Cluster::with_policy(5, policy);
         elect(&mut cluster, 1, &[1, 2, 3, 4, 5]);
         cluster.deliver_all();

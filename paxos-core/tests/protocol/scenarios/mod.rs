@@ -9,8 +9,6 @@ mod cluster;
 mod elections;
 mod reads;
 mod storage;
-#[path = "../../support/sum.rs"]
-mod sum;
 
 use std::time::Duration;
 

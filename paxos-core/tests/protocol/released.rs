@@ -1,0 +1,53 @@
+//! What the core keeps for the data and the programs of release 24bdc03.
+
+use std::time::Duration;
+
+use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
+use paxos_core::roles::election::peers::PeerTable;
+use paxos_core::{
+    Ballot, Batch, Configurations, ExtendedEntry, Heartbeat, Membership, NodeId, Replica,
+    SessionId, Slot, StateMachine, Time, Value,
+};
+
+use crate::sum::Sum;
+
+fn genesis() -> Configurations {
+    let voters = (1..=3).map(|id| (NodeId(id), String::new()));
+    Configurations::genesis(Membership::of_voters(voters).unwrap())
+}
+
+fn add(sequence: u64, by: u64) -> MigratedOperation {
+    let stored = postcard::to_stdvec(&by).unwrap();
+    let command = Sum::migrate(StoredPart::Command, &stored).map(Into::into);
+    MigratedOperation::Run { session: SessionId(1), sequence, hash: command_hash(&stored), command }
+}
+
+#[test]
+fn a_migrated_command_runs_once_and_only_while_its_session_is_open() {
+    let close = MigratedOperation::Close { session: SessionId(1) };
+    let operations =
+        [MigratedOperation::Open, add(1, 5), add(1, 5), add(2, 20), close, add(3, 100)];
+    let mut migrated = MigratedBatch::default();
+    migrated.identities = vec!["client/ada".to_owned()];
+    migrated.operations = operations.map(|operation| (0, operation)).into();
+    let bytes = ExtendedEntry::Migrated(migrated).encode();
+    let batch = Value::Commands(Batch { stamp: Time(7), by: Ballot::ZERO, bytes });
+
+    let mut replica = Replica::<Sum>::new(genesis());
+    let applied = replica.apply(Slot::FIRST, &batch).unwrap();
+    assert_eq!((replica.machine().0, replica.time()), (25, Time(7)));
+    assert_eq!(applied.events.len(), 2);
+}
+
+#[test]
+#[allow(deprecated, reason = "released programs use these names")]
+fn the_old_names_of_the_peer_table_work() {
+    let mut peers = PeerTable::new(NodeId(1), genesis(), Duration::from_secs(1));
+    let heartbeat = Heartbeat { can_lead: false, ..Heartbeat::default() };
+    assert!(peers.may_lead() && peers.campaigns(NodeId(2)));
+    assert!(!peers.quorum_hears_no_leader(Time(4)));
+    assert!(peers.hear(Time(5), NodeId(2), &heartbeat));
+    assert!(!peers.hear(Time(6), NodeId(2), &heartbeat), "a duplicate");
+    assert_eq!([2, 3].map(|node| peers.heard_at(NodeId(node))), [Some(Time(5)), None]);
+    assert!(peers.quorum_hears_no_leader(Time(7)) && !peers.campaigns(NodeId(2)));
+}
