@@ -83,7 +83,6 @@ mod database;
 mod graph;
 #[cfg(feature = "http")]
 pub mod http;
-mod legacy;
 pub mod log;
 mod node;
 mod runtime;
@@ -103,7 +102,7 @@ pub use config::public_url::{PublicUrl, WebOrigin};
 pub use config::settings::{NodeSettings, TimerMode};
 pub use config::start_error::StartError;
 pub use database::{Database, DatabaseError, DiskStateMachine, OnDisk};
-pub use legacy::{Migration, MigrationError, MigrationReport};
+pub use node::legacy::{Migration, MigrationError, MigrationReport};
 pub use node::{
     ExternalDetector, Node, NodeBuilder, NodeConfig, NodeHandle, NotExternal, Published,
 };

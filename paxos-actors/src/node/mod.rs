@@ -1,11 +1,12 @@
 //! What a program calls: [`bootstrap`] creates the files of a cluster, [`Node`] runs a node, and
-//! [`NodeHandle`] controls one that runs in the background.
+//! [`NodeHandle`] controls one that runs in the background. `legacy` migrates old data.
 
 pub mod bootstrap;
 mod builder;
 mod config;
 mod external_detector;
 mod handle;
+pub(crate) mod legacy;
 mod renewal;
 mod running;
 mod subscriptions;

@@ -12,8 +12,8 @@ use paxos_core::{
 use super::{ExtendedInitOptions, InitError, InitOptions, create, plan};
 use crate::config::cluster_file::ClusterFile;
 use crate::database::Database;
-use crate::legacy;
 use crate::log::{Directory, Log, LogOptions, SNAPSHOTS, SnapshotContent, Snapshots, split_export};
+use crate::node::legacy;
 use crate::runtime::clock::Clock;
 
 /// The years 2001 to 2112 in microseconds since 1970. It leaves 2^52 numbers below 2^53, up to
