@@ -15,12 +15,8 @@
 //! slow work delays neither consensus nor the network: the state machine, the log's writes and the
 //! snapshot store each have their own thread.
 //!
-//! ```text
-//! clients -> Gateway -> Proposer -> Links to peers -> Acceptor -> Log (write, sync, then send)
-//!   ^          |           ^                                                |
-//!   |          +- relay    +- Election <- heartbeats                        v
-//!   +------- Gateway <- Apply (sessions, state machine) <---------- Learner of the leader
-//! ```
+//! A command passes the gateway, the proposer, the acceptors with their logs, the learner of the
+//! leader and the apply actor. Its result returns to the gateway.
 //!
 //! | actor | task | in `actors/` |
 //! |---|---|---|
@@ -31,7 +27,8 @@
 //! | snapshot store | creates, sends and receives snapshots | `snapshot_store.rs` |
 //!
 //! The roles are acceptor, proposer, learner, election and snapshot sync. Links and endpoint belong
-//! to `paxos_net`; incoming data passes through `ingress.rs`. `graph/wiring.rs` connects them all.
+//! to `paxos_net`; incoming data passes through `ingress.rs`. `graph/wiring.rs` has the diagram,
+//! and connects them all.
 //!
 //! # Hosted roles
 //!

@@ -569,6 +569,8 @@ pub(crate) mod tests {
             peers: OnceLock::new(),
             failures: unbounded_channel().0,
             load: Load::default(),
+            exports: None,
+            view_gate: Default::default(),
             leader_reports: Default::default(),
             http: OnceLock::new(),
         })

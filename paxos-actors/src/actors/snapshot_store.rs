@@ -255,7 +255,7 @@ impl SnapshotStore {
     fn report_stored(&self) {
         *self.router.load.snapshot_stored.lock() = Some(Instant::now());
         let stored = self.snapshots.lock().stored().to_vec();
-        match self.router.load.exports.get().map(Mutex::lock) {
+        match self.router.exports.as_ref().map(Mutex::lock) {
             Some(mut exports) => {
                 exports.retention.set_files(&stored);
                 self.router.send_local(exports.stored());
@@ -343,7 +343,7 @@ impl Handler<SnapshotInput> for SnapshotStoreActor {
         if matches!(job, SnapshotInput::Shutdown) {
             return context.stop();
         }
-        if let Some(exports) = self.router.load.exports.get().filter(|_| is_read(&job)) {
+        if let Some(exports) = self.router.exports.as_ref().filter(|_| is_read(&job)) {
             exports.lock().served_at = Some(self.router.clock.now());
             if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
                 && snapshot.is_unexported()

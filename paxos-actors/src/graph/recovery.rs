@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, EventBufferOptions, HostedRoles, Learner,
-    LearnerOptions, Membership, MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule,
-    SnapshotSync, SnapshotSyncOptions,
+    LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
+    SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
@@ -14,6 +14,7 @@ use crate::actors::apply::watches::{WatchOptions, Watches};
 use crate::config::start_error::StartError;
 use crate::database::Retention;
 use crate::log::{Disk, Log, Snapshots};
+use crate::runtime::exports::Exports;
 use crate::runtime::service::BoxedReplica;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -100,7 +101,11 @@ pub(super) struct State {
     /// The stored snapshots.
     pub(super) snapshots: Snapshots,
     /// `None` if the state is in memory.
-    pub(super) database: Option<(Committer, Retention)>,
+    pub(super) committer: Option<Committer>,
+    /// Likewise. The router takes it.
+    pub(super) exports: Option<Exports>,
+    /// What the roles must learn first: how far the log is chosen, and which states are durable.
+    pub(super) first_messages: Vec<LocalMessage>,
 }
 
 impl State {
@@ -131,8 +136,9 @@ impl State {
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
-            (committer, retention(config, &snapshots, &learner, next, log_bytes))
+            (committer, Exports::new(retention(config, &snapshots, &learner, next, log_bytes)))
         });
+        let (committer, exports) = database.unzip();
         let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
         let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
         let begun = Instant::now();
@@ -157,6 +163,7 @@ impl State {
             commands, "commands after the snapshot applied in {seconds:.3} s"
         );
         let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
+        let first_messages = first_messages(&learner, &snapshots, exports.as_ref());
         Ok(State {
             learner,
             replica,
@@ -164,9 +171,24 @@ impl State {
             watches,
             snapshot_sync,
             snapshots,
-            database,
+            committer,
+            exports,
+            first_messages,
         })
     }
+}
+
+/// The commits of a database count as snapshots, although they have no files.
+fn first_messages(
+    learner: &Learner,
+    snapshots: &Snapshots,
+    exports: Option<&Exports>,
+) -> Vec<LocalMessage> {
+    let stored = snapshots.start_messages().map(|message| match (message, exports) {
+        (LocalMessage::SnapshotsStored { .. }, Some(exports)) => exports.stored(),
+        (message, _) => message,
+    });
+    [learner.advanced()].into_iter().chain(stored).collect()
 }
 
 /// Only the disk limits an export, because no node loads it into memory.
@@ -226,7 +248,7 @@ fn retention(
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Effect, Input, LocalMessage, Manifest, Message, Role, SnapshotMessage, Time};
+    use paxos_core::{Effect, Input, Manifest, Message, Role, SnapshotMessage, Time};
 
     use super::*;
 

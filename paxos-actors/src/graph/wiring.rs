@@ -9,7 +9,9 @@
 //!                         batches                (sync, then vote)|           chunks
 //!                            |                                    v             v
 //!  state                     |       +-------- results -------- apply --> snapshot store
-//!                            |       v
+//!                            |       |                            |             ^
+//!                            |       |                            +-> database -+
+//!                            |       v                        (if any: commits, exports)
 //!  gateway                   +--- gateway --> clients, or the gateway of the leader
 //! ```
 //!
@@ -22,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::{HostedRoles, LocalMessage, Role, RoleKind, Upgrader};
+use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::listener::Listener;
@@ -64,11 +66,12 @@ impl Graph {
     ) -> Result<Self, StartError> {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
-        let (run, log, state) = recovery::recover(config, disk, snapshots)?;
+        let (run, log, mut state) = recovery::recover(config, disk, snapshots)?;
         let mailboxes = Mailboxes::new(run.hosted);
         let upgrader = parts::upgrader(config, &run, log.version());
+        let exports = state.as_mut().and_then(|state| state.exports.take());
         let (router, failures) =
-            mailboxes.router(config, &run, upgrader, clock, environment.observer);
+            mailboxes.router(config, &run, upgrader, exports, clock, environment.observer);
         let leader = Arc::new(AtomicU64::new(0));
         let has_threads = matches!(writes, Writes::Thread);
         let no_thread = StartError::lacks("thread");
@@ -98,20 +101,9 @@ impl Graph {
         if let Some(state) = state {
             router.upgrades.on_applied(state.replica.framework_version());
             let learner = state.learner.beside_acceptor(run.hosted.accepts);
-            first_messages.push(learner.advanced());
-            let (committer, retention) = state.database.unzip();
-            let exports = retention.map(Exports::new);
-            first_messages.extend(state.snapshots.start_messages().map(|message| {
-                match (message, &exports) {
-                    (LocalMessage::SnapshotsStored { .. }, Some(exports)) => exports.stored(),
-                    (message, _) => message,
-                }
-            }));
-            if let Some(exports) = exports {
-                router.load.exports.get_or_init(|| exports.into());
-            }
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
+            first_messages = state.first_messages;
 
             let fetched = FetchedStates::default();
             let store = SnapshotStore::new(
@@ -123,22 +115,17 @@ impl Graph {
                 router.clone(),
             );
             let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
-            thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
-            mailboxes.snapshot_store.run(store);
-
             let apply = ApplyActor::new(
                 state.replica,
                 state.snapshot_schedule,
-                committer,
+                state.committer,
                 state.watches,
                 fetched,
                 router.clone(),
             );
-            let run_apply = move || drop(Context::with_receiver(mailboxes.apply).run(apply));
-            match &thread {
-                Some(thread) => drop(thread.spawn_fn(run_apply)),
-                None => run_apply(),
-            }
+            thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
+            mailboxes.snapshot_store.run(store);
+            run_apply(apply, mailboxes.apply, thread.as_ref());
         }
 
         // Gateway
@@ -153,6 +140,7 @@ impl Graph {
         .with_oversight(parts::oversight(config))
         .with_link_monitor(parts::link_monitor(config, &run));
 
+        // Start the actors that do not run yet.
         for (kind, mailbox) in mailboxes.roles {
             let role = roles.remove(&kind).expect("there is a role for each mailbox");
             mailbox.run(RoleActor::new(kind, role, router.clone()));
@@ -165,6 +153,15 @@ impl Graph {
         let description =
             diagram::draw(&config.cluster, config.me, run.hosted, &config.folder, membership);
         Ok(Graph { actors: Actors { router, thread }, listener, leader, failures, description })
+    }
+}
+
+/// Runs the apply actor on its own thread, or without one on the current thread.
+fn run_apply(apply: ApplyActor, mailbox: AddressReceiver<ApplyActor>, thread: Option<&Arbiter>) {
+    let run = move || drop(Context::with_receiver(mailbox).run(apply));
+    match thread {
+        Some(thread) => drop(thread.spawn_fn(run)),
+        None => run(),
     }
 }
 
@@ -211,6 +208,7 @@ impl Mailboxes {
         config: &GraphConfig,
         run: &Run,
         upgrader: Upgrader,
+        exports: Option<Exports>,
         clock: Clock,
         observer: Option<Observer>,
     ) -> (SharedRouter, UnboundedReceiver<Failure>) {
@@ -232,6 +230,8 @@ impl Mailboxes {
             upgrades: Upgrades::new(upgrader, self.log.address().recipient()),
             failures: failing,
             load: Load::default(),
+            exports: exports.map(Into::into),
+            view_gate: Default::default(),
             health: ReplicaHealth::new(run.divergence.clone()),
             network: NetworkState::new(
                 parts::network_details(config),

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
-use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::throughput::Throughput;
 
 /// After this long without a write, the average time of writes is forgotten.
@@ -37,9 +36,6 @@ pub struct Load {
     pub saving: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
-    /// Only on a node with a database.
-    pub(crate) exports: OnceLock<Mutex<Exports>>,
-    pub(crate) view_gate: ViewGate,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,
     /// Messages dropped because a queue or the disk was full.
@@ -79,10 +75,6 @@ struct LeaderChanges {
 }
 
 impl Load {
-    pub(crate) fn exports(&self) -> &Mutex<Exports> {
-        self.exports.get().expect("only a node with a database calls this")
-    }
-
     /// Adds the duration of a write to the log to the average.
     pub fn add_write(&self, took: Duration) {
         if let Some(durations) = self.durations.get() {

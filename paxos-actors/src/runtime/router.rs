@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 use actix::Recipient;
+use parking_lot::Mutex;
 use paxos_core::{
     AcceptorMessage, Envelope, LearnerMessage, LocalMessage, MembershipStatus, Message, NodeId,
     RoleKind, receivers,
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use crate::log::DiskSpace;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
+use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::failure::Failure;
 use crate::runtime::health::ReplicaHealth;
 use crate::runtime::leadership::LeaderReports;
@@ -74,6 +76,9 @@ pub struct Router {
     pub failures: UnboundedSender<Failure>,
     /// The current load of the node.
     pub load: Load,
+    /// The commits and exports of its database, if it has one.
+    pub(crate) exports: Option<Mutex<Exports>>,
+    pub(crate) view_gate: ViewGate,
     /// The condition of its replica.
     pub(crate) health: ReplicaHealth,
     /// Its view of the network.
@@ -114,6 +119,10 @@ pub enum LogCapacity {
 }
 
 impl Router {
+    pub(crate) fn exports(&self) -> &Mutex<Exports> {
+        self.exports.as_ref().expect("only a node with a database calls this")
+    }
+
     /// What the log accepts at the moment.
     pub fn log_capacity(&self) -> LogCapacity {
         if self.load.writing.load(Ordering::Relaxed) > WRITE_QUEUE_MAX {

@@ -59,8 +59,8 @@ impl Committer {
         imported: BoxedReplica,
         router: &Router,
     ) -> Result<(), DatabaseError> {
-        let _closed = router.load.view_gate.close();
-        router.load.exports().lock().cancel_view();
+        let _closed = router.view_gate.close();
+        router.exports().lock().cancel_view();
         self.folder.replace(live, imported)?;
         let (folder, log_bytes) = (self.folder.clone(), live.log_bytes().unwrap_or(0));
         *self = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
@@ -74,7 +74,7 @@ impl Committer {
         schedule: &mut SnapshotSchedule,
         router: &Router,
     ) -> Result<(), DatabaseError> {
-        let exports = router.load.exports();
+        let exports = router.exports();
         let (next, log_bytes) = (replica.next(), replica.log_bytes().unwrap_or(0));
         let view_use = self.begin_view(router, next, log_bytes);
         let allows_trim = schedule.due().is_some() || view_use == Some(ViewUse::Export);
@@ -104,7 +104,7 @@ impl Committer {
     /// The purpose of a view, if one is due. The snapshot store has one at a time.
     fn begin_view(&mut self, router: &Router, next: Slot, log_bytes: u64) -> Option<ViewUse> {
         let before = std::mem::replace(&mut self.seen, log_bytes);
-        let mut exports = router.load.exports().lock();
+        let mut exports = router.exports().lock();
         if exports.running.is_some() {
             return None;
         }

@@ -391,7 +391,7 @@ impl Drop for ApplyActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("state machine"));
         // A view keeps its database open, and the router can outlive the node.
-        if let Some(exports) = self.router.load.exports.get() {
+        if let Some(exports) = &self.router.exports {
             exports.lock().view = None;
         }
     }

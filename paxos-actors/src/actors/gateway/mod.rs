@@ -269,7 +269,7 @@ impl GatewayActor {
             Call::Members => self.members(),
             Call::Changes => Response::Changes(self.leader_changes.iter().cloned().collect()),
             _ => {
-                if let Some(exports) = self.router.load.exports.get() {
+                if let Some(exports) = &self.router.exports {
                     exports.lock().is_wanted = true;
                 }
                 self.router.send_to_state_machine(ApplyInput::RequestSnapshot);
@@ -327,7 +327,7 @@ impl GatewayActor {
                 let mut status = describe(&router, None).await;
                 let mut creating_snapshot = router.load.creating_snapshot.load(Ordering::Relaxed);
                 // A client that has asked for a snapshot waits for its file, not for a commit.
-                if let Some(exports) = router.load.exports.get().map(|exports| exports.lock())
+                if let Some(exports) = router.exports.as_ref().map(|exports| exports.lock())
                     && (exports.is_pending() || exports.failed_at.is_some())
                 {
                     status.snapshot_end = exports.retention.exported_end();

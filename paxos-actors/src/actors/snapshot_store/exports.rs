@@ -32,7 +32,7 @@ struct Interruptible<S, C> {
 
 /// A peer needs a snapshot, and this node has no export with the log after it.
 pub(super) fn request_for_peer(router: &Router, to: NodeId, snapshot: Manifest) {
-    let mut exports = router.load.exports().lock();
+    let mut exports = router.exports().lock();
     if !exports.is_pending() {
         if exports.failed_at.is_some_and(|at| router.clock.now() < at.after(SPACE_RETRY)) {
             return;
@@ -49,7 +49,7 @@ impl SnapshotStore {
     /// Exports or hashes the view that the apply actor has left.
     pub(super) fn use_view(&mut self, folder: &DatabaseFolder) -> Result<(), Failure> {
         let router = self.router.clone();
-        let (exports, gate) = (router.load.exports(), &router.load.view_gate);
+        let (exports, gate) = (router.exports(), &router.view_gate);
         let _in_use = gate.enter();
         let Some((end, head, view)) = exports.lock().view.take() else { return Ok(()) };
         let is_export = exports.lock().running == Some(ViewUse::Export);
@@ -86,7 +86,7 @@ impl SnapshotStore {
         Snapshots::save_export(&self.snapshots, end, head, export)?;
         let bytes = self.snapshots.lock().bytes();
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot saved");
-        router.load.exports().lock().failed_at = None;
+        router.exports().lock().failed_at = None;
         self.report_stored();
         Ok(())
     }
@@ -113,7 +113,7 @@ impl SnapshotStore {
             return Ok(false);
         }
         snapshots.store().inspect_err(|_| folder.discard(end))?;
-        router.load.exports().lock().retention.add(end, replica.log_bytes().unwrap_or(0), true);
+        router.exports().lock().retention.add(end, replica.log_bytes().unwrap_or(0), true);
         Ok(true)
     }
 }
@@ -128,7 +128,7 @@ fn export(
 ) -> io::Result<()> {
     let mut refusal = None;
     let check = || {
-        let checked = match router.load.view_gate.is_closing() {
+        let checked = match router.view_gate.is_closing() {
             true => Err(ErrorKind::ConnectionAborted.into()),
             false => check(router, written_beside),
         };
