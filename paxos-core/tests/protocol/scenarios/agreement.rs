@@ -360,6 +360,7 @@ fn s18_repeated_late_and_reordered_messages_change_nothing() {
         }
         cluster.run_for(SECONDS);
         let before = cluster.applied(1);
+        assert!(!before.is_empty(), "seed {seed}: the repeated messages must meet chosen values");
         cluster.replay(&mut random);
         cluster.deliver_all();
         assert!(cluster.applied(1).starts_with(&before), "seed {seed}");

@@ -72,6 +72,7 @@ fn r10_a_node_that_missed_its_removal_confirms_no_read_and_exits_when_it_learns_
 
 #[test]
 fn clus2_r6_the_remaining_node_of_two_finishes_the_removal_of_the_leader() {
+    let mut interrupted = 0;
     for seed in 0..20 {
         let mut cluster = Cluster::planned(2, seed, |plan| plan);
         let leader = cluster.run_until_led();
@@ -82,12 +83,14 @@ fn clus2_r6_the_remaining_node_of_two_finishes_the_removal_of_the_leader() {
         cluster.run_for(soon);
         cluster.cut(leader, stays);
         cluster.run_for(seconds(5));
+        interrupted += usize::from(cluster.leader() != Some(stays) || cluster.changes() == 0);
         cluster.heal();
         cluster.run_until_settled(1);
         cluster.run_until_more(20);
         assert_eq!(cluster.leader(), Some(stays));
         cluster.finish();
     }
+    assert!(interrupted > 0, "every change was complete before the link failed");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Scenario S22: a network that only delays and reorders, and a node that is hard to reach.
 
 use paxos_core::NodeId;
-use paxos_simulator::simulation::{Plan, Report, run_with};
+use paxos_simulator::simulation::{Plan, Report, Settings, run_with};
 
 const SEEDS: u64 = 50;
 
@@ -53,7 +53,13 @@ fn s22_an_unreachable_node_stops_no_progress() {
 #[test]
 fn a_cluster_with_disks_slower_than_its_timeouts_elects_a_leader() {
     for seed in 0..20 {
-        let report = run_with(seed, Plan::with_slow_disks);
-        assert!(report.is_ok(), "seed {seed}: {report:?}");
+        let slow = |plan: Plan| {
+            let plan = plan.with_slow_disks();
+            let Settings { proposer, election, .. } = &plan.settings;
+            assert!(plan.sync > proposer.quorum_timeout.max(election.suspect_after), "seed {seed}");
+            plan
+        };
+        let report = run_with(seed, slow).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        assert!(report.answered > 0, "seed {seed}: no leader has answered");
     }
 }
