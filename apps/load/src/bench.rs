@@ -47,8 +47,8 @@ Examples:
 
 /// Measure throughput and latency of increments or reads
 ///
-/// Without --cluster, the command starts three nodes in a temporary folder. Each client sends one
-/// operation at a time.
+/// Without --cluster, the command starts three nodes in a temporary folder, even if there is a
+/// default cluster. Each client sends one operation at a time, to the counter "bench" or "bench-N".
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Bench {
