@@ -56,8 +56,9 @@ fn a_cluster_with_disks_slower_than_its_timeouts_elects_a_leader() {
         let slow = |plan: Plan| {
             let plan = plan.with_slow_disks();
             let Settings { proposer, election, .. } = &plan.settings;
-            assert!(plan.sync > proposer.quorum_timeout.max(election.suspect_after), "seed {seed}");
-            plan
+            // Some seeds draw timeouts that exceed the usual time of a slow sync.
+            let timeout = proposer.quorum_timeout.max(election.suspect_after);
+            Plan { sync: plan.sync.max(timeout * 3 / 2), ..plan }
         };
         let report = run_with(seed, slow).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
         assert!(report.answered > 0, "seed {seed}: no leader has answered");
