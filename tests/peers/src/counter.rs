@@ -18,6 +18,7 @@ struct Report {
     throughput: f64,
     p50_us: f64,
     p99_us: f64,
+    busy: u64,
 }
 
 pub async fn measure(
@@ -40,6 +41,12 @@ pub async fn measure(
         .args(rate.map(|rate| format!("--rate={rate}")))
         .args(["--duration", &format!("{}s", duration.as_secs()), option, &value]);
     let report: Report = serde_json::from_slice(&output_of(&mut command)?)?;
+    if report.busy > 0 {
+        println!(
+            "    {workload}: {} calls of the counter ended as busy, and do not count",
+            report.busy
+        );
+    }
     Ok(Measurement {
         per_second: report.throughput,
         p50_ms: report.p50_us / 1000.0,
@@ -57,8 +64,9 @@ async fn measure_http(
         leader: usize,
     }
     let folder = tempfile::tempdir()?;
+    let program = std::path::absolute(program)?;
     let counter = |words: &[&str]| {
-        let mut command = Command::new(program);
+        let mut command = Command::new(&program);
         command.current_dir(folder.path()).args(words).stdout(Stdio::piped());
         command
     };

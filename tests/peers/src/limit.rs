@@ -140,7 +140,7 @@ fn number(bytes: &[u8]) -> u64 {
 /// Returns all complete items of `size` bytes that have arrived, at least one; `None` at the end.
 async fn read(stream: &mut RecvStream, buffer: &mut BytesMut, size: usize) -> Option<Bytes> {
     while buffer.len() < size {
-        buffer.extend(stream.read_chunk(usize::MAX, true).await.ok()??.bytes);
+        buffer.extend_from_slice(&stream.read_chunk(usize::MAX, true).await.ok()??.bytes);
     }
     let complete = buffer.len() / size * size;
     Some(buffer.split_to(complete).freeze())
@@ -317,7 +317,7 @@ async fn follow(endpoint: Endpoint, log: PathBuf) -> anyhow::Result<()> {
         {
             let chunk =
                 receive.read_chunk(usize::MAX, true).await?.context("the leader stopped")?;
-            buffer.extend(chunk.bytes);
+            buffer.extend_from_slice(&chunk.bytes);
         }
         let size = HEADER_BYTES + number(&buffer[8..16]) as usize;
         let batch = buffer.split_to(size).freeze();

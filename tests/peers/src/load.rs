@@ -77,9 +77,18 @@ pub async fn measure(
     call: impl AsyncFn(usize) -> anyhow::Result<()> + 'static,
 ) -> anyhow::Result<Measurement> {
     let call = Rc::new(call);
+    run_clients(workload, WARM_UP, call.clone()).await?;
+    run_clients(workload, duration, call).await
+}
+
+/// Like `counter bench`, it counts all operations, and the time until the last one has ended.
+async fn run_clients(
+    workload: Workload,
+    duration: Duration,
+    call: Rc<impl AsyncFn(usize) -> anyhow::Result<()> + 'static>,
+) -> anyhow::Result<Measurement> {
     let latencies = Rc::new(RefCell::new(Histogram::<u64>::new(3)?));
-    let began = Instant::now();
-    let start = began + WARM_UP;
+    let start = Instant::now();
     let end = start + duration;
     let mut clients = JoinSet::new();
     let set = LocalSet::new();
@@ -88,12 +97,10 @@ pub async fn measure(
         clients.spawn_local_on(
             async move {
                 for number in (client..).step_by(workload.clients) {
-                    let due = |rate| began + Duration::from_secs_f64(number as f64 / rate as f64);
+                    let due = |rate| start + Duration::from_secs_f64(number as f64 / rate as f64);
                     let Some(sent) = await_turn(workload.rate.map(due), end).await else { break };
                     call(client).await?;
-                    if sent >= start {
-                        latencies.borrow_mut().record(sent.elapsed().as_micros() as u64)?;
-                    }
+                    latencies.borrow_mut().record(sent.elapsed().as_micros() as u64)?;
                 }
                 anyhow::Ok(())
             },

@@ -36,10 +36,10 @@ struct Line {
     #[arg(long, value_name = "FILE", default_value = "target/dist/counter")]
     counter: PathBuf,
     /// The program that runs the core of the counter in memory
-    #[arg(long, value_name = "FILE", default_value = "target/release/core-speed")]
+    #[arg(long, value_name = "FILE", default_value = "target/dist/core-speed")]
     core: PathBuf,
     /// The program that runs three nodes of the counter in one process
-    #[arg(long, value_name = "FILE", default_value = "target/release/graph-speed")]
+    #[arg(long, value_name = "FILE", default_value = "target/dist/graph-speed")]
     graph: PathBuf,
     /// How often each system runs each workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]

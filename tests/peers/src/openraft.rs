@@ -17,7 +17,7 @@ use openraft::network::v2::RaftNetworkV2;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{Config, RaftNetworkFactory, ServerState, SnapshotPolicy};
+use openraft::{Config, RaftNetworkFactory, SnapshotPolicy};
 use tokio::task::JoinSet;
 
 use self::storage::{Log, Machine};
@@ -85,7 +85,8 @@ async fn start() -> anyhow::Result<Raft> {
     }
     let leader = network.0.get_or_init(|| nodes)[&1].clone();
     leader.initialize(BTreeSet::from([1, 2, 3])).await?;
-    leader.wait(None).state(ServerState::Leader, "the election").await?;
+    // A leader refuses writes until a quorum has acknowledged it.
+    leader.wait(None).leader_with_quorum_acked(None, "the election").await?;
     Ok(leader)
 }
 

@@ -4,7 +4,9 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use paxos_net::CongestionControl;
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig,
     ServerConfig, TokioRuntime, TransportConfig, VarInt,
@@ -42,7 +44,7 @@ fn certificate(folder: &Path) -> anyhow::Result<CertificateDer<'static>> {
     Ok(CertificateDer::from(fs::read(folder.join(CERTIFICATE))?))
 }
 
-/// The same acknowledgements, packets and windows as in the project.
+/// The same acknowledgements, packets, windows and congestion control as in the project.
 fn transport() -> Arc<TransportConfig> {
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements.ack_eliciting_threshold(VarInt::from_u32(9));
@@ -52,6 +54,8 @@ fn transport() -> Arc<TransportConfig> {
     discovery.upper_bound(PACKET_BYTES);
     transport.mtu_discovery_config(Some(discovery));
     transport.stream_receive_window(VarInt::from_u32(4 << 20)).send_window(16 << 20);
+    transport.congestion_controller_factory(Arc::new(CongestionControl::default()));
+    transport.initial_rtt(Duration::from_millis(100));
     Arc::new(transport)
 }
 

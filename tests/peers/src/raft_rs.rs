@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::ensure;
-use raft::eraftpb::{Entry, Message};
+use raft::eraftpb::{Entry, Message, MessageType};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode};
 
@@ -22,9 +22,15 @@ pub fn measure(clients: usize, commands: usize) -> anyhow::Result<f64> {
     let (start, rounds) = (Instant::now(), commands.div_ceil(clients));
     for round in 1..=rounds {
         let command = service::command();
-        for client in 0..clients {
-            nodes[0].raft.propose(Vec::new(), service::entry(client, round, &command).into())?;
-        }
+        let entry =
+            |client| Entry { data: service::entry(client, round, &command), ..Entry::default() };
+        // One proposal with all entries becomes one message to each follower.
+        nodes[0].raft.step(Message {
+            msg_type: MessageType::MsgPropose,
+            from: 1,
+            entries: (0..clients).map(entry).collect(),
+            ..Message::default()
+        })?;
         deliver(&mut nodes)?;
         let committed = nodes[0].service.count();
         ensure!(committed == round * clients, "only {committed} were committed");

@@ -15,7 +15,7 @@ const EVENTS_MAX: usize = 64;
 
 #[derive(Serialize, Deserialize)]
 struct Request<'a> {
-    session: u64,
+    session: usize,
     sequence: u64,
     command: &'a [u8],
 }
@@ -37,7 +37,8 @@ struct Session {
 /// Counters with sessions.
 #[derive(Clone, Default)]
 pub struct Service {
-    sessions: BTreeMap<u64, Session>,
+    /// By their numbers, so that none needs a search.
+    sessions: Vec<Session>,
     values: BTreeMap<String, u64>,
     /// The topic and the content of the latest events.
     events: Vec<(String, Bytes)>,
@@ -50,7 +51,7 @@ pub fn command() -> Vec<u8> {
 
 /// An entry for the log. The sequence numbers of a session begin with 1.
 pub fn entry(session: usize, sequence: usize, command: &[u8]) -> Bytes {
-    let request = Request { session: session as u64, sequence: sequence as u64, command };
+    let request = Request { session, sequence: sequence as u64, command };
     postcard::to_stdvec(&request).expect("a request encodes").into()
 }
 
@@ -58,8 +59,10 @@ impl Service {
     /// Returns the reply.
     pub fn apply(&mut self, entry: &[u8]) -> anyhow::Result<Bytes> {
         let Request { session, sequence, command } = postcard::from_bytes(entry)?;
-        let (session, hash) =
-            (self.sessions.entry(session).or_default(), XxHash3_64::oneshot(command));
+        if session >= self.sessions.len() {
+            self.sessions.resize_with(session + 1, Session::default);
+        }
+        let (session, hash) = (&mut self.sessions[session], XxHash3_64::oneshot(command));
         if sequence == session.sequence + 1 {
             let Increment { name, by } = postcard::from_bytes(command)?;
             let topic = name.clone();
