@@ -19,7 +19,7 @@ trait Number: Default + Serialize + DeserializeOwned + Clone + Send + Sync + Unp
 impl Number for u64 {}
 impl Number for i64 {}
 
-/// A compact service whose programs differ in the types of its state and its command.
+/// A compact service. Its programs differ in the types of the state and the command.
 #[derive(Default, Serialize, Deserialize)]
 struct Register<State, Command>(State, PhantomData<Command>);
 
