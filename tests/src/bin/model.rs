@@ -64,7 +64,7 @@ Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 us
 Examples:
   model              check all configurations
   model nacks        check one configuration
-  model --large      check larger configurations, which takes many minutes
+  model --large      check larger configurations, which takes a few minutes
   model --planted    check that each planted bug is found";
 
 /// A configuration of either model.
