@@ -7,7 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Slot;
 use crate::payload;
+use crate::service::event_index::{EventIndex, Place};
 use crate::service::events::{Event, Position, TopicFilter};
+
+/// A search may always skip this many events of other topics before it uses the index.
+const SKIPS_PER_SEARCH: usize = 1024;
+
+/// Each stored event pays for this many further skips. To skip an event is cheaper than to index
+/// it, so a few watchers should not cause an index.
+const SKIPS_PER_EVENT: usize = 8;
 
 /// Limits of an event buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +55,20 @@ pub struct EventBuffer {
     /// The number and the size of all events.
     count: usize,
     bytes: usize,
+    /// The skips that stored events have paid for, and that no search has used.
+    skips_left: usize,
+    index: Option<Indexed>,
+}
+
+/// The index, and the slots that it covers.
+#[derive(Clone, Debug)]
+struct Indexed {
+    events: EventIndex,
+    /// The first slot that is not indexed.
+    next: Slot,
+    /// The index is dropped when the buffer has no slot below this one, where the index first
+    /// ended. So it never covers more than twice the limits of the buffer.
+    expires: Slot,
 }
 
 /// The events of one slot. They are stored encoded, because many small, long-lived allocations slow
@@ -68,6 +90,13 @@ struct StoredEvent<'a> {
     bytes: &'a [u8],
 }
 
+impl<'a> StoredEvent<'a> {
+    /// The first event of these bytes, and the bytes after it.
+    fn take(encoded: &'a [u8]) -> (Self, &'a [u8]) {
+        postcard::take_from_bytes(encoded).expect("the buffer encoded it")
+    }
+}
+
 impl SlotEvents {
     fn new(slot: Slot, events: &[Event]) -> Self {
         let encoded = events.iter().fold(Vec::new(), |encoded, event| {
@@ -77,12 +106,13 @@ impl SlotEvents {
         SlotEvents { slot, count: events.len(), bytes, encoded: encoded.into() }
     }
 
-    fn iter(&self) -> impl Iterator<Item = StoredEvent<'_>> {
+    fn iter(&self) -> impl Iterator<Item = (Place, StoredEvent<'_>)> {
         let mut rest = &*self.encoded;
         (0..self.count).map(move |_| {
-            let (event, others) = postcard::take_from_bytes(rest).expect("the buffer encoded it");
+            let offset = self.encoded.len() - rest.len();
+            let (event, others) = StoredEvent::take(rest);
             rest = others;
-            event
+            (Place { position: event.position, offset }, event)
         })
     }
 }
@@ -109,7 +139,16 @@ pub enum Page {
 impl EventBuffer {
     /// An empty buffer, for a replica that has applied every slot below `next`.
     pub fn new(options: EventBufferOptions, next: Slot) -> Self {
-        EventBuffer { options, begin: next, next, slots: VecDeque::new(), count: 0, bytes: 0 }
+        EventBuffer {
+            options,
+            begin: next,
+            next,
+            slots: VecDeque::new(),
+            count: 0,
+            bytes: 0,
+            skips_left: 0,
+            index: None,
+        }
     }
 
     /// Removes all events: the replica has loaded a snapshot, which does not contain the events
@@ -130,6 +169,7 @@ impl EventBuffer {
         let events = SlotEvents::new(slot, events);
         self.count += events.count;
         self.bytes += events.bytes;
+        self.skips_left += events.count * SKIPS_PER_EVENT;
         self.slots.push_back(events);
         while self.count > self.options.events_max || self.bytes > self.options.bytes_max {
             let Some(oldest) = self.slots.pop_front() else { break };
@@ -137,6 +177,8 @@ impl EventBuffer {
             self.bytes -= oldest.bytes;
             self.begin = oldest.slot.next();
         }
+        self.skips_left = self.skips_left.min(self.count * SKIPS_PER_EVENT);
+        self.index.take_if(|index| index.expires <= self.begin);
     }
 
     /// The first slot from which on the buffer has all events.
@@ -149,18 +191,80 @@ impl EventBuffer {
         self.next
     }
 
-    /// The next events after a position that match one of the filters, at most `max`.
+    /// The next events after a position that match one of the filters, at most `max`. This reads
+    /// the events of other topics too; use [`EventBuffer::search`] to serve many watchers.
     pub fn page(&self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
+        self.scan(filters, after, max, || true)
+    }
+
+    /// The same result as [`EventBuffer::page`]. If searches skip many events of other topics, the
+    /// buffer builds an index, so that thousands of new watchers do not each read all events.
+    pub fn search(&mut self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
+        let mut skips_left = self.skips_left + SKIPS_PER_SEARCH;
+        let page = self.scan(filters, after, max, || {
+            skips_left -= 1;
+            skips_left > 0
+        });
+        self.skips_left = self.skips_left.min(skips_left);
+        if skips_left > 0 { page } else { self.look_up(filters, after, max) }
+    }
+
+    /// Reads the events in order. The page is incomplete if `may_skip` returns false.
+    fn scan(
+        &self,
+        filters: &[TopicFilter],
+        after: Position,
+        max: usize,
+        mut may_skip: impl FnMut() -> bool,
+    ) -> Page {
+        let matching = self
+            .events_from(after.slot)
+            .skip_while(|(place, _)| place.position <= after)
+            .map(|(_, event)| filters.iter().any(|it| it.matches(event.topic)).then_some(event))
+            .take_while(|event| event.is_some() || may_skip())
+            .flatten();
+        self.page_of(matching, after, max)
+    }
+
+    /// Updates the index, and reads only the events that match.
+    fn look_up(&mut self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
+        let empty = Indexed { events: EventIndex::default(), next: self.begin, expires: self.next };
+        let mut index = self.index.take().unwrap_or(empty);
+        for (place, event) in self.events_from(index.next) {
+            index.events.push(event.topic, place);
+        }
+        index.next = self.next;
+        // The event after a full page determines its end.
+        let places = index.events.find(filters, after, max.max(1).saturating_add(1));
+        self.index = Some(index);
+        self.page_of(places.into_iter().map(|place| self.event_at(place)), after, max)
+    }
+
+    fn events_from(&self, slot: Slot) -> impl Iterator<Item = (Place, StoredEvent<'_>)> {
+        self.slots.range(self.slots_below(slot)..).flat_map(SlotEvents::iter)
+    }
+
+    fn event_at(&self, place: Place) -> StoredEvent<'_> {
+        let events = &self.slots[self.slots_below(place.position.slot)];
+        StoredEvent::take(&events.encoded[place.offset..]).0
+    }
+
+    fn slots_below(&self, slot: Slot) -> usize {
+        self.slots.partition_point(|events| events.slot < slot)
+    }
+
+    /// The first page of the matching events after a position.
+    fn page_of<'a>(
+        &self,
+        matching: impl Iterator<Item = StoredEvent<'a>>,
+        after: Position,
+        max: usize,
+    ) -> Page {
         if self.begin > Slot::FIRST && after < Position::start_of(self.begin) {
             return Page::Lagged { next: self.begin };
         }
-        let first = self.slots.partition_point(|events| events.slot < after.slot);
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let events = self.slots.range(first..).flat_map(SlotEvents::iter);
-        for event in events.skip_while(|event| event.position <= after) {
-            if !filters.iter().any(|filter| filter.matches(event.topic)) {
-                continue;
-            }
+        for event in matching {
             let StoredEvent { position, topic, bytes: content } = event;
             bytes += size_of_event(topic, content);
             if found.len() >= max.max(1) || (!found.is_empty() && bytes > self.options.page_bytes) {
@@ -186,6 +290,7 @@ fn size_of_event(topic: &str, content: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::collection::vec;
     use proptest::prelude::*;
 
     /// One event of the slot for each topic.
@@ -263,10 +368,76 @@ mod tests {
         assert_eq!(found(buffer.page(&all(), Position::start_of(Slot(3)), 9)).0, [(3, 1)]);
     }
 
+    /// Adds slots with 64 events of the topic "busy" each.
+    fn add_busy_slots(buffer: &mut EventBuffer, slots: u64) {
+        for _ in 0..slots {
+            buffer.add(buffer.next(), &events_of(buffer.next().0, &["busy"; 64]));
+        }
+    }
+
+    #[test]
+    fn many_watchers_of_a_quiet_topic_do_not_each_read_all_events() {
+        let mut buffer = buffer_of(4096);
+        add_busy_slots(&mut buffer, 60);
+        buffer.add(Slot(61), &events_of(61, &["busy", "quiet"]));
+        let quiet = [TopicFilter::Exact("quiet".to_owned())];
+        let expected = buffer.page(&quiet, Position::default(), 9);
+        assert_eq!(found(expected.clone()).0, [(61, 2)]);
+        for _ in 0..SKIPS_PER_EVENT {
+            assert_eq!(buffer.search(&quiet, Position::default(), 9), expected);
+        }
+        assert!(buffer.index.is_none(), "a few watchers need no index");
+        for _ in 0..SKIPS_PER_EVENT {
+            assert_eq!(buffer.search(&quiet, Position::default(), 9), expected);
+        }
+        // A search that reads this slot panics.
+        buffer.slots[30].encoded = Box::default();
+        assert_eq!(buffer.search(&quiet, Position::default(), 9), expected);
+    }
+
+    #[test]
+    fn the_index_is_dropped_with_the_last_of_its_first_events() {
+        let mut buffer = buffer_of(4 * 64);
+        add_busy_slots(&mut buffer, 4);
+        buffer.look_up(&all(), Position::default(), 1);
+        add_busy_slots(&mut buffer, 3);
+        buffer.look_up(&all(), Position::start_of(buffer.begin()), 1);
+        assert!(buffer.index.is_some());
+        add_busy_slots(&mut buffer, 1);
+        assert!(buffer.index.is_none());
+        assert_eq!(buffer.skips_left, 4 * 64 * SKIPS_PER_EVENT, "removed events pay for nothing");
+    }
+
+    const TOPIC: &str = "[ab\u{e9}]{0,2}";
+
+    fn filter() -> impl Strategy<Value = TopicFilter> {
+        prop_oneof![TOPIC.prop_map(TopicFilter::Exact), TOPIC.prop_map(TopicFilter::Prefix)]
+    }
+
     proptest! {
         #[test]
+        fn the_index_gives_the_same_pages_as_a_scan(
+            slots in vec((vec(TOPIC, 0..6), vec(filter(), 0..4), 0u64..6, 0u32..4), 1..20),
+            events_max in 1usize..30, max in 0usize..6, page_bytes in 100usize..800,
+        ) {
+            let options = EventBufferOptions { events_max, page_bytes, ..Default::default() };
+            let mut buffer = EventBuffer::new(options, Slot(1));
+            for (slot, (topics, filters, behind, index)) in (1u64..).zip(slots) {
+                let topics: Vec<_> = topics.iter().map(String::as_str).collect();
+                buffer.add(Slot(slot), &events_of(slot, &topics));
+                // Without a search, the index falls behind.
+                if filters.is_empty() {
+                    continue;
+                }
+                let after = Position { slot: Slot((slot + 1).saturating_sub(behind)), index };
+                let scanned = buffer.page(&filters, after, max);
+                prop_assert_eq!(buffer.look_up(&filters, after, max), scanned);
+            }
+        }
+
+        #[test]
         fn d15_pages_contain_every_event_once_unless_they_report_a_gap(
-            slots in proptest::collection::vec(0usize..4, 1..40),
+            slots in vec(0usize..4, 1..40),
             events_max in 1usize..20, max in 1usize..5, every in 1usize..6,
         ) {
             let mut buffer = buffer_of(events_max);

@@ -74,8 +74,13 @@ impl TopicFilter {
 
     /// The size of the text in bytes.
     pub fn size(&self) -> usize {
+        self.text().len()
+    }
+
+    /// The topic or the prefix.
+    pub(super) fn text(&self) -> &str {
         match self {
-            TopicFilter::Exact(text) | TopicFilter::Prefix(text) => text.len(),
+            TopicFilter::Exact(text) | TopicFilter::Prefix(text) => text,
         }
     }
 }

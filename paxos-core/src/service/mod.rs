@@ -4,6 +4,7 @@
 pub mod batch;
 mod default_restore;
 pub mod event_buffer;
+mod event_index;
 pub mod events;
 mod key_table;
 pub mod keyed_replies;

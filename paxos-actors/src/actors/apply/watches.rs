@@ -183,9 +183,9 @@ impl Watches {
     }
 
     /// The events for a request after this position.
-    fn page(&self, request: &WatchRequest, after: Position) -> Page {
+    fn page(&mut self, request: &WatchRequest, after: Position) -> Page {
         let max = usize::try_from(request.max).unwrap_or(usize::MAX);
-        self.recent.page(&request.topics, after, max.min(self.options.page_events))
+        self.recent.search(&request.topics, after, max.min(self.options.page_events))
     }
 }
 
