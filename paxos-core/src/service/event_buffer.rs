@@ -13,8 +13,8 @@ use crate::service::events::{Event, Position, TopicFilter};
 /// A search may always skip this many events of other topics before it uses the index.
 const SKIPS_PER_SEARCH: usize = 1024;
 
-/// Each stored event pays for this many further skips. To skip an event is cheaper than to index
-/// it, so a few watchers should not cause an index.
+/// Each event pays for this many further skips: once when it is stored, and for each search that
+/// finds it. A skip is cheaper than the index, so a few watchers or a wide filter only scan.
 const SKIPS_PER_EVENT: usize = 8;
 
 /// Limits of an event buffer.
@@ -22,7 +22,8 @@ const SKIPS_PER_EVENT: usize = 8;
 pub struct EventBufferOptions {
     /// The maximum number of events. Default: 65,536.
     pub events_max: usize,
-    /// The maximum size of all events with their topics, in bytes. Default: 16 MiB.
+    /// The maximum size of all events with their topics, in bytes. Default: 16 MiB. The index of
+    /// [`EventBuffer::search`] does not count; it holds the topics of up to twice as many events.
     pub bytes_max: usize,
     /// The maximum size of an event with its topic, in bytes. A larger event is not stored, and
     /// watchers receive [`Page::Lagged`] instead. Default: 512 KiB.
@@ -66,8 +67,8 @@ struct Indexed {
     events: EventIndex,
     /// The first slot that is not indexed.
     next: Slot,
-    /// The index is dropped when the buffer has no slot below this one, where the index first
-    /// ended. So it never covers more than twice the limits of the buffer.
+    /// The first value of `next`. The index is dropped when all earlier slots have left the buffer,
+    /// so it covers at most twice as many events as the buffer can hold.
     expires: Slot,
 }
 
@@ -194,34 +195,36 @@ impl EventBuffer {
     /// The next events after a position that match one of the filters, at most `max`. This reads
     /// the events of other topics too; use [`EventBuffer::search`] to serve many watchers.
     pub fn page(&self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
-        self.scan(filters, after, max, || true)
+        self.scan(filters, after, max, |_| true)
     }
 
     /// The same result as [`EventBuffer::page`]. If searches skip many events of other topics, the
     /// buffer builds an index, so that thousands of new watchers do not each read all events.
     pub fn search(&mut self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
         let mut skips_left = self.skips_left + SKIPS_PER_SEARCH;
-        let page = self.scan(filters, after, max, || {
-            skips_left -= 1;
+        let page = self.scan(filters, after, max, |matches| {
+            skips_left = if matches { skips_left + SKIPS_PER_EVENT } else { skips_left - 1 };
             skips_left > 0
         });
+        // A search uses its own skips first.
         self.skips_left = self.skips_left.min(skips_left);
         if skips_left > 0 { page } else { self.look_up(filters, after, max) }
     }
 
-    /// Reads the events in order. The page is incomplete if `may_skip` returns false.
+    /// Reads the events in order, and calls `continues` with whether each one matches. If that
+    /// returns false, the page is incomplete.
     fn scan(
         &self,
         filters: &[TopicFilter],
         after: Position,
         max: usize,
-        mut may_skip: impl FnMut() -> bool,
+        mut continues: impl FnMut(bool) -> bool,
     ) -> Page {
         let matching = self
             .events_from(after.slot)
             .skip_while(|(place, _)| place.position <= after)
             .map(|(_, event)| filters.iter().any(|it| it.matches(event.topic)).then_some(event))
-            .take_while(|event| event.is_some() || may_skip())
+            .take_while(|event| continues(event.is_some()))
             .flatten();
         self.page_of(matching, after, max)
     }
@@ -393,6 +396,40 @@ mod tests {
         // A search that reads this slot panics.
         buffer.slots[30].encoded = Box::default();
         assert_eq!(buffer.search(&quiet, Position::default(), 9), expected);
+    }
+
+    #[test]
+    fn a_search_that_changes_to_the_index_finds_each_event_once() {
+        let mut buffer = buffer_of(8192);
+        for _ in 0..4 {
+            buffer.add(buffer.next(), &events_of(buffer.next().0, &["quiet"]));
+            add_busy_slots(&mut buffer, 20);
+        }
+        buffer.skips_left = 0;
+        let quiet = [TopicFilter::Exact("quiet".to_owned())];
+        let (first, end) = found(buffer.search(&quiet, Position::default(), 3));
+        assert!(buffer.index.is_some());
+        assert_eq!(first, [(1, 1), (22, 1), (43, 1)]);
+        let rest = (vec![(64, 1)], Position::start_of(Slot(85)));
+        assert_eq!(found(buffer.search(&quiet, end, 3)), rest);
+
+        buffer.restored(Slot(100));
+        add_busy_slots(&mut buffer, 20);
+        buffer.skips_left = 0;
+        assert_eq!(buffer.search(&quiet, end, 3), Page::Lagged { next: Slot(100) });
+        assert_eq!(found(buffer.search(&quiet, Position::start_of(Slot(100)), 3)).0, []);
+    }
+
+    #[test]
+    fn a_filter_that_matches_many_events_needs_no_index() {
+        let mut buffer = buffer_of(8192);
+        for slot in 1..=1000 {
+            buffer.add(Slot(slot), &events_of(slot, &["a", "b", "c", "d"]));
+        }
+        buffer.skips_left = 0;
+        let page = buffer.search(&[TopicFilter::Prefix("a".to_owned())], Position::default(), 1024);
+        assert_eq!(found(page).0.len(), 1000);
+        assert!(buffer.index.is_none());
     }
 
     #[test]
