@@ -309,15 +309,22 @@ fn fills_under_wrong_slots() -> Box<dyn PlantedBug> {
     })
 }
 
-/// Restores every snapshot, even if the node has already applied later slots.
+/// Completes every fetch and restores its snapshot, even if the node has already applied later
+/// slots. If the node still dropped such fetches, few seeds would reach the bug in the learner.
 fn restores_an_older_snapshot() -> Box<dyn PlantedBug> {
-    learners(|context, learner, input, out| {
-        if let Input::Message(_, Message::Local(LocalMessage::Restored(restored))) = &input
-            && restored.next < learner.next()
-        {
-            edit(learner, |state| state["next"] = json!(restored.next.0 - 1));
+    roles(|context, role, input, out| {
+        if let Input::Message(_, Message::Local(message)) = &input {
+            match (&mut *role, message) {
+                (AnyRole::SnapshotSync(_), LocalMessage::Advanced { .. }) => return,
+                (AnyRole::Learner(learner), LocalMessage::Restored(restored))
+                    if restored.next < learner.next() =>
+                {
+                    edit(&mut **learner, |state| state["next"] = json!(restored.next.0 - 1));
+                }
+                _ => {}
+            }
         }
-        learner.handle(context.now, input, out);
+        role.handle(context.now, input, out);
     })
 }
 
