@@ -11,13 +11,13 @@ use serde_json::Value;
 
 use crate::sample_cluster::SampleCluster;
 
-const VERSIONS: &str = "program 0.2.0, protocol 14, data format 9, service version 2";
+const VERSIONS: &str = "program 0.3.0, protocol 14, data format 9, service version 2";
 
 #[test]
 fn every_app_prints_its_versions() {
     for app in APPS {
         let output = SampleCluster::empty(app).run("--version");
-        assert_eq!(output.assert_ok().trim(), format!("{app} 0.2.0 ({VERSIONS})"));
+        assert_eq!(output.assert_ok().trim(), format!("{app} 0.3.0 ({VERSIONS})"));
     }
 }
 
