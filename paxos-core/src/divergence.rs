@@ -29,6 +29,13 @@ pub struct LogDigest {
     pub(crate) replies: ContentHash,
 }
 
+impl LogDigest {
+    /// The hash of all values since the cluster has switched to version 2 of the framework.
+    pub fn values(&self) -> u64 {
+        self.values
+    }
+}
+
 /// The hashes of a state: see [`Replica::state_digest`](crate::Replica::state_digest).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StateDigest {
@@ -240,7 +247,7 @@ impl fmt::Display for Divergence {
         let advice = match (self.subject, self.evidence) {
             (DivergedPart::Values, _) => {
                 "A node has lost votes, for example with an older copy of its disk. Back up both \
-                 nodes with `backup --node`, and restore the right backup"
+                 nodes with `backup --node N --without-quorum`, and restore the right backup"
             }
             (_, Evidence::Content) => {
                 "The service is not deterministic, or the nodes run different programs. Look for \

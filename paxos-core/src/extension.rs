@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::ancestry::HistoryReport;
 use crate::announcement::Announcement;
 use crate::divergence::Digests;
 use crate::key_limits::KeyLimitsChange;
@@ -44,6 +45,9 @@ pub enum ExtendedMessage {
         /// Whether the sender has working links to a quorum.
         reaches_quorum: bool,
     },
+    /// Where the history of the sender ends, and which nodes have stopped at a fork. It is sent
+    /// every second.
+    History(HistoryReport),
 }
 
 impl ExtendedMessage {
@@ -55,6 +59,7 @@ impl ExtendedMessage {
             | Self::Date(_)
             | Self::Digests(_)
             | Self::Priority { .. } => FrameworkVersion::V2,
+            Self::History(_) => FrameworkVersion::V3,
         }
     }
 }

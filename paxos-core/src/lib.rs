@@ -93,6 +93,7 @@
 //! `ids`, `value`, `message`, `effect`, `quorums`, `roles/acceptor`, `roles/proposer`,
 //! `roles/learner`. Paragraphs that begin with "Invariant:" state the rules that safety depends on.
 
+mod ancestry;
 mod announcement;
 mod announcer;
 mod compat;
@@ -125,6 +126,7 @@ mod upgrader;
 pub mod value;
 mod version;
 
+pub use ancestry::{Fork, ForkCheck, HistoryReport, Lineage, LostData, RunAncestry};
 pub use announcement::{Announcement, ServiceTypes};
 pub use announcer::Announcer;
 pub use divergence::{Digests, DivergedPart, Divergence, DivergenceCheck, LogDigest, StateDigest};

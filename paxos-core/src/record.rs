@@ -144,6 +144,7 @@ impl Recovered {
                 self.promised = self.promised.max(ballot);
                 let held = self.accepted.get(&slot).map(|(held, _)| *held);
                 if slot >= self.trimmed && held.is_none_or(|held| ballot >= held) {
+                    self.keep_chosen(slot);
                     self.accepted.insert(slot, (ballot, value));
                 }
             }
@@ -156,6 +157,14 @@ impl Recovered {
             }
             Record::Trimmed(slot) => self.trim(slot),
             Record::Peer { node, run } => self.add_run(node, run),
+        }
+    }
+
+    /// A later vote replaces the one to which the record of a chosen slot refers. It has the same
+    /// value, unless an acceptor has returned on an old disk. The applied value stays in any case.
+    fn keep_chosen(&mut self, slot: Slot) {
+        if let Some((ballot, value)) = self.chosen_at(slot) {
+            self.chosen_records.insert(slot, (ballot, Some(value)));
         }
     }
 
@@ -239,6 +248,17 @@ mod tests {
         let chosen_records = [chosen(1, 1), chosen(2, 2), chosen(3, 1)];
         let recovered = recovered(log.into_iter().chain(chosen_records));
         assert_eq!(recovered.chosen(Slot(1)).keys().copied().collect::<Vec<_>>(), [Slot(1)]);
+    }
+
+    #[test]
+    fn a_later_vote_does_not_replace_a_chosen_value() {
+        let batch = crate::Batch { stamp: crate::Time(0), by: ballot(2), bytes: vec![7].into() };
+        let other =
+            Record::Accepted { slot: Slot(1), ballot: ballot(2), value: Value::Commands(batch) };
+        for log in [[accepted(1, 1), chosen(1, 1)], [chosen(1, 1), accepted(1, 1)]] {
+            let recovered = recovered(log.into_iter().chain([other.clone()]));
+            assert_eq!(recovered.chosen(Slot(1))[&Slot(1)].1, Value::Noop);
+        }
     }
 
     #[test]

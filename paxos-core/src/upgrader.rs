@@ -33,6 +33,8 @@ pub struct Upgrader {
     applied: FrameworkVersion,
     /// The ballot under which this node leads, once it knows the slots of earlier leaders.
     leading: Option<Ballot>,
+    /// Whether this node leads, even if it does not know these slots yet.
+    is_elected: bool,
     round: (u64, u64),
     /// The members at the start of the round, with the offers of those that have answered.
     offers: BTreeMap<NodeId, Option<FrameworkVersion>>,
@@ -55,6 +57,7 @@ impl Upgrader {
             required,
             applied: FrameworkVersion::V1,
             leading: None,
+            is_elected: false,
             round: (incarnation, 0),
             offers: BTreeMap::new(),
             ask_at: Time(0),
@@ -80,6 +83,7 @@ impl Upgrader {
 
     /// The election role of this node reports its leader.
     pub fn on_leader_change(&mut self, change: &LeaderChange) {
+        self.is_elected = change.leader.is_some_and(|ballot| ballot.node == self.me);
         // Before it is ready, a leader may not know all members.
         let is_ready = matches!(change.took, Some(ElectionPhase::Ready(_)));
         self.leading = change.leader.filter(|ballot| is_ready || self.leading == Some(*ballot));
@@ -123,11 +127,13 @@ impl Upgrader {
     /// The message that makes the proposer of this node propose the switch, if that is due.
     pub fn propose(&mut self, now: Time, known: &MembershipStatus) -> Option<LocalMessage> {
         let is_done = self.applied >= self.offered.max(self.required);
-        if is_done || self.leading.is_none() || now < self.propose_at {
+        if is_done || !self.is_elected || now < self.propose_at {
             return None;
         }
-        // A new or migrated cluster requires a version before its log has switched to it.
-        let version = self.common_offer(known).map_or(self.required, |it| it.max(self.required));
+        // A new or migrated cluster requires a version before its log has switched to it. That
+        // switch needs no round, and precedes the first command.
+        let offer = self.leading.and_then(|_| self.common_offer(known));
+        let version = offer.map_or(self.required, |it| it.max(self.required));
         if version <= self.applied {
             return None;
         }
@@ -213,8 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_switches_without_a_round_once_its_leader_is_ready() {
-        assert_eq!(leader(ElectionPhase::Elect, V2).propose(Time(0), &members(3)), None);
-        assert!(leader(ElectionPhase::Ready, V2).propose(Time(0), &members(3)).is_some());
+    fn only_a_new_cluster_switches_before_its_leader_is_ready() {
+        assert!(leader(ElectionPhase::Elect, V2).propose(Time(0), &members(3)).is_some());
+        for (phase, switches) in
+            [(ElectionPhase::Elect as fn(_) -> _, false), (ElectionPhase::Ready, true)]
+        {
+            let mut leader = leader(phase, V1);
+            leader.ask(Time(0), &members(1));
+            assert_eq!(leader.propose(Time(0), &members(1)).is_some(), switches);
+        }
     }
 }

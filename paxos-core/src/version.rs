@@ -18,8 +18,11 @@ impl FrameworkVersion {
     pub const V1: Self = Self(1);
     /// Release 0.2.0. It adds [`VersionEnvelope`].
     pub const V2: Self = Self(2);
+    /// Release 0.3.0. It adds the [`Lineage`](crate::Lineage) of the log, and refuses unknown
+    /// idempotency keys in a batch that others have overtaken.
+    pub const V3: Self = Self(3);
     /// The highest version that this program supports.
-    pub const LATEST: Self = Self::V2;
+    pub const LATEST: Self = Self::V3;
 
     /// The number of its network protocol.
     pub const fn protocol(self) -> u32 {
@@ -127,6 +130,7 @@ mod tests {
         assert_eq!(FrameworkVersion::negotiate(12), None);
         assert_eq!(FrameworkVersion::negotiate(13), Some(FrameworkVersion::V1));
         assert_eq!(FrameworkVersion::negotiate(14), Some(FrameworkVersion::V2));
+        assert_eq!(FrameworkVersion::negotiate(15), Some(FrameworkVersion::V3));
         assert_eq!(FrameworkVersion::negotiate(u32::MAX), Some(FrameworkVersion::LATEST));
     }
 

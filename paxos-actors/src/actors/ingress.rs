@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_core::{
     ElectionMessage, ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseChange,
-    LocalMessage, Message, NodeId, PeerRun, Synced, Time,
+    LocalMessage, LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
@@ -36,6 +36,7 @@ const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Ingress {
     router: SharedRouter,
     leader: Arc<AtomicU64>,
+    ancestry: RunAncestry,
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
     heartbeats: Mutex<HeartbeatLog>,
@@ -56,11 +57,12 @@ impl Ingress {
     pub fn new(
         router: SharedRouter,
         leader: Arc<AtomicU64>,
+        ancestry: RunAncestry,
         runs: BTreeMap<NodeId, PeerRun>,
     ) -> Self {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
-        Ingress { router, leader, runs: Mutex::new(runs), heartbeats: Mutex::default() }
+        Ingress { router, leader, ancestry, runs: Mutex::new(runs), heartbeats: Mutex::default() }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -141,6 +143,22 @@ impl Ingress {
 }
 
 impl Service for Ingress {
+    fn ancestry(&self) -> Option<&RunAncestry> {
+        Some(&self.ancestry)
+    }
+
+    fn check_ancestry(&self, node: NodeId, ancestry: &RunAncestry) -> Result<(), PeerRefusal> {
+        let runs = self.runs.lock();
+        let Some((known, _)) = runs.get(&node) else { return Ok(()) };
+        match ancestry.lost_since(known) {
+            None => Ok(()),
+            Some(LostData::Votes(found)) => {
+                Err(PeerRefusal::OlderData { node, known: known.synced, found })
+            }
+            Some(_) => Err(PeerRefusal::IdentityTaken { node, incarnation: known.incarnation }),
+        }
+    }
+
     fn check_peer(
         &self,
         hello: Hello,
@@ -192,6 +210,7 @@ impl Service for Ingress {
                     tracing::error!(target: LOG_TARGET, why = %divergence, "alarm");
                 }
             }
+            ExtendedMessage::History(report) => self.router.forks.on_report(from, &report, peers),
             ExtendedMessage::Priority { priority, reaches_quorum } => {
                 let input = ExtendedInput::Priority { node: from, priority, reaches_quorum };
                 self.router.network.offer_to_roles(input);
@@ -207,7 +226,7 @@ impl Service for Ingress {
         match call {
             ExtendedCall::Details => {
                 let mut details = self.router.upgrades.details(peers);
-                details.alarms = self.router.health.alarms();
+                details.alarms = self.router.alarms();
                 details.network = Some(Box::new(self.router.network.details.lock().clone()));
                 details.commands = self.router.load.throughput.lock().rate;
                 details.keys = self.router.health.keys.lock().clone().map(Box::new);

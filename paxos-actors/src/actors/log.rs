@@ -13,13 +13,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{DiskCondition, Envelope, ExtendedInput, FrameworkVersion, Record};
+use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
+use crate::runtime::forks::StoreForks;
 use crate::runtime::messages::LogInput;
 use crate::runtime::network::StoreLease;
 use crate::runtime::router::{LogCapacity, SharedRouter};
@@ -94,6 +95,8 @@ struct Job {
     format: Option<FrameworkVersion>,
     /// The length of leases to store.
     lease: Option<Duration>,
+    /// The forks to store.
+    forks: Option<Vec<Fork>>,
     /// The job writes nothing and only retries a full disk.
     retry: bool,
 }
@@ -302,6 +305,14 @@ impl Handler<StoreLease> for LogActor {
     }
 }
 
+impl Handler<StoreForks> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, StoreForks(forks): StoreForks, context: &mut Context<Self>) {
+        self.submit(Job { forks: Some(forks), ..Job::default() }, context);
+    }
+}
+
 /// The size in bytes that a record without its value, or a dependent message, counts in the queue.
 const RECORD_BYTES: usize = 32;
 
@@ -341,6 +352,8 @@ struct Queue {
     held: Option<SyncGroup>,
     /// A length of leases that is not stored yet. If the disk is full, a later group stores it.
     lease: Option<Duration>,
+    /// The same for forks.
+    forks: Option<Vec<Fork>>,
     /// Whether the disk may have space again.
     retry: bool,
     done: Arc<AtomicU64>,
@@ -348,11 +361,13 @@ struct Queue {
 
 impl Queue {
     fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
-        Queue { log, router, jobs: VecDeque::new(), held: None, lease: None, retry: false, done }
+        let (jobs, held, lease, forks) = Default::default();
+        Queue { log, router, jobs, held, lease, forks, retry: false, done }
     }
 
-    fn add(&mut self, job: Job) {
+    fn add(&mut self, mut job: Job) {
         self.lease = job.lease.or(self.lease);
+        self.forks = job.forks.take().or(self.forks.take());
         match job.retry {
             true => self.look_for_space(),
             false => self.jobs.push_back(job),
@@ -415,6 +430,7 @@ impl Queue {
             self.router.upgrades.on_stored(self.log.version());
         }
         unless_full(self.store_lease())?;
+        unless_full(self.store_forks())?;
         // No message depends on this. If the node crashes first, the next group repeats it.
         let segments = unless_full(self.log.release())?;
         if segments > 0 {
@@ -429,6 +445,14 @@ impl Queue {
             self.log.store_lease(length)?;
             self.lease = None;
             self.router.network.tell_roles(ExtendedInput::LeaseStored);
+        }
+        Ok(())
+    }
+
+    fn store_forks(&mut self) -> Result<(), LogError> {
+        if let Some(forks) = &self.forks {
+            self.log.store_forks(forks.clone())?;
+            self.forks = None;
         }
         Ok(())
     }
@@ -523,14 +547,15 @@ pub(crate) mod tests {
     use std::sync::{Arc, OnceLock};
 
     use paxos_core::{
-        Ballot, Batch, ClusterId, DivergenceCheck, MemberRole, Membership, NodeId, PeerRun,
-        Persist, Slot, Time, Upgrader, Value,
+        Ballot, Batch, ClusterId, DivergenceCheck, ForkCheck, MemberRole, Membership, NodeId,
+        PeerRun, Persist, Slot, Time, Upgrader, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
     use crate::runtime::clock::Clock;
+    use crate::runtime::forks::Forks;
     use crate::runtime::health::ReplicaHealth;
     use crate::runtime::load::Load;
     use crate::runtime::network::NetworkState;
@@ -558,6 +583,11 @@ pub(crate) mod tests {
             incarnation: 1,
             clock: Clock::Machine,
             observer: None,
+            forks: Forks::new(
+                NodeId(1),
+                ForkCheck::new(NodeId(1), &[]),
+                nobody.clone().recipient(),
+            ),
             roles: BTreeMap::new(),
             log: nobody.clone().recipient(),
             upgrades: Upgrades::new(upgrader, nobody.clone().recipient()),

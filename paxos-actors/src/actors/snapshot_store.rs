@@ -3,6 +3,8 @@
 
 mod chunks;
 mod exports;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -215,6 +217,8 @@ impl SnapshotStore {
         self.store_fetched(content, snapshot.bytes)
     }
 
+    /// Invariant: a snapshot is stored, and so allows a trim, only if it continues the history of
+    /// this node.
     fn store_fetched(&mut self, content: SnapshotContent, bytes: u64) -> Result<(), Failure> {
         let SnapshotContent { end, state, export_offset, .. } = content;
         // An unusable snapshot must not replace a usable one.
@@ -235,6 +239,9 @@ impl SnapshotStore {
                 return Ok(());
             }
         };
+        if !self.router.forks.admit_snapshot(replica.lineage()) {
+            return Ok(self.snapshots.lock().discard()?);
+        }
         match export_offset {
             Some(offset) if !self.import_and_store(&mut *replica, offset)? => return Ok(()),
             Some(_) => {}

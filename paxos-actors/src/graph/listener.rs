@@ -29,6 +29,7 @@ impl Listener {
     pub(super) fn open(
         config: &GraphConfig,
         run: &Run,
+        nonce: u64,
         credentials: Credentials,
         network: &Network,
         ingress: Ingress,
@@ -42,7 +43,7 @@ impl Listener {
             service_name: cluster.service.clone(),
             service_version: service.version,
             incarnation: run.incarnation,
-            nonce: network.entropy.draw().map_err(StartError::lacks("random numbers"))?,
+            nonce,
             synced: run.recovered.synced(),
             credentials: credentials.clone(),
             bind: config.bind.map_or_else(|| resolve(address), Ok)?,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use paxos_core::{
-    Applied, Configurations, DivergenceCheck, EventBufferOptions, HostedRoles, Learner,
+    Applied, Configurations, DivergenceCheck, EventBufferOptions, Fork, HostedRoles, Learner,
     LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
     SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
@@ -42,6 +42,8 @@ pub(super) struct Run {
     pub(super) next: Slot,
     /// The hashes of the applied slots.
     pub(super) divergence: DivergenceCheck,
+    /// The forks that the node has stored.
+    pub(super) forks: Vec<Fork>,
 }
 
 impl Run {
@@ -82,6 +84,7 @@ pub(super) fn recover(
         lease: log.lease(),
         next,
         divergence,
+        forks: log.ancestry().forks.clone(),
     };
     Ok((run, log, state))
 }

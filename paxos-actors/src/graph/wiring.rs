@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
+use paxos_core::{ForkCheck, HostedRoles, Role, RoleKind, Upgrader};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::listener::Listener;
@@ -37,10 +37,12 @@ use crate::actors::log::LogActor;
 use crate::actors::role::{MAILBOX, RoleActor};
 use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
 use crate::config::start_error::StartError;
+use crate::log::OpenError;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::exports::Exports;
 use crate::runtime::failure::Failure;
+use crate::runtime::forks::Forks;
 use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
 use crate::runtime::network::NetworkState;
@@ -66,7 +68,7 @@ impl Graph {
     ) -> Result<Self, StartError> {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
-        let (run, log, mut state) = recovery::recover(config, disk, snapshots)?;
+        let (run, mut log, mut state) = recovery::recover(config, disk, snapshots)?;
         let mailboxes = Mailboxes::new(run.hosted);
         let upgrader = parts::upgrader(config, &run, log.version());
         let exports = state.as_mut().and_then(|state| state.exports.take());
@@ -77,8 +79,13 @@ impl Graph {
         let no_thread = StartError::lacks("thread");
 
         // Network
-        let ingress = Ingress::new(router.clone(), leader.clone(), run.recovered.peers.clone());
-        let listener = Listener::open(config, &run, credentials, &network, ingress, &router)?;
+        let nonce = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
+        let (mut runs, peers) = (log.ancestry().runs.clone(), run.recovered.peers.clone());
+        runs.push(run.incarnation, nonce, run.recovered.synced());
+        let ingress = Ingress::new(router.clone(), leader.clone(), runs.clone(), peers);
+        let listener =
+            Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
+        log.store_runs(runs).map_err(OpenError::from)?;
 
         // Roles
         let now = router.clock.now();
@@ -233,6 +240,11 @@ impl Mailboxes {
             exports: exports.map(Into::into),
             view_gate: Default::default(),
             health: ReplicaHealth::new(run.divergence.clone()),
+            forks: Forks::new(
+                config.me,
+                ForkCheck::new(config.me, &run.forks),
+                self.log.address().recipient(),
+            ),
             network: NetworkState::new(
                 parts::network_details(config),
                 self.roles.values().map(|role| role.address().recipient()).collect(),

@@ -152,6 +152,6 @@ async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, Htt
 /// Answers 200 while the node reaches a quorum.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
-    check_quorum(&server.report_if_working().await?)?;
+    check_quorum(&server.report_if_serving().await?)?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }

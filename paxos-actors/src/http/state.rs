@@ -87,6 +87,14 @@ impl ServerState {
         self.report().await
     }
 
+    /// The same, unless the node has stopped at a fork. A restart does not help it then.
+    pub(super) async fn report_if_serving(&self) -> Result<NodeReport, HttpError> {
+        match self.router.forks.own_alarm() {
+            Some(alarm) => Err(HttpError::unavailable(alarm)),
+            None => self.report_if_working().await,
+        }
+    }
+
     /// The status of the node.
     pub(super) async fn report(&self) -> Result<NodeReport, HttpError> {
         let report = timeout(HEALTH_TIMEOUT, self.client.status(self.node)).await;
@@ -114,7 +122,7 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
             let server = server.clone();
             spawn_blocking(move || server.access.token.reload()).await.ok();
         }
-        let error = match server.report_if_working().await {
+        let error = match server.report_if_serving().await {
             // With flexible quorums, a leader can work with fewer nodes than an election needs.
             Ok(report) if report.status.leader.is_some() => None,
             report => report.and_then(|report| check_quorum(&report)).err(),

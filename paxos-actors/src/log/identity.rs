@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, ClusterId, FrameworkVersion, MemberRole, Membership, NodeId, Record, Slot,
+    Ballot, ClusterId, Fork, FrameworkVersion, MemberRole, Membership, NodeId, Record, RunAncestry,
+    Slot,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,12 +40,32 @@ pub struct DataIdentity {
 }
 
 /// The parts of the identity file that change.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DirectoryState {
     /// The directory has the format of this version.
     pub(crate) version: FrameworkVersion,
     /// See [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
     pub(crate) lease: Option<Duration>,
+    /// Formats before that of [`FrameworkVersion::V3`] leave this out.
+    pub(crate) ancestry: StoredAncestry,
+}
+
+/// What a node remembers about old disks: its own runs, and the forks that such disks have caused.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StoredAncestry {
+    pub(crate) runs: RunAncestry,
+    pub(crate) forks: Vec<Fork>,
+}
+
+impl DirectoryState {
+    fn new(version: FrameworkVersion) -> Self {
+        DirectoryState { version, lease: None, ancestry: StoredAncestry::default() }
+    }
+
+    /// The ancestry, if the format has it.
+    pub(super) fn stored_ancestry(&self) -> Option<&StoredAncestry> {
+        (self.version >= FrameworkVersion::V3).then_some(&self.ancestry)
+    }
 }
 
 impl DataIdentity {
@@ -84,7 +105,7 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     first.extend(first_frame(checksum));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let text = encode(identity, DirectoryState { version: FrameworkVersion::V1, lease: None });
+    let text = encode(identity, &DirectoryState::new(FrameworkVersion::V1));
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
@@ -109,14 +130,14 @@ pub(crate) fn set_format(
     identity: &DataIdentity,
     version: FrameworkVersion,
 ) -> Result<(), DiskError> {
-    set_state(disk, identity, DirectoryState { version, lease: None })
+    set_state(disk, identity, &DirectoryState::new(version))
 }
 
 /// Changes the identity file in one step, durably.
 pub(super) fn set_state(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
-    state: DirectoryState,
+    state: &DirectoryState,
 ) -> Result<(), DiskError> {
     replace_identity(disk, &encode(identity, state))
 }
@@ -158,8 +179,10 @@ struct IdentityFile {
     identity: DataIdentity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease: Option<Duration>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ancestry: Option<StoredAncestry>,
     /// The CRC-32C of `identity`, serialized without white space. From format 9 on, it also covers
-    /// the format, since one flipped bit turns 8 into 9, and then the lease.
+    /// the format, since one flipped bit turns 8 into 9, then the lease, and then the ancestry.
     crc32c: u32,
 }
 
@@ -189,30 +212,38 @@ fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, DirectoryState), O
     };
     let file: IdentityFile =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
-    let state = DirectoryState { version, lease: file.lease };
-    if file.crc32c != crc(&file.identity, state) {
+    let state =
+        DirectoryState { version, lease: file.lease, ancestry: file.ancestry.unwrap_or_default() };
+    if file.crc32c != crc(&file.identity, &state) {
         return Err(damaged("its checksum is wrong".to_owned()));
     }
     Ok((file.identity, state))
 }
 
-fn encode(identity: &DataIdentity, state: DirectoryState) -> Vec<u8> {
+fn encode(identity: &DataIdentity, state: &DirectoryState) -> Vec<u8> {
     let file = IdentityFile {
         format: state.version.data_format().into(),
         identity: identity.clone(),
         lease: state.lease,
+        ancestry: state.stored_ancestry().cloned(),
         crc32c: crc(identity, state),
     };
     serde_json::to_vec_pretty(&file).expect("an identity is plain data")
 }
 
-fn crc(identity: &DataIdentity, DirectoryState { version, lease }: DirectoryState) -> u32 {
+fn crc(identity: &DataIdentity, state: &DirectoryState) -> u32 {
+    let DirectoryState { version, lease, .. } = *state;
     let crc = crc32c::crc32c(&serde_json::to_vec(identity).expect("an identity is plain data"));
     let crc = match version {
         FrameworkVersion::V1 => crc,
         _ => crc32c::crc32c_append(crc, &version.data_format().to_le_bytes()),
     };
-    lease.map_or(crc, |lease| crc32c::crc32c_append(crc, &lease.as_nanos().to_le_bytes()))
+    let crc =
+        lease.map_or(crc, |lease| crc32c::crc32c_append(crc, &lease.as_nanos().to_le_bytes()));
+    state.stored_ancestry().map_or(crc, |ancestry| {
+        let text = serde_json::to_vec(ancestry).expect("an ancestry is plain data");
+        crc32c::crc32c_append(crc, &text)
+    })
 }
 
 fn first_frame(checksum: Checksum) -> Vec<u8> {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use paxos_core::{ClusterId, FrameworkVersion, NodeId, Record, Recovered};
+use paxos_core::{ClusterId, Fork, FrameworkVersion, NodeId, Record, Recovered, RunAncestry};
 use serde::Deserialize;
 
 use super::disk::{Disk, Preparation};
 use super::error::{LogError, OpenError};
 use super::frame::{self, BODY_MAX, Checksum, HEADER, Header};
-use super::identity::{self, DataIdentity, DirectoryState};
+use super::identity::{self, DataIdentity, DirectoryState, StoredAncestry};
 use super::recovery::{self, Found};
 use super::segment::{self, Extent, FRAMES_FROM, NEXT};
 
@@ -249,17 +249,49 @@ impl Log {
     /// Stores the length of leases. Programs of version 1 would ignore it, so they are locked out.
     pub(crate) fn store_lease(&mut self, length: Duration) -> Result<(), LogError> {
         let version = self.version().max(FrameworkVersion::V2);
-        self.change_directory(DirectoryState { version, lease: Some(length) })
+        self.change_directory(DirectoryState {
+            version,
+            lease: Some(length),
+            ..self.directory.clone()
+        })
     }
 
     /// Marks the data directory with the format of a higher version.
     pub(crate) fn raise_format(&mut self, version: FrameworkVersion) -> Result<(), LogError> {
-        self.change_directory(DirectoryState { version, ..self.directory })
+        self.change_directory(DirectoryState { version, ..self.directory.clone() })
+    }
+
+    /// The runs of this node, and the forks that it knows.
+    pub(crate) fn ancestry(&self) -> &StoredAncestry {
+        &self.directory.ancestry
+    }
+
+    /// Stores the runs of this node. With an earlier format or a full disk, the next change of the
+    /// directory stores them.
+    pub(crate) fn store_runs(&mut self, runs: RunAncestry) -> Result<(), LogError> {
+        self.directory.ancestry.runs = runs;
+        match self.store_ancestry() {
+            Err(LogError::NoSpace { .. }) => Ok(()),
+            stored => stored,
+        }
+    }
+
+    /// Stores the forks that this node knows. With an earlier format, its change stores them.
+    pub(crate) fn store_forks(&mut self, forks: Vec<Fork>) -> Result<(), LogError> {
+        self.directory.ancestry.forks = forks;
+        self.store_ancestry()
+    }
+
+    fn store_ancestry(&mut self) -> Result<(), LogError> {
+        match self.directory.stored_ancestry() {
+            Some(_) => self.change_directory(self.directory.clone()),
+            None => Ok(()),
+        }
     }
 
     fn change_directory(&mut self, state: DirectoryState) -> Result<(), LogError> {
         self.stop_on_error(|log| {
-            match identity::set_state(log.disk.as_mut(), &log.identity, state) {
+            match identity::set_state(log.disk.as_mut(), &log.identity, &state) {
                 Ok(()) => log.directory = state,
                 Err(error) if error.is_no_space() => {
                     return Err(LogError::NoSpace { path: error.path });

@@ -6,6 +6,7 @@ pub(crate) mod database_folder;
 pub(crate) mod environment;
 pub(crate) mod exports;
 pub(crate) mod failure;
+pub(crate) mod forks;
 pub(crate) mod health;
 pub(crate) mod leadership;
 pub(crate) mod load;

@@ -11,8 +11,8 @@ use std::thread::{self, JoinHandle};
 use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::{
-    AcceptorMessage, Envelope, LearnerMessage, LocalMessage, MembershipStatus, Message, NodeId,
-    RoleKind, receivers,
+    AcceptorMessage, DiskCondition, Envelope, LearnerMessage, LocalMessage, MembershipStatus,
+    Message, NodeId, RoleKind, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -22,6 +22,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::failure::Failure;
+use crate::runtime::forks::Forks;
 use crate::runtime::health::ReplicaHealth;
 use crate::runtime::leadership::LeaderReports;
 use crate::runtime::load::Load;
@@ -81,6 +82,8 @@ pub struct Router {
     pub(crate) view_gate: ViewGate,
     /// The condition of its replica.
     pub(crate) health: ReplicaHealth,
+    /// The nodes that have stopped serving, because their histories have forked.
+    pub(crate) forks: Forks,
     /// Its view of the network.
     pub(crate) network: NetworkState,
     /// Its view of the leader, for the application.
@@ -180,6 +183,11 @@ impl Router {
         let mut local = ByRole::new();
         let log_capacity = self.log_capacity();
         for envelope in envelopes {
+            if !self.forks.admit_messages(envelope.to)
+                && !matches!(envelope.message, Message::Local(_))
+            {
+                continue;
+            }
             self.observe(&NodeStep::Sent(&envelope));
             let Envelope { from, to, message } = envelope;
             if to == self.me {
@@ -187,6 +195,10 @@ impl Router {
             } else if log_capacity == LogCapacity::Stalled && is_fetch(&message) {
                 // The answer would be dropped, so the request is not sent.
             } else if let Some(peers) = self.peers.get() {
+                if is_fetch(&message) {
+                    // The peer then knows of a fork before it would send the values of its side.
+                    self.forks.send_report(to, peers);
+                }
                 peers.links.send(to, &message);
             }
         }
@@ -205,6 +217,9 @@ impl Router {
     /// Passes messages of another node to the roles. If the mailbox of a role is full, its messages
     /// are dropped, as on a lossy network.
     pub fn receive(&self, from: NodeId, messages: Vec<Message>) {
+        if !self.forks.admit_messages(from) {
+            return;
+        }
         let mut local = ByRole::new();
         let log_capacity = self.log_capacity();
         for message in messages {
@@ -316,7 +331,16 @@ impl Router {
 
     /// Reports to the election role whether this node can complete commands.
     pub fn report_condition(&self) {
-        self.send_local(LocalMessage::DiskCondition { condition: self.health.condition() });
+        let condition = match self.forks.has_stopped() {
+            true => DiskCondition::Stalled,
+            false => self.health.condition(),
+        };
+        self.send_local(LocalMessage::DiskCondition { condition });
+    }
+
+    /// The texts of all alarms.
+    pub(crate) fn alarms(&self) -> Vec<String> {
+        [self.forks.alarms(), self.health.alarms()].concat()
     }
 
     /// Starts a thread of this node. If it panics, the node fails; `part` names it in the error.

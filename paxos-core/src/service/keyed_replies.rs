@@ -102,12 +102,15 @@ impl KeyedReplies {
         self.expire_after(KEY_LIFETIME, now);
     }
 
-    pub(crate) fn expire_after(&mut self, lifetime: Duration, now: Time) {
+    /// Returns whether a reply has expired.
+    pub(crate) fn expire_after(&mut self, lifetime: Duration, now: Time) -> bool {
+        let before = self.first;
         while let Some(oldest) = self.replies.pop_front_if(|it| it.at.after(lifetime) <= now) {
             self.bytes -= oldest.size();
             self.numbers.remove(&oldest.key);
             self.first += 1;
         }
+        self.first > before
     }
 }
 

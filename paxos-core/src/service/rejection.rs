@@ -6,7 +6,8 @@ use thiserror::Error;
 use crate::ids::{IdempotencyKey, SessionId};
 use crate::membership::ChangeError;
 
-/// Why an operation was rejected. The rejected operation had no effect.
+/// Why an operation was rejected. This copy of it had no effect, but another one
+/// [may have](Rejection::may_have_run).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
 #[non_exhaustive]
 pub enum Rejection {
@@ -73,15 +74,21 @@ pub enum Rejection {
     /// receive [`Rejection::NotACommand`] instead.
     #[error("the node cannot decode this request: {0}")]
     Unreadable(String),
+    /// The command has waited in the log of a failed leader, and its idempotency key may have
+    /// expired meanwhile. A gateway reports this as an unknown outcome.
+    #[error("the command reached the log too late to tell whether its idempotency key has expired")]
+    Overtaken,
 }
 
 impl Rejection {
     /// Whether the command may have run when it was sent before. A repeated command is rejected if
     /// its session has ended or has run later commands since, or if the new leader runs a version
-    /// that does not know the command.
+    /// that does not know the command. If the table of keys is full, an earlier copy may yet run.
     pub fn may_have_run(&self) -> bool {
         match self {
             Rejection::SessionExpired { .. }
+            | Rejection::Overtaken
+            | Rejection::TooManyKeys
             | Rejection::NotACommand
             | Rejection::Unreadable(_)
             | Rejection::TooNew { .. }

@@ -4,6 +4,7 @@ mod clock;
 mod keys;
 mod migrated;
 mod persistence;
+mod recent_batches;
 mod snapshot;
 mod types;
 mod verification;
@@ -18,8 +19,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
+use crate::ancestry::Lineage;
 use crate::announcement::Announcement;
 use crate::divergence::LogDigest;
 use crate::encoding::survey::ContentHash;
@@ -60,6 +63,8 @@ pub struct Replica<S> {
     /// The leader that stamped the last batch.
     leader: Ballot,
     extension: ReplicaExtension,
+    lineage: Lineage,
+    recent: RecentBatches,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
     compact: CompactData,
@@ -118,6 +123,8 @@ impl<S: StateMachine> Replica<S> {
             stamp: Time(0),
             leader: Ballot::ZERO,
             extension: ReplicaExtension::default(),
+            lineage: Lineage::before_switch(Slot::FIRST),
+            recent: RecentBatches::default(),
             reported_deadline: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
@@ -148,6 +155,11 @@ impl<S: StateMachine> Replica<S> {
     /// The running hashes of the values and the replies.
     pub fn log_digest(&self) -> LogDigest {
         LogDigest { next: self.next, values: self.extension.values, replies: self.replies }
+    }
+
+    /// The epochs of the applied slots.
+    pub fn lineage(&self) -> &Lineage {
+        &self.lineage
     }
 
     /// The length of leases that the applied slots have set.
@@ -261,6 +273,7 @@ impl<S: StateMachine> Replica<S> {
             return Err(Undecodable { slot });
         }
         self.replayed.clear();
+        let framework = self.framework;
         let applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
@@ -277,6 +290,12 @@ impl<S: StateMachine> Replica<S> {
             if *from == self.next && newest.quorums != self.configurations.at(slot).quorums {
                 self.extension.offsets.on_new_quorums();
             }
+        }
+        self.lineage.push(value);
+        if framework < FrameworkVersion::V3 && self.framework >= FrameworkVersion::V3 {
+            self.lineage = Lineage::begin(self.next, self.extension.values);
+            let leader = self.leader.max(self.extension.offsets.newest_leader());
+            self.recent = RecentBatches::at_switch(slot, leader, self.stamp);
         }
         Ok(applied)
     }
@@ -396,8 +415,7 @@ impl<S: StateMachine> Replica<S> {
             self.leader = batch.by;
             self.machine.on_leader_change(&mut context);
         }
-        self.keyed_replies.expire_after(self.keys.limits().lifetime, now);
-        self.keys.expire(now);
+        self.expire_keys(context.slot, batch);
         let idle = self.configurations.at(context.slot).sessions.idle;
         for session in self.sessions.expire(now, idle) {
             self.machine.on_session_end(&mut context, session);

@@ -7,6 +7,7 @@ mod durability;
 mod exports;
 mod golden;
 mod hooks;
+mod late_batches;
 mod learner;
 mod lease_length;
 mod measurements;

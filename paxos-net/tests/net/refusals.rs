@@ -110,6 +110,7 @@ async fn sec6_the_second_undecodable_frame_of_a_peer_closes_its_connection() {
         r#"{{"cluster":"{CLUSTER}","genesis":7,"service_version":1,"node":2,"incarnation":1,"nonce":1,"synced":{{"promised":{{"round":0,"node":0,"incarnation":0}},"next":0}},"version":{VERSION}}}"#
     );
     send.write_all(&raw::frame(hello.as_bytes())).await.unwrap();
+    send.finish().unwrap();
     assert!(raw::read(&mut receive).await.starts_with(br#"{"Welcome""#));
 
     let mut lane = connection.open_uni().await.unwrap();

@@ -72,7 +72,7 @@ impl Program {
 
 #[tokio::test]
 async fn peers_from_protocol_13_on_are_accepted() {
-    for version in [12, 13, VERSION, VERSION + 1] {
+    for version in [12, 13, 14, VERSION, VERSION + 1] {
         let hello = Hello {
             cluster: CLUSTER,
             genesis: 7,
@@ -83,7 +83,9 @@ async fn peers_from_protocol_13_on_are_accepted() {
             synced: Synced::default(),
             version,
         };
-        let answer = Program::connect(Protocol::Peer, Codec::Binary, hello).await.read().await;
+        let mut peer = Program::connect(Protocol::Peer, Codec::Binary, hello).await;
+        peer.send.finish().unwrap();
+        let answer = peer.read().await;
         assert_eq!(matches!(answer, HelloAnswer::Welcome { .. }), version >= 13, "{answer:?}");
     }
 }

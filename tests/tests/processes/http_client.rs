@@ -15,6 +15,12 @@ pub struct JsonAnswer {
     pub body: Value,
 }
 
+/// The status of the first answer to a GET request.
+pub fn status_of(address: &str, path: &str) -> u16 {
+    let text = read_to_string(connect(address, &format!("GET {path}"), "", "")).unwrap();
+    text.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
 /// Sends a request such as `GET /v1/locks` with a key, and repeats it after temporary errors.
 pub fn send(address: &str, request: &str, key: &str, body: &str) -> JsonAnswer {
     until(request, || {

@@ -25,6 +25,7 @@ mod lock_options;
 mod locks;
 mod members;
 mod node_log;
+mod old_disks;
 mod own_service;
 mod program;
 mod quorums;

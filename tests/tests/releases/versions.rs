@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::sample_cluster::SampleCluster;
 
-const VERSIONS: &str = "program 0.3.0, protocol 14, data format 9, service version 2";
+const VERSIONS: &str = "program 0.3.0, protocol 15, data format 10, service version 2";
 
 #[test]
 fn every_app_prints_its_versions() {

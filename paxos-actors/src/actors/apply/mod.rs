@@ -85,6 +85,7 @@ impl ApplyActor {
         *router.health.encodings.lock() = Some(replica.accepted_encodings());
         *router.network.lease.lock() = Some(replica.lease());
         *router.health.keys.lock() = Some(replica.key_usage());
+        router.forks.on_restored(replica.lineage(), replica.date());
         ApplyActor {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
@@ -171,9 +172,13 @@ impl ApplyActor {
 
     /// Applies a slot. Returns the results of its batch if this run of this node proposed it.
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Option<AppliedBatch>, ApplyError> {
+        if !self.router.forks.admit_value(value) {
+            return Ok(None);
+        }
         self.router.health.begin_step();
         let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
         self.check_database()?;
+        self.router.forks.on_applied(self.replica.lineage(), self.replica.date());
         self.router.health.divergence.lock().on_applied(self.replica.log_digest());
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
@@ -214,6 +219,7 @@ impl ApplyActor {
             unreachable!("the learner restores only snapshots that have been fetched")
         };
         self.router.observe(&NodeStep::Restored { next });
+        self.router.forks.on_restored(replica.lineage(), replica.date());
         self.router.health.divergence.lock().on_restored(replica.log_digest());
         *self.router.network.lease.lock() = Some(replica.lease());
         match &mut self.committer {

@@ -165,6 +165,7 @@ impl GatewayActor {
         // The first leader needs the dates of its peers before their first periodic report.
         if let Some(peers) = self.router.peers.get().filter(|_| up) {
             oversight::send_date(&self.router, &peers.links, peer);
+            self.router.forks.send_report(peer, peers);
             self.link_monitor.iter_mut().for_each(LinkMonitor::on_link_up);
             self.measure_links();
         }
@@ -194,6 +195,13 @@ impl GatewayActor {
         match self.router.log_capacity() {
             LogCapacity::Open if self.no_space => LogCapacity::Short,
             log_capacity => log_capacity,
+        }
+    }
+
+    fn update_request_table(&mut self, now: Time) {
+        self.request_table.set_log_capacity(now, self.log_capacity());
+        if self.router.forks.has_stopped() {
+            self.request_table.stop_serving();
         }
     }
 
@@ -425,7 +433,7 @@ fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {
 
 /// The status reported by the roles of a node, or by only one of them.
 async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
-    let alarms = router.health.alarms().len() as u64;
+    let alarms = router.alarms().len() as u64;
     let mut status = Status { alarms, ..Status::default() };
     for (kind, role) in &router.roles {
         if only.is_none_or(|only| only == *kind) {
@@ -451,9 +459,9 @@ impl Actor for GatewayActor {
             actor.upgrade_framework();
             if let (Some(oversight), Some(peers)) = (&mut actor.oversight, actor.router.peers.get())
             {
-                oversight.tick(&actor.router, &peers.links);
+                oversight.tick(&actor.router, peers);
             }
-            actor.request_table.set_log_capacity(now, actor.log_capacity());
+            actor.update_request_table(now);
             if actor.router.health.is_blocked() {
                 actor.request_table.state_machine_blocked(now);
             }
@@ -496,7 +504,7 @@ impl Handler<GatewayInput> for GatewayActor {
 
     fn handle(&mut self, input: GatewayInput, context: &mut Context<Self>) {
         let now = self.router.clock.now();
-        self.request_table.set_log_capacity(now, self.log_capacity());
+        self.update_request_table(now);
         match input {
             GatewayInput::Shutdown => return context.stop(),
             GatewayInput::Requests(caller, requests) => {

@@ -9,9 +9,10 @@ use paxos_core::{
 use paxos_net::Links;
 
 use crate::runtime::health::BLOCKED;
+use crate::runtime::peers::Peers;
 use crate::runtime::router::Router;
 
-/// How often a node sends its date and its hashes, and repeats that its replica is blocked.
+/// How often a node sends its date, its hashes and its history, and repeats that it cannot lead.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A longer time between two ticks is a pause of the whole process, and not the service's fault.
@@ -53,22 +54,24 @@ impl Oversight {
         }
     }
 
-    pub(super) fn tick(&mut self, router: &Router, links: &Links) {
+    pub(super) fn tick(&mut self, router: &Router, peers: &Peers) {
         let now = router.clock.now();
         self.watch_state_machine(router, now);
         if now < self.report_at {
             return;
         }
         self.report_at = now.after(REPORT_INTERVAL);
-        if router.health.is_blocked() {
+        if router.health.is_blocked() || router.forks.has_stopped() {
             router.report_condition();
         }
-        let peers = links.peers();
-        self.announcer.retain(&peers);
-        router.health.divergence.lock().retain(&peers);
+        let (links, linked) = (&peers.links, peers.links.peers());
+        self.announcer.retain(&linked);
+        router.health.divergence.lock().retain(&linked);
+        router.forks.forget_removed(peers);
         let digests = router.health.divergence.lock().report().map(ExtendedMessage::Digests);
-        for peer in peers {
+        for peer in linked {
             send_date(router, links, peer);
+            router.forks.send_report(peer, peers);
             digests.iter().for_each(|digests| links.send_extended(peer, digests));
         }
     }

@@ -79,6 +79,8 @@ pub struct RequestTable {
     incarnation: u64,
     /// The nodes that store the state, if this node does not.
     remote_replicas: Option<Vec<NodeId>>,
+    /// `false` after a fork.
+    serves: bool,
     leader: LeaderView,
     quota: RequestQuota,
     queues: RequestQueues,
@@ -105,6 +107,7 @@ impl RequestTable {
             me,
             incarnation,
             remote_replicas: None,
+            serves: true,
             leader: LeaderView::new(options.leader_timeout),
             quota: RequestQuota::new(options.requests_max, options.bytes_max),
             queues: RequestQueues::default(),
@@ -263,6 +266,10 @@ impl RequestTable {
             for (pending, outcome) in requests.into_iter().zip(outcomes) {
                 let Some(pending) = pending else { continue };
                 let response = match outcome {
+                    // Another copy may have run. Earlier releases know this response too.
+                    Outcome::Rejected(Rejection::Overtaken) => {
+                        Response::Unknown { why: self.leader.reach() }
+                    }
                     Outcome::Rejected(rejection) => Response::Refused(Refused::Rejected(rejection)),
                     done => Response::Done(done),
                 };
@@ -289,6 +296,15 @@ impl RequestTable {
         if self.leader.node().is_some_and(|leader| leader != self.me) {
             self.queues.requeue(self.batches.remove(|_| true));
             self.unsent = Some(now);
+        }
+    }
+
+    /// The history of this node has forked. From now on, it only answers requests about itself,
+    /// which include those of a backup.
+    pub(super) fn stop_serving(&mut self) {
+        if std::mem::take(&mut self.serves) {
+            self.refuse_waiting(|_| true);
+            self.actions.push(GatewayAction::RejectWatchers(self.leader.reach()));
         }
     }
 
@@ -340,9 +356,7 @@ impl RequestTable {
 
     /// Answers expired requests, and retries what waited for a link.
     pub fn tick(&mut self, now: Time) {
-        if self.expires.is_some_and(|expires| expires <= now) {
-            self.refuse_waiting(|pending| pending.deadline <= now);
-        }
+        self.refuse_expired(now);
         self.refuse_without_leader(now);
         for (to, relay) in self.relays.repeat_overdue(now) {
             self.actions.push(GatewayAction::Relay(to, relay));
@@ -387,7 +401,7 @@ impl RequestTable {
                 let ask = self.remote_replicas.clone().unwrap_or_default();
                 return self.answer(pending, Response::Refused(Refused::NoState { ask }));
             }
-            Call::Watch { .. } if self.leader.rejects_watchers() => {
+            _ if self.is_unavailable_for(&pending.call) => {
                 let why = Refused::Unavailable(self.leader.reach());
                 return self.answer(pending, Response::Refused(why));
             }
@@ -423,8 +437,19 @@ impl RequestTable {
         }
     }
 
+    fn is_unavailable_for(&self, call: &Call) -> bool {
+        match call {
+            Call::Watch { .. } => !self.serves || self.leader.rejects_watchers(),
+            call => !self.serves && !call.is_for_called_node(),
+        }
+    }
+
     /// Proposes, confirms or relays the waiting requests, as far as possible.
+    ///
+    /// Invariant: no request is sent after its deadline, even after a pause of the process. Its
+    /// idempotency key may have expired by then.
     fn send_waiting(&mut self, now: Time) {
+        self.refuse_expired(now);
         let Some(leader) = self.leader.node() else { return };
         self.start_transfers(leader);
         if leader == self.me {
@@ -613,6 +638,12 @@ impl RequestTable {
             || !self.relays.is_empty()
             || self.reads.awaits_any_index()
             || self.batches.iter().next().is_some()
+    }
+
+    fn refuse_expired(&mut self, now: Time) {
+        if self.expires.is_some_and(|expires| expires <= now) {
+            self.refuse_waiting(|pending| pending.deadline <= now);
+        }
     }
 
     /// Refuses all waiting requests that match.

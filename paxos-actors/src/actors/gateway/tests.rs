@@ -350,6 +350,7 @@ fn a_command_that_an_earlier_leader_may_have_logged_is_never_refused() {
         (999_000, Refused::Unavailable(Unavailable::default())),
         (999_000, Refused::Busy),
         (3, Refused::Rejected(expired)),
+        (3, Refused::Rejected(Rejection::TooManyKeys)),
     ];
     for (at, refusal) in refusals {
         let mut table = table(GatewayOptions::default());
@@ -581,4 +582,29 @@ fn d13_a_proposed_command_is_never_refused() {
     table.tick(Time(1_000_000));
     let answers = answers(&mut table);
     assert!(matches!(answers[..], [(1, Response::Refused(Refused::Unavailable(_)))]));
+}
+
+#[test]
+fn an_overtaken_copy_has_an_unknown_outcome() {
+    let mut table = table(GatewayOptions::default());
+    table.on_effect(Time(0), led_by(Some(ME)));
+    table.requests(Time(0), caller(), vec![run(1, 1000)]);
+    let actions = table.actions();
+    let [GatewayAction::Send(LocalMessage::Propose { ticket, .. })] = actions[..] else {
+        panic!("{actions:?}")
+    };
+    let origin = Origin { node: ME, incarnation: 1, number: ticket };
+    let outcomes = vec![Outcome::Rejected(Rejection::Overtaken)];
+    table.applied(Time(1), vec![AppliedBatch { origin, outcomes }], Slot(2));
+    assert!(matches!(answers(&mut table)[..], [(1, Response::Unknown { .. })]));
+}
+
+#[test]
+fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
+    let mut table = table(GatewayOptions::default());
+    table.requests(Time(0), caller(), vec![run(1, 1000)]);
+    assert!(table.actions().is_empty());
+    table.on_effect(Time(3_600_000_000), led_by(Some(OTHER)));
+    let actions = table.actions();
+    assert!(matches!(actions[..], [GatewayAction::Reply(..)]), "{actions:?}");
 }

@@ -4,12 +4,14 @@ mod logged_command;
 mod panics;
 mod timed;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{
     AcceptedEncodings, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage,
-    LeaseSetting, LocalMessage, LogDigest, Rejection, Replica, RestoreError, Restored,
+    LeaseSetting, Lineage, LocalMessage, LogDigest, Rejection, Replica, RestoreError, Restored,
     ServiceTypes, ServiceVisitor, Slot, StateDigest, StateMachine, Time, Undecodable, Value,
 };
 
@@ -145,6 +147,8 @@ pub(crate) trait AnyReplica: Send {
     fn framework_version(&self) -> FrameworkVersion;
     fn restored(&self) -> Restored;
     fn time(&self) -> Time;
+    fn date(&self) -> Option<Duration>;
+    fn lineage(&self) -> &Lineage;
     fn log_bytes(&self) -> Option<u64>;
     fn log_digest(&self) -> LogDigest;
     fn state_digest(&self) -> StateDigest;
@@ -184,6 +188,14 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn time(&self) -> Time {
         Replica::time(self)
+    }
+
+    fn date(&self) -> Option<Duration> {
+        Replica::date(self)
+    }
+
+    fn lineage(&self) -> &Lineage {
+        Replica::lineage(self)
     }
 
     fn log_bytes(&self) -> Option<u64> {

@@ -39,7 +39,7 @@ fn observe_node_3(synced: Arc<AtomicU64>) -> Observer {
 }
 
 #[actix_rt::test]
-async fn a_restarted_peer_refuses_the_old_disk_and_reports_the_lost_values() {
+async fn a_restarted_peer_refuses_the_old_disk_and_stops_at_the_fork() {
     let mut cluster = Cluster::init::<Jobs>(3);
     let synced = Arc::new(AtomicU64::new(0));
     let observer = observe_node_3(synced.clone());
@@ -66,5 +66,6 @@ async fn a_restarted_peer_refuses_the_old_disk_and_reports_the_lost_values() {
     cluster.start::<Jobs>(1).await.unwrap();
     assert_says(cluster.failure(3).await, &["node 3 is an older copy"]);
     assert_says(cluster.alarm("chosen values").await, &["node 1", "within slots"]);
+    assert_says(cluster.alarm("node 1 has stopped").await, &["forked", "--without-quorum"]);
     cluster.stop_all().await;
 }

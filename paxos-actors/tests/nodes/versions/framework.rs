@@ -66,12 +66,12 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
     nodes.push(start(folder, 3).await.unwrap());
     let has_switched = |details: Result<NodeDetails, ClientError>| {
         details.is_ok_and(|NodeDetails { versions, .. }| {
-            versions.data_format == 9 && versions.cluster_framework == FrameworkVersion::V2
+            versions.data_format == 10 && versions.cluster_framework == FrameworkVersion::V3
         })
     };
     until("all nodes switch", async || admin.details().await.into_values().all(has_switched)).await;
-    assert_eq!([1, 2, 3].map(|node| stored_format(folder, node)), [9; 3]);
-    assert_eq!(snapshot_version(&nodes[0], &admin).await, FrameworkVersion::V2);
+    assert_eq!([1, 2, 3].map(|node| stored_format(folder, node)), [10; 3]);
+    assert_eq!(snapshot_version(&nodes[0], &admin).await, FrameworkVersion::V3);
 
     nodes.remove(0).stop().await;
     nodes.push(start(folder, 1).await.unwrap());
@@ -105,7 +105,7 @@ async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
     let any_port = "127.0.0.1:0".parse().unwrap();
     let node = builder.bind(any_port).settings(NodeSettings::default()).start().await;
     let node: Node<Sum> = node.unwrap();
-    until("the node switches", async || stored_format(folder, 1) == 9).await;
+    until("the node switches", async || stored_format(folder, 1) == 10).await;
     node.stop().await;
 }
 

@@ -77,8 +77,9 @@ impl KeyTable {
         self.bytes += bytes;
     }
 
-    /// Deletes the replies whose lifetime has ended.
-    pub(crate) fn expire(&mut self, now: Time) {
+    /// Deletes the replies whose lifetime has ended. Returns whether there was one.
+    pub(crate) fn expire(&mut self, now: Time) -> bool {
+        let before = self.index.len();
         while let Some(oldest) = self.queue.oldest()
             && oldest.at.after(self.limits.lifetime) <= now
         {
@@ -93,6 +94,7 @@ impl KeyTable {
                 self.owners.remove(&number);
             }
         }
+        self.index.len() < before
     }
 
     /// When a table that is over half full should expire replies, even if no command arrives.

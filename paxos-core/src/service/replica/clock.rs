@@ -46,6 +46,10 @@ impl StampOffsets {
         self.date
     }
 
+    pub(super) fn newest_leader(&self) -> Ballot {
+        self.newest_leader
+    }
+
     pub(super) fn is_late(&self, batch: &Batch) -> bool {
         batch.by < self.newest_leader && !self.has_new_quorums
     }

@@ -4,10 +4,12 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::encoding::Encoding;
-use crate::ids::{IdempotencyKey, SessionId};
+use crate::ids::{IdempotencyKey, SessionId, Slot};
 use crate::key_limits::{KeyLimits, KeyUsage};
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{Context, StateMachine};
+use crate::value::Batch;
+use crate::version::FrameworkVersion;
 
 impl<S: StateMachine> Replica<S> {
     /// The limits on idempotency keys that the applied slots have set.
@@ -18,6 +20,15 @@ impl<S: StateMachine> Replica<S> {
     /// How full the table of idempotency keys is. This visits every identity that has keys.
     pub fn key_usage(&self) -> KeyUsage {
         self.keys.usage()
+    }
+
+    /// Deletes the keys whose lifetime has ended with this batch.
+    pub(super) fn expire_keys(&mut self, slot: Slot, batch: &Batch) {
+        let (now, lifetime) = (self.time(), self.keys.limits().lifetime);
+        let has_expired = self.keyed_replies.expire_after(lifetime, now) | self.keys.expire(now);
+        if self.framework >= FrameworkVersion::V3 {
+            self.recent.add(slot, batch, has_expired, self.configurations.alpha());
+        }
     }
 
     pub(super) fn run_once(
@@ -49,9 +60,14 @@ impl<S: StateMachine> Replica<S> {
         if !self.is_extended() {
             return self.keyed_replies.find(identity, key);
         }
-        match self.keyed_replies.stored(identity, key)? {
-            None => self.keys.find(identity, key),
-            reply => Ok(reply),
+        if let Some(reply) = self.keyed_replies.stored(identity, key)? {
+            return Ok(Some(reply));
+        }
+        match self.keys.find(identity, key) {
+            Ok(None) | Err(Rejection::TooManyKeys) if self.recent.may_have_lost_keys() => {
+                Err(Rejection::Overtaken)
+            }
+            found => found,
         }
     }
 }

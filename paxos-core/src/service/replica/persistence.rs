@@ -4,9 +4,11 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::recent_batches::RecentBatches;
 use super::snapshot::Snapshot;
 use super::types::{CompactData, LACKS_ENCODING, check_state_layout};
 use super::{Applied, Replica};
+use crate::ancestry::Lineage;
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
 use crate::ids::{Ballot, Slot};
@@ -56,6 +58,8 @@ impl<S: StateMachine> Replica<S> {
             framework: self.framework,
             extension: self.extension.clone(),
             keys: Cow::Borrowed(&self.keys),
+            lineage: Some(Cow::Borrowed(&self.lineage)),
+            recent: self.recent.clone(),
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
         };
         snapshot.encode()
@@ -142,6 +146,10 @@ impl<S: StateMachine> Replica<S> {
             stamp: snapshot.time,
             leader: snapshot.leader,
             extension: snapshot.extension,
+            lineage: snapshot
+                .lineage
+                .map_or(Lineage::before_switch(snapshot.next), Cow::into_owned),
+            recent: snapshot.recent,
             reported_deadline: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
@@ -183,6 +191,8 @@ impl<S: StateMachine> Replica<S> {
         self.extension.first_number = first_number;
         self.extension.lease = LeaseSetting::default();
         self.next = self.next.max(Slot(first_number));
+        self.lineage = Lineage::begin(self.next, self.extension.values);
+        self.recent = RecentBatches::default();
         self.sessions.skip_to(first_number);
         self.machine.on_restore(first_number);
     }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::clock::StampOffsets;
+use super::recent_batches::RecentBatches;
+use crate::ancestry::Lineage;
 use crate::announcement::ServiceTypes;
 use crate::encoding::layout::TypeLayout;
 use crate::ids::{Ballot, Slot, Time};
@@ -43,6 +45,7 @@ pub fn snapshot_for_new_cluster(
     snapshot.configurations = genesis;
     snapshot.extension.offsets.forget_leaders();
     snapshot.extension.lease = LeaseSetting::default();
+    snapshot.recent = RecentBatches::default();
     Ok((snapshot.next, snapshot.encode()))
 }
 
@@ -64,9 +67,14 @@ pub(super) struct Snapshot<'a> {
     /// The layout of a compact `machine`, if it is known. It follows the extension.
     #[serde(skip)]
     pub(super) layout: Option<TypeLayout>,
-    /// They follow the layout, unless the table is unused.
+    /// They follow the layout. Version 2 leaves out a table that is unused.
     #[serde(skip)]
     pub(super) keys: Cow<'a, KeyTable>,
+    /// From version 3 on, this and `recent` follow the keys.
+    #[serde(skip)]
+    pub(super) lineage: Option<Cow<'a, Lineage>>,
+    #[serde(skip)]
+    pub(super) recent: RecentBatches,
 }
 
 /// The replicated state that [`FrameworkVersion::V2`] adds. It has its default before the switch.
@@ -88,16 +96,19 @@ impl<'a> Snapshot<'a> {
     /// Invariant: the layout depends on the version that the cluster runs, not on the program. Old
     /// and new programs therefore write equal bytes, and read each other's snapshots.
     pub(super) fn encode(&self) -> Bytes {
-        match self.framework {
-            FrameworkVersion::V1 => encode(self).into(),
-            version => {
-                let parts = (self, &self.extension, &self.layout);
-                match self.keys.is_unused() {
-                    true => encode(&VersionEnvelope::new(version, parts)).into(),
-                    false => encode(&VersionEnvelope::new(version, (parts, &self.keys))).into(),
-                }
+        let (version, parts) = (self.framework, (self, &self.extension, &self.layout));
+        let bytes = match version {
+            FrameworkVersion::V1 => encode(self),
+            FrameworkVersion::V2 if self.keys.is_unused() => {
+                encode(&VersionEnvelope::new(version, parts))
             }
-        }
+            FrameworkVersion::V2 => encode(&VersionEnvelope::new(version, (parts, &self.keys))),
+            _ => {
+                let parts = (parts, &self.keys, &self.lineage, &self.recent);
+                encode(&VersionEnvelope::new(version, parts))
+            }
+        };
+        bytes.into()
     }
 
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, RestoreError> {
@@ -116,9 +127,14 @@ impl<'a> Snapshot<'a> {
             return Ok(snapshot);
         }
         let ((extension, layout), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-        let keys = if rest.is_empty() { Ok(Cow::default()) } else { postcard::from_bytes(rest) };
-        let keys = keys.map_err(invalid)?;
-        Ok(Snapshot { framework: version, extension, layout, keys, ..snapshot })
+        let snapshot = Snapshot { framework: version, extension, layout, ..snapshot };
+        if version == FrameworkVersion::V2 {
+            let keys =
+                if rest.is_empty() { Ok(Cow::default()) } else { postcard::from_bytes(rest) };
+            return Ok(Snapshot { keys: keys.map_err(invalid)?, ..snapshot });
+        }
+        let (keys, lineage, recent) = postcard::from_bytes(rest).map_err(invalid)?;
+        Ok(Snapshot { keys, lineage, recent, ..snapshot })
     }
 }
 

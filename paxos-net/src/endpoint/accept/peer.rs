@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, VersionEnvelope};
+use paxos_core::{
+    ExtendedMessage, FrameworkVersion, Message, NodeId, RunAncestry, VersionEnvelope,
+};
 use quinn::{Connection, RecvStream, SendStream};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
@@ -23,8 +25,8 @@ use crate::wire::receipts::{self, ReadBytes};
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_net::inbound";
 
-/// Maximum size of a hello, in bytes.
-const HELLO_MAX: usize = 4 << 10;
+/// Maximum size of a hello, and of the ancestry after it, in bytes.
+const HELLO_MAX: usize = 32 << 10;
 
 /// Number of undecodable frames after which a connection is closed.
 const UNDECODABLE_MAX: u32 = 2;
@@ -76,10 +78,13 @@ async fn exchange_hello(
     from: NodeId,
 ) -> Result<u64, Option<PeerRefusal>> {
     let (mut send, receive) = connection.accept_bi().await.map_err(|_| None)?;
-    let frame = FrameReader::new(receive, HELLO_MAX).next().await.map_err(|_| None)?;
-    let hello: Hello = codec.decode(&frame).map_err(|_| None)?;
+    let mut reader = FrameReader::new(receive, HELLO_MAX);
+    let hello: Hello = codec.decode(&reader.next().await.map_err(|_| None)?).map_err(|_| None)?;
+    let ancestry = read_ancestry(&mut reader, codec, &hello).await.ok_or(None)?;
     let incarnation = hello.incarnation;
-    let verdict = match check_hello(&shared.hello, &hello, from) {
+    let checked = check_hello(&shared.hello, &hello, from)
+        .and_then(|()| shared.service.check_ancestry(from, &ancestry));
+    let verdict = match checked {
         Ok(()) => {
             let decision = shared.service.check_peer(hello, connection.remote_address());
             decision.await.unwrap_or(Err(PeerRefusal::NotReady))
@@ -92,6 +97,22 @@ async fn exchange_hello(
     };
     write_frame(&mut send, codec, &answer).await.ok_or(None)?;
     verdict.map(|()| incarnation).map_err(Some)
+}
+
+/// The runs that follow a hello, if it has any. `None`: they are invalid.
+async fn read_ancestry(
+    reader: &mut FrameReader,
+    codec: Codec,
+    hello: &Hello,
+) -> Option<RunAncestry> {
+    if hello.version < FrameworkVersion::V3.protocol() {
+        return Some(RunAncestry::default());
+    }
+    match reader.next().await {
+        Ok(frame) => codec.decode(&frame).ok(),
+        Err(Ended::Finished) => Some(RunAncestry::default()),
+        Err(_) => None,
+    }
 }
 
 /// Checks everything that does not depend on the node's stored state.

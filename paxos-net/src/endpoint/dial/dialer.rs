@@ -16,7 +16,7 @@ use crate::transport::dial::{self, DialError};
 use crate::transport::limits::Limits;
 use crate::transport::network::Entropy;
 use crate::wire::close::Close;
-use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX};
+use crate::wire::frame::{self, Ended, FrameReader, FrameTooLarge, PEER_FRAME_MAX};
 use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal};
 
 /// The name of links in the log and in `RUST_LOG`.
@@ -155,8 +155,12 @@ async fn exchange_hello(
     let lost = |error| DialError::from_connection(&error, address);
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
     let mut bytes = Vec::new();
-    frame::append(&mut bytes, state.codec, &shared.hello, PEER_FRAME_MAX)
-        .map_err(|error| DialError::Failed(error.to_string()))?;
+    let failed = |error: FrameTooLarge| DialError::Failed(error.to_string());
+    frame::append(&mut bytes, state.codec, &shared.hello, PEER_FRAME_MAX).map_err(failed)?;
+    // An earlier release reads only the first frame.
+    if let Some(ancestry) = shared.service.ancestry() {
+        frame::append(&mut bytes, state.codec, ancestry, PEER_FRAME_MAX).map_err(failed)?;
+    }
     if send.write_all(&bytes).await.is_err() || send.finish().is_err() {
         return Err(DialError::from_stream(connection, Ended::Finished, address).await);
     }

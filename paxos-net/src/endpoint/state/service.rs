@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_core::{ExtendedMessage, Message, NodeId};
+use paxos_core::{ExtendedMessage, Message, NodeId, RunAncestry};
 use tokio::sync::oneshot;
 
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
@@ -47,6 +47,21 @@ pub trait Service: Send + Sync + 'static {
     /// [`PeerRefusal::IdentityTaken`], [`PeerRefusal::OlderData`], [`PeerRefusal::OldProgram`] or
     /// [`PeerRefusal::Removed`], this node must stop.
     fn refused(&self, by: NodeId, refusal: PeerRefusal);
+
+    /// The runs of this node, which it sends with its hello. Default: none.
+    fn ancestry(&self) -> Option<&RunAncestry> {
+        None
+    }
+
+    /// Checks the runs that a peer has sent with its hello, before [`Service::check_peer`].
+    /// Default: accepts them.
+    ///
+    /// # Errors
+    /// If the peer has lost data of an earlier run.
+    fn check_ancestry(&self, peer: NodeId, ancestry: &RunAncestry) -> Result<(), PeerRefusal> {
+        let _ = (peer, ancestry);
+        Ok(())
+    }
 
     /// An extended message of a peer. Default: drops it.
     fn extended_message(&self, from: NodeId, message: ExtendedMessage) {

@@ -21,8 +21,8 @@ use paxos_actors::log::{
 use paxos_actors::{ClusterFile, InitError, InitOptions, PublicUrl, init_from};
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
-    Membership, Message, NodeId, Record, Recovered, Replica, Slot, StateMachine, Time, Value,
-    VersionEnvelope,
+    Membership, Message, NodeId, Record, Recovered, Replica, RunAncestry, Slot, StateMachine, Time,
+    Value, VersionEnvelope,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
@@ -87,6 +87,7 @@ pub fn heartbeat_trace(input: &[u8]) -> bool {
 /// The first frames of a connection.
 pub fn hellos(input: &[u8]) -> bool {
     read_frames::<Hello>(input, CLIENT_FRAME_MAX)
+        | read_frames::<RunAncestry>(input, CLIENT_FRAME_MAX)
         | read_frames::<HelloAnswer>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientHello>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientWelcome>(input, CLIENT_FRAME_MAX)

@@ -14,8 +14,8 @@ use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     AcceptorMessage, Ballot, Batch, ElectionMessage, ExtendedEntry, ExtendedMessage,
     FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation, Origin, Outcome,
-    ReadLevel, Reconfigure, Record, SessionId, Slot, StateMachine, Synced, Time, Value,
-    VersionEnvelope,
+    ReadLevel, Reconfigure, Record, RunAncestry, SessionId, Slot, StateMachine, Synced, Time,
+    Value, VersionEnvelope,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{self, PEER_FRAME_MAX};
@@ -60,11 +60,14 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         }
         "state" => {
             let [counter, lock, chat] = batches();
-            select_services([
+            let mut states = select_services([
                 state::<Counters>(&counter),
                 state::<LockService>(&lock),
                 state::<Chat>(&chat),
-            ])
+            ]);
+            let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
+            states.push([vec![0], state::<Counters>(&switch)].concat());
+            states
         }
         "old_state" => select_services(old_states()),
         unknown => panic!("there is no target {unknown}"),
@@ -145,8 +148,11 @@ fn hellos() -> Vec<Vec<u8>> {
         addresses: BTreeMap::from([(NODE, "10.0.0.1:7000".to_owned())]),
         requests: 32,
     };
+    let mut ancestry = RunAncestry::default();
+    ancestry.push(hello.incarnation, hello.nonce, hello.synced);
     [
         frames(&hello),
+        frames(&ancestry),
         frames(&HelloAnswer::Welcome { hello }),
         frames(&ClientHello { version: VERSION }),
         frames(&welcome),

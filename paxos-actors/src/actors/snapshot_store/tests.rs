@@ -1,0 +1,74 @@
+use paxos_core::{
+    Ballot, Batch, ClusterId, Context, ExtendedEntry, FrameworkVersion, Membership, NodeId,
+    Replica, StateMachine, Time,
+};
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::actors::log::tests::router;
+use crate::log::MemoryDisk;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Empty;
+
+impl StateMachine for Empty {
+    const NAME: &'static str = "empty";
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
+fn genesis() -> Configurations {
+    let members = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+    Configurations::genesis(members.with_service(Empty::NAME, 1))
+}
+
+/// A replica that has applied one batch of each of these leaders.
+fn replica(rounds: &[u64]) -> Replica<Empty> {
+    let mut replica = Replica::new(genesis());
+    let mut bytes = ExtendedEntry::Upgrade(FrameworkVersion::V3).encode();
+    for round in rounds {
+        let by = Ballot { round: *round, node: NodeId(1), incarnation: 1 };
+        let bytes = std::mem::take(&mut bytes);
+        let value = Value::Commands(Batch { stamp: Time(0), by, bytes });
+        replica.apply(replica.next(), &value).unwrap();
+    }
+    replica
+}
+
+fn snapshots() -> Snapshots {
+    Snapshots::open(Box::new(MemoryDisk::new().shared()), ClusterId(1), 1).unwrap()
+}
+
+#[actix_rt::test]
+async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
+    for (rounds, continues) in [([1, 1, 1, 2], true), ([1, 1, 2, 2], false)] {
+        let (peer, mut sent) = (replica(&rounds), snapshots());
+        sent.save(peer.next(), &peer.snapshot()).unwrap();
+        let snapshot = sent.stored()[0].clone();
+        let bytes = sent.read_chunk(&snapshot, 0, snapshot.bytes).unwrap().unwrap().into();
+
+        let (router, fetched) = (router(), FetchedStates::default());
+        router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
+        let service = AnyService::newest_of::<Empty>();
+        let mut store = SnapshotStore::new(
+            service,
+            snapshots(),
+            None,
+            genesis(),
+            fetched.clone(),
+            router.clone(),
+        );
+        store
+            .run(SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset: 0, bytes }))
+            .unwrap();
+        assert_eq!(store.snapshots.lock().stored().len(), usize::from(continues));
+        assert_eq!(fetched.lock().len(), usize::from(continues));
+        assert_eq!(router.alarms().len(), usize::from(!continues));
+    }
+}

@@ -1,0 +1,110 @@
+//! Connects the [`ForkCheck`] of a node to its replica, its links and its data directory.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix::{Message, Recipient};
+use parking_lot::Mutex;
+use paxos_core::{ExtendedMessage, Fork, ForkCheck, HistoryReport, Lineage, NodeId, Value};
+
+use crate::runtime::peers::Peers;
+
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::forks";
+
+/// To the log: store these forks in the data directory.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct StoreForks(pub(crate) Vec<Fork>);
+
+/// The fork check of a node, shared by its actors. See [`ForkCheck`] for the methods.
+pub(crate) struct Forks {
+    me: NodeId,
+    check: Mutex<ForkCheck>,
+    /// Whether there is a fork. Without one, a message needs no lock.
+    exists: AtomicBool,
+    log: Recipient<StoreForks>,
+}
+
+impl Forks {
+    pub(crate) fn new(me: NodeId, check: ForkCheck, log: Recipient<StoreForks>) -> Self {
+        check.forks().for_each(raise_alarm);
+        let exists = AtomicBool::new(check.forks().next().is_some());
+        Forks { me, check: Mutex::new(check), exists, log }
+    }
+
+    pub(crate) fn admit_value(&self, value: &Value) -> bool {
+        self.update(|check| check.admit_value(value))
+    }
+
+    pub(crate) fn admit_snapshot(&self, lineage: &Lineage) -> bool {
+        self.update(|check| check.admit_snapshot(lineage))
+    }
+
+    pub(crate) fn admit_messages(&self, node: NodeId) -> bool {
+        !self.exists.load(Ordering::Relaxed) || self.check.lock().admit_messages(node)
+    }
+
+    pub(crate) fn on_applied(&self, lineage: &Lineage, date: Option<Duration>) {
+        self.check.lock().on_applied(lineage, date);
+    }
+
+    pub(crate) fn on_restored(&self, lineage: &Lineage, date: Option<Duration>) {
+        self.check.lock().on_restored(lineage, date);
+    }
+
+    pub(crate) fn on_report(&self, from: NodeId, report: &HistoryReport, peers: &Peers) {
+        let known = peers.known();
+        let had_stopped = self.check.lock().has_stopped(from);
+        let has_stopped = self.update(|check| {
+            check.on_report(from, report, &known.configurations.newest().1);
+            check.has_stopped(from)
+        });
+        if has_stopped && !had_stopped {
+            self.send_report(from, peers);
+        }
+    }
+
+    pub(crate) fn send_report(&self, to: NodeId, peers: &Peers) {
+        let report = self.check.lock().report();
+        if let Some(report) = report {
+            peers.links.send_extended(to, &ExtendedMessage::History(report));
+        }
+    }
+
+    pub(crate) fn forget_removed(&self, peers: &Peers) {
+        let known = peers.known();
+        self.update(|check| check.forget_removed(&known.configurations.newest().1));
+    }
+
+    /// Whether this node has stopped serving.
+    pub(crate) fn has_stopped(&self) -> bool {
+        !self.admit_messages(self.me)
+    }
+
+    /// The alarm about this node, if it has stopped serving.
+    pub(crate) fn own_alarm(&self) -> Option<String> {
+        self.check.lock().forks().find(|fork| fork.node == self.me).map(Fork::to_string)
+    }
+
+    pub(crate) fn alarms(&self) -> Vec<String> {
+        self.check.lock().forks().map(Fork::to_string).collect()
+    }
+
+    /// Calls the check, and has the log store the forks if they have changed.
+    fn update<T>(&self, call: impl FnOnce(&mut ForkCheck) -> T) -> T {
+        let mut check = self.check.lock();
+        let result = call(&mut check);
+        if check.take_changed() {
+            let forks: Vec<_> = check.forks().copied().collect();
+            forks.iter().for_each(raise_alarm);
+            self.exists.store(!forks.is_empty(), Ordering::Relaxed);
+            self.log.do_send(StoreForks(forks));
+        }
+        result
+    }
+}
+
+fn raise_alarm(fork: &Fork) {
+    tracing::error!(target: LOG_TARGET, why = %fork, "alarm");
+}

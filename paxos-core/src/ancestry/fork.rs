@@ -1,0 +1,59 @@
+//! The reason for which a node has stopped serving.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{NodeId, Slot};
+
+/// A node has stopped serving, because it would have to give up slots that it has applied. It
+/// prints as the text of an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Fork {
+    /// The node that has stopped.
+    pub node: NodeId,
+    /// The first slot that it had not applied when the fork was found.
+    pub next: Slot,
+    pub(super) evidence: ForkEvidence,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum ForkEvidence {
+    /// The history of this peer differs.
+    Peer(NodeId),
+    /// The history of the snapshot before this slot differs.
+    Snapshot(Slot),
+    /// The lineage of the snapshot before this slot does not reach back far enough.
+    TooFarBehind(Slot),
+}
+
+impl fmt::Display for Fork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (NodeId(node), last) = (self.node, self.next.0.saturating_sub(1));
+        let cause = "A node has voted with an older copy of its disk, and each side may have \
+                     acknowledged commands that the other lacks";
+        write!(f, "node {node} has stopped serving, and keeps its data up to slot {last}: ")?;
+        match self.evidence {
+            ForkEvidence::Peer(NodeId(peer)) => {
+                write!(f, "its history and that of node {peer} have forked. {cause}")?;
+            }
+            ForkEvidence::Snapshot(Slot(end)) => {
+                write!(
+                    f,
+                    "its history and a peer's snapshot below slot {end} have forked. {cause}"
+                )?;
+            }
+            ForkEvidence::TooFarBehind(Slot(end)) => write!(
+                f,
+                "after thousands of changes of leader, a peer's snapshot below slot {end} no \
+                 longer shows that it continues this history"
+            )?,
+        }
+        write!(
+            f,
+            ". Save this copy with `backup DIR --node {node} --without-quorum`. Then stop the \
+             node. Restore that backup, or keep the other side with `members replace {node}`"
+        )
+    }
+}
