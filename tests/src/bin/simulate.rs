@@ -54,7 +54,7 @@ fn main() -> ExitCode {
 /// Runs a seed and prints every event.
 fn run_one(seed: u64, change: fn(Plan) -> Plan) -> ExitCode {
     let mut out = std::io::stdout().lock();
-    let change = |plan| change(plan).with_adaptation();
+    let change = |plan| change(plan).with_adaptation().with_late_faults();
     let (hash, ran) = run_traced(seed, change, &mut |line| {
         // Ignore errors: the reader may close the pipe.
         writeln!(out, "{line}").ok();
@@ -90,7 +90,7 @@ struct Sums {
 
 impl Sums {
     fn of(seed: u64, change: fn(Plan) -> Plan) -> Result<Self, String> {
-        let report = run_with(seed, |plan| change(plan).with_adaptation())?;
+        let report = run_with(seed, |plan| change(plan).with_adaptation().with_late_faults())?;
         let Report {
             nodes, slots, answered, faults, duration, snapshots, restored, resumed, ..
         } = report;
@@ -154,13 +154,18 @@ impl Sums {
             direct_snapshots,
             hash_reports,
             closed_ports,
+            strandings,
+            refused_copies,
+            old_disks,
+            stopped_at_forks,
             adaptation,
         } = self.counts;
         format!(
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
              encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
-             {}",
+             {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
+             expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork; {}",
             self.switches,
             quiet_seconds / 3600,
             describe_adaptation(adaptation)

@@ -116,6 +116,7 @@ fn each_checker_detects_a_canary() {
         ("late-batch-expires-a-young-key", "keys"),
         ("leader-announces-its-own-date", "date"),
         ("backups-shift-regular-snapshots", "snapshots"),
+        ("last-good-copy-is-replaced", "ancestry"),
     ];
     for (id, checker) in quick {
         let canary = Canary::named(id).unwrap();

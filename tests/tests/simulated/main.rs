@@ -7,6 +7,7 @@ mod distant_clients;
 mod fuzz_corpus;
 mod linearizability;
 mod model;
+mod old_disks;
 mod scenarios;
 mod simulation;
 mod virtual_time;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use paxos_actors::log::{Faults, SECTOR};
+use paxos_actors::log::{Faults, MemoryDisk, SECTOR};
 use paxos_core::{NodeId, Random};
 use tokio::time::Instant;
 
@@ -95,6 +95,22 @@ impl VirtualCluster {
                 disk.flip(name, at, random.below(8) as u32);
             }
         }
+    }
+
+    /// A copy of the log and the snapshots of a node, as after a power failure.
+    ///
+    /// # Panics
+    /// If there is no such node.
+    pub fn copy_disk(&mut self, node: NodeId) -> MemoryDisk {
+        let mut copy = self.nodes[&node].disk.lock().clone();
+        copy.crash(|bound| self.random.below(bound));
+        copy
+    }
+
+    /// Gives a node that is down an earlier copy of its disk.
+    pub fn roll_back(&mut self, node: NodeId, copy: MemoryDisk) {
+        self.trace.action(&node.to_string(), &"roll back", || "-- gets an older disk".to_owned());
+        self.nodes.entry(node).and_modify(|machine| machine.disk = copy.shared());
     }
 
     /// Moves the clock of a node forward.

@@ -8,6 +8,7 @@ mod acceptors;
 mod disks;
 mod divergence;
 mod frameworks;
+mod late_faults;
 mod leaderships;
 mod learners;
 mod leases;
@@ -90,6 +91,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         watches::CANARIES,
         divergence::CANARIES,
         time::CANARIES,
+        late_faults::CANARIES,
     ]
     .into_iter()
     .flatten()

@@ -1,49 +1,59 @@
-//! A command with an idempotency key runs once within an hour, and each repeat gets its reply.
+//! A command with an idempotency key runs at most once, however late a copy of it is chosen. Each
+//! other copy gets its reply, or a rejection that admits that it may have run.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use paxos_core::service::batch::Commands;
-use paxos_core::{Operation, Outcome, Time};
+use paxos_core::{Operation, Outcome, Rejection, SessionId};
 
-const HOUR: Duration = Duration::from_secs(3600);
-
-/// Checks the commands with a key, in the order of the log.
+/// Checks the commands with a key, in the order of the log. No client uses a key twice.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// For each client and key: when the command ran, and its outcome.
-    runs: BTreeMap<(String, String), (Time, Outcome)>,
+    /// The outcome for each client and key.
+    runs: BTreeMap<(String, String), Outcome>,
+    /// A command in a session that is checked in the same way, and its outcome once it has run.
+    in_session: Option<((SessionId, u64), Option<Outcome>)>,
     repeats: u64,
+    refused_copies: u64,
 }
 
 impl Keys {
-    /// The first node applies a batch. `time` comes from the [`Timeline`](super::time::Timeline).
-    /// `replayed` has the indexes of the outcomes that the node marks as stored replies.
+    /// Also checks the command with this request id, which no client history contains.
+    pub fn follow(&mut self, session: SessionId, sequence: u64) {
+        self.in_session = Some(((session, sequence), None));
+    }
+
+    /// The first node applies a batch. `replayed` has the indexes of the outcomes that the node
+    /// marks as stored replies.
     ///
     /// # Errors
     /// A description of the violation.
     pub fn applied(
         &mut self,
-        time: Time,
         batch: &[u8],
         outcomes: &[Outcome],
         replayed: &[usize],
     ) -> Result<(), String> {
         let Some(commands) = Commands::<&[u8]>::decode(batch) else { return Ok(()) };
         for (index, (entry, outcome)) in commands.entries.iter().zip(outcomes).enumerate() {
-            let Operation::RunOnce { key, .. } = &entry.operation else { continue };
-            let key = (commands.identities[entry.identity as usize].clone(), key.text().to_owned());
-            let is_replayed = replayed.contains(&index);
-            match self.runs.get(&key).filter(|(ran, _)| time.since(*ran) < HOUR) {
-                Some((_, first)) if is_replayed && first == outcome => self.repeats += 1,
-                Some((ran, _)) => {
-                    return Err(format!("keys: {key:?} runs again after {:?}", time.since(*ran)));
+            match &entry.operation {
+                Operation::RunOnce { key, .. } => {
+                    let identity = commands.identities[entry.identity as usize].clone();
+                    let key = (identity, key.text().to_owned());
+                    self.with_key(key, outcome, replayed.contains(&index))?;
                 }
-                None if is_replayed => return Err(format!("keys: the new {key:?} does not run")),
-                None => drop(self.runs.insert(key, (time, outcome.clone()))),
+                Operation::Run { session, sequence, .. } => {
+                    self.with_request_id((*session, *sequence), outcome)?;
+                }
+                Operation::Open | Operation::Close { .. } => {}
             }
         }
         Ok(())
+    }
+
+    /// Whether the command with this key has run.
+    pub fn has_run(&self, identity: &str, key: &str) -> bool {
+        self.runs.contains_key(&(identity.to_owned(), key.to_owned()))
     }
 
     /// The number of keys.
@@ -54,5 +64,49 @@ impl Keys {
     /// The number of repeats that got a stored reply.
     pub fn repeats(&self) -> u64 {
         self.repeats
+    }
+
+    /// The number of copies that were refused, because their key or session had expired.
+    pub fn refused_copies(&self) -> u64 {
+        self.refused_copies
+    }
+
+    fn with_key(
+        &mut self,
+        key: (String, String),
+        outcome: &Outcome,
+        is_replayed: bool,
+    ) -> Result<(), String> {
+        match (self.runs.get(&key), outcome) {
+            (Some(first), _) if is_replayed && first == outcome => self.repeats += 1,
+            (Some(_), Outcome::Rejected(why)) => return self.refused(why),
+            (Some(_), _) => return Err(format!("keys: {key:?} runs again")),
+            (None, Outcome::Rejected(_)) => {}
+            (None, _) if is_replayed => return Err(format!("keys: the new {key:?} does not run")),
+            (None, _) => drop(self.runs.insert(key, outcome.clone())),
+        }
+        Ok(())
+    }
+
+    fn with_request_id(&mut self, id: (SessionId, u64), outcome: &Outcome) -> Result<(), String> {
+        let Some((_, first)) = self.in_session.as_mut().filter(|(followed, _)| *followed == id)
+        else {
+            return Ok(());
+        };
+        match (&*first, outcome) {
+            (Some(_), Outcome::Rejected(why)) => return self.refused(why),
+            (Some(first), _) if first != outcome => return Err(format!("keys: {id:?} runs again")),
+            (None, Outcome::Replied(_)) => *first = Some(outcome.clone()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn refused(&mut self, why: &Rejection) -> Result<(), String> {
+        self.refused_copies += 1;
+        match why.may_have_run() {
+            true => Ok(()),
+            false => Err(format!("keys: a command that has run is rejected with {why:?}")),
+        }
     }
 }

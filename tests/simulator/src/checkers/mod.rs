@@ -2,6 +2,7 @@
 //! of a node. Each error message begins with the name of its checker.
 
 pub mod agreement;
+pub mod ancestry;
 pub mod compare_and_set;
 pub mod counter_history;
 pub mod dates;
@@ -29,9 +30,10 @@ pub mod watches;
 pub mod window;
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 24] = [
+pub const CHECKERS: [&str; 25] = [
     "agreement",
     "alarms",
+    "ancestry",
     "answers",
     "date",
     "durability",

@@ -24,11 +24,12 @@ pub struct Adaptation {
 }
 
 impl Adaptation {
-    /// Draws the choices for a cluster that runs this version from its start; `None` with mixed
-    /// releases. Version 1 has fixed timers, and would make no progress on far links.
-    pub(super) fn draw(seed: u64, framework: Option<FrameworkVersion>) -> Self {
+    /// Draws the choices for a cluster that begins with this version, and may switch to the latest.
+    /// Version 1 has none of them. It has fixed timers, and would make no progress on far links.
+    pub(super) fn draw(seed: u64, framework: FrameworkVersion, switches: bool) -> Self {
+        let is_first = framework == FrameworkVersion::V1;
         // These runs take longer, so half of the seeds have none of the choices.
-        if framework == Some(FrameworkVersion::V1) || seed.is_multiple_of(2) {
+        if (is_first && !switches) || seed.is_multiple_of(2) {
             return Adaptation { seed, ..Self::default() };
         }
         let mut random = Random::new(!seed);
@@ -38,7 +39,7 @@ impl Adaptation {
             seed,
             lease_interval: (random.below(4) == 0).then_some(interval),
             has_priorities: random.below(4) == 0,
-            round_trip_max: (random.below(7) == 0 && framework.is_some()).then_some(round_trip),
+            round_trip_max: (random.below(7) == 0 && !is_first).then_some(round_trip),
             has_wrong_measurements: random.below(10) == 0,
         }
     }

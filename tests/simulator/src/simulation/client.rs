@@ -128,6 +128,7 @@ impl Client {
                 ))
             }
             Some(_) if random.below(4) == 0 => match random.below(2) {
+                // Beyond the drift bound, a lease read may rightly be stale.
                 0 if self.leases => ClientOperation::Read(ReadLevel::Lease),
                 _ => ClientOperation::Read(ReadLevel::Linearizable),
             },

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use paxos_actors::log::DiskOperation;
 use paxos_core::{
-    ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, RoleKind, Slot, StateMachine,
-    Time,
+    ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, Recovered, RoleKind, Slot,
+    StateMachine, Time,
 };
 use paxos_machines::partitions;
 
 use super::events::Event;
 use super::node::{Host, ROLE_KINDS, Running};
+use super::old_disks::point_of;
 use super::plan::FaultKind;
 use super::services::Services;
 use super::situations::Situation;
@@ -257,6 +258,7 @@ impl World<'_> {
     }
 
     /// Damages the disk of a node permanently, if the other nodes can make progress without it.
+    /// Otherwise no checker could tell a cluster that rightly waits from one that hangs.
     fn damage_disk(&mut self, node: NodeId, fault: FaultKind) -> bool {
         if !self.can_lose(node) || !self.running.contains_key(&node) {
             return false;
@@ -289,7 +291,8 @@ impl World<'_> {
                 disk.overwrite(name, damaged);
             }
             _ => {
-                // The first frame of a segment starts after the seal; its header is never zero.
+                // The first frame of a segment starts after the seal; its header is never zero. A
+                // flip in unused zeros need not stop the node, so the tests of the log try those.
                 let from = if newest.is_some() { 0 } else { 512 };
                 disk.flip(name, from + random.below(32) as usize, random.below(8) as u32);
             }
@@ -300,7 +303,7 @@ impl World<'_> {
     }
 
     /// Whether the remaining undamaged nodes can make progress without this one.
-    fn can_lose(&self, node: NodeId) -> bool {
+    pub(super) fn can_lose(&self, node: NodeId) -> bool {
         let remaining = |host: &&Host| !host.damaged && host.me != node;
         let remaining: Vec<_> = self.hosts.values().filter(remaining).map(|host| host.me).collect();
         // With a single remaining node, network faults could no longer occur.
@@ -346,6 +349,24 @@ impl World<'_> {
             return Err(format!("recovery: {node} starts from a damaged disk"));
         }
         recovery::check(&host.durable, &recovered).map_err(|error| format!("{node}: {error}"))?;
+        if self.has_all_votes() {
+            self.check_recovered(node, &running, &recovered)?;
+        }
+        self.hosts.entry(node).and_modify(|host| host.durable = recovered);
+        // A membership change may have been written just before the process ended.
+        self.apply_chosen_membership();
+        self.replication.started(node, running.replica.next());
+        self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
+        self.install_framework(node, running.incarnation());
+        self.start_roles(node, running)
+    }
+
+    fn check_recovered(
+        &mut self,
+        node: NodeId,
+        running: &Running,
+        recovered: &Recovered,
+    ) -> Result<(), String> {
         let reported = self.reported.get(&node).copied().unwrap_or_default();
         if !recovered.synced().covers(&reported) {
             return Err(format!("recovery: the peers of {node} would reject it: {reported}"));
@@ -359,19 +380,16 @@ impl World<'_> {
             let record = paxos_core::Record::Accepted { slot, ballot, value };
             self.agreement.synced(node, &record)?;
         }
-        host.durable = recovered;
-        // A membership change may have been written just before the process ended.
-        self.apply_chosen_membership();
-        self.replication.started(node, running.replica.next());
-        self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
-        self.install_framework(node, running.incarnation());
-        self.start_roles(node, running)
+        Ok(())
     }
 
     fn start_roles(&mut self, node: NodeId, mut running: Running) -> Result<(), String> {
         // The previous process may have had chosen slots that it had not applied yet.
         for (value, applied) in std::mem::take(&mut running.applied_at_start) {
             self.check_applied(node, &value, &applied)?;
+        }
+        if self.plan.late_faults.rolls_back_disks {
+            self.ancestry.started(node, point_of(&running.replica))?;
         }
         let start_messages = std::mem::take(&mut running.start_messages);
         self.running.insert(node, running);

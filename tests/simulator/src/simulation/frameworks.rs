@@ -1,7 +1,7 @@
 //! Clusters whose nodes run different releases of the framework.
 //!
-//! A node with the old release has no [`Upgrader`] and receives no extended messages. At a restart,
-//! the operator installs the new release, or goes back as long as another member has the old one.
+//! A node of version 1 has no [`Upgrader`] and receives no extended messages. At a restart, the
+//! operator installs the new release, or goes back as long as another member has the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
@@ -26,11 +26,11 @@ const TICK: Duration = Duration::from_millis(100);
 pub(super) struct Frameworks {
     /// The nodes with the old release. Nodes that are added later get the new one.
     old: BTreeSet<NodeId>,
-    /// The upgrader of the last process of each node with the new release.
+    /// The upgrader of the last process of each node that has one.
     upgraders: BTreeMap<NodeId, Upgrader>,
     /// How often a node went back to the old release.
     pub(super) rollbacks: u64,
-    /// Whether a replica has applied the switch.
+    /// Whether a replica has applied the switch to the latest version.
     pub(super) switched: bool,
 }
 
@@ -44,9 +44,11 @@ pub(super) struct ExtendedEnvelope {
 }
 
 impl Plan {
-    /// The same plan with crashes, for a cluster that begins with the old release.
+    /// The same plan with crashes, for a cluster that begins with one of the old releases.
     pub fn with_mixed_frameworks(self) -> Self {
-        Plan { mixed_frameworks: true, ..self.with_usual_faults() }
+        let is_first = self.adaptation.seed % 4 < 2;
+        let framework = if is_first { FrameworkVersion::V1 } else { FrameworkVersion::V2 };
+        Plan { mixed_frameworks: true, framework, ..self.with_usual_faults() }
     }
 }
 
@@ -60,28 +62,29 @@ impl World<'_> {
 
     /// Chooses the release with which a node starts.
     pub(super) fn install_framework(&mut self, node: NodeId, incarnation: u64) {
-        if !self.plan.mixed_frameworks {
-            return;
-        }
+        let first = self.bug.framework(self.plan.framework);
         let previous = self.frameworks.upgraders.remove(&node);
         let may_be_old = self.old_member().is_some() && self.healed.is_none();
+        let mut offered = first;
         if may_be_old && self.random.below(3) == 0 {
-            self.frameworks.old.insert(node);
-            self.frameworks.rollbacks += u64::from(previous.is_some());
-            return self.trace(node, || "runs the old release".to_owned());
+            let was_new = self.frameworks.old.insert(node) && previous.is_some();
+            self.frameworks.rollbacks += u64::from(was_new);
+            self.trace(node, || "runs the old release".to_owned());
+        } else if self.plan.mixed_frameworks {
+            self.frameworks.old.remove(&node);
+            offered = FrameworkVersion::LATEST;
         }
-        self.frameworks.old.remove(&node);
-        let stored = previous.map_or(FrameworkVersion::V1, |upgrader| upgrader.required());
-        let upgrader = Upgrader::new(node, incarnation, FrameworkVersion::LATEST, stored);
-        self.frameworks.upgraders.insert(node, upgrader);
+        if offered > FrameworkVersion::V1 {
+            let stored = previous.map_or(first, |upgrader| upgrader.required());
+            self.frameworks
+                .upgraders
+                .insert(node, Upgrader::new(node, incarnation, offered, stored));
+        }
     }
 
-    /// The version that the cluster requires, as far as a node knows; `None` with the old release.
+    /// The version that the cluster requires, as far as a node knows; `None` if it has version 1.
     pub(super) fn required_framework(&self, node: NodeId) -> Option<FrameworkVersion> {
-        match self.plan.mixed_frameworks {
-            true => self.frameworks.upgraders.get(&node).map(Upgrader::required),
-            false => Some(self.plan.framework).filter(|version| *version > FrameworkVersion::V1),
-        }
+        self.frameworks.upgraders.get(&node).map(Upgrader::required)
     }
 
     /// The operator restarts every node that still runs the old release.
@@ -100,7 +103,9 @@ impl World<'_> {
     pub(super) fn tick_upgraders(&mut self) -> Result<(), String> {
         self.schedule(TICK, Event::UpgraderTick);
         let nodes: Vec<_> = self.running.keys().copied().collect();
-        nodes.iter().try_for_each(|node| self.tick_upgrader(*node, &nodes))
+        let is_awake = |node: &NodeId| self.hosts[node].paused_until <= self.now;
+        let awake: Vec<_> = nodes.into_iter().filter(is_awake).collect();
+        awake.into_iter().try_for_each(|node| self.tick_upgrader(node))
     }
 
     pub(super) fn deliver_extended(&mut self, envelope: ExtendedEnvelope) {
@@ -122,11 +127,8 @@ impl World<'_> {
         slot: Slot,
         version: FrameworkVersion,
     ) -> Result<(), String> {
-        if version == FrameworkVersion::V1 {
-            return Ok(());
-        }
-        self.frameworks.switched = true;
-        match self.old_member() {
+        self.frameworks.switched |= version == FrameworkVersion::LATEST;
+        match self.old_member().filter(|_| version > self.plan.framework) {
             Some(old) => {
                 Err(format!("upgrades: {old} cannot run framework {version} after {slot}"))
             }
@@ -162,13 +164,10 @@ impl World<'_> {
         self.frameworks.old.iter().copied().find(|node| members.contains_key(node))
     }
 
-    fn tick_upgrader(&mut self, node: NodeId, nodes: &[NodeId]) -> Result<(), String> {
+    pub(super) fn tick_upgrader(&mut self, node: NodeId) -> Result<(), String> {
         let Some(upgrader) = self.frameworks.upgraders.get_mut(&node) else { return Ok(()) };
+        let Some(running) = self.running.get(&node) else { return Ok(()) };
         let host = &self.hosts[&node];
-        if host.paused_until > self.now {
-            return Ok(());
-        }
-        let running = &self.running[&node];
         let mut known = running.membership_status.clone().unwrap_or_else(|| {
             let configurations = Configurations::genesis(self.plan.membership.clone());
             MembershipStatus { configurations, settled: true }
@@ -179,8 +178,9 @@ impl World<'_> {
         let question = upgrader.ask(now, &known);
         let proposal = upgrader.propose(now, &known);
         if let Some(question) = question {
-            for peer in nodes.iter().filter(|peer| **peer != node) {
-                self.send_extended(node, *peer, question.clone());
+            let peers: Vec<_> = self.running.keys().copied().filter(|peer| *peer != node).collect();
+            for peer in peers {
+                self.send_extended(node, peer, question.clone());
             }
         }
         proposal.map_or(Ok(()), |proposal| self.send(Envelope::local(node, proposal)))

@@ -17,7 +17,7 @@ use super::services::Services;
 use super::situations::Situation;
 use super::world::World;
 
-/// Maximum number of members.
+/// Maximum number of members. More add messages, but no other kind of quorum.
 const MEMBERS_MAX: usize = 7;
 
 /// Marks the tickets of the operator, so that they match no client.
@@ -147,6 +147,10 @@ impl World<'_> {
         node: NodeId,
         membership_status: MembershipStatus,
     ) -> Result<(), String> {
+        // After a fork, the sides can have different memberships, and the operator waits.
+        if !self.has_all_votes() {
+            return Ok(());
+        }
         self.agreement.memberships().check_known(&membership_status.configurations)?;
         let (from, newest) = membership_status.configurations.newest().clone();
         let settled = membership_status.settled;

@@ -10,14 +10,15 @@ use paxos_actors::log::{
 };
 use paxos_core::{
     Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
-    Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput,
-    HostedRoles, Input, Learner, LocalMessage, MemberRole, MembershipStatus, NodeId, Persist,
-    Proposer, Record, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync,
-    Status, Time, Undecodable, Value,
+    Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork,
+    ForkCheck, HostedRoles, Input, Learner, LocalMessage, MemberRole, MembershipStatus, NodeId,
+    Persist, Proposer, Record, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule,
+    SnapshotSync, Status, Time, Undecodable, Value,
 };
 
 use super::clock::Clock;
 use super::link_monitor::LinkMonitor;
+use super::old_disks::point_of;
 use super::oversight::Oversight;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
@@ -51,6 +52,8 @@ pub struct Host {
     pub durable: Recovered,
     /// The length of leases that its acceptor has stored, if any.
     pub stored_lease: Option<Duration>,
+    /// The forks that it has stored.
+    pub forks: Vec<Fork>,
     /// The highest version of the service that its program supports; 0 before the first start.
     pub service_version: u32,
     /// Whether its disk was damaged or erased. The node must then refuse to start.
@@ -77,6 +80,7 @@ impl Host {
             clock,
             durable,
             stored_lease: None,
+            forks: Vec::new(),
             service_version: 0,
             damaged,
             lost,
@@ -160,6 +164,8 @@ pub struct Running {
     pub(super) applied_at_start: Vec<(Value, AppliedSlot)>,
     /// Compares the hashes of the replica with those of its peers.
     pub divergence: DivergenceCheck,
+    /// Keeps the replica from replacing its history.
+    pub forks: ForkCheck,
     /// `None` with the old release.
     pub(super) oversight: Option<Oversight>,
     pub(super) monitor: LinkMonitor,
@@ -262,6 +268,7 @@ impl Running {
             queued_tasks: Vec::new(),
             applied_at_start: Vec::new(),
             divergence: DivergenceCheck::new(me, incarnation, *FAMILY),
+            forks: ForkCheck::new(me, &host.forks),
             oversight: None,
             monitor: LinkMonitor::new(genesis.lease),
             requested_lease: genesis.lease,
@@ -285,6 +292,7 @@ impl Running {
             let applied = self.apply(slot, &value, bug)?;
             self.applied_at_start.push((value, applied));
         }
+        self.forks.on_restored(self.replica.lineage(), self.replica.date());
         Ok(())
     }
 
@@ -294,7 +302,9 @@ impl Running {
         value: &Value,
         bug: &mut dyn PlantedBug,
     ) -> Result<AppliedSlot, Undecodable> {
+        let before = point_of(&self.replica);
         let result = bug.apply(self.me, &mut self.replica, slot, value)?;
+        self.forks.on_applied(self.replica.lineage(), self.replica.date());
         self.divergence.on_applied(self.replica.log_digest());
         self.recent_events.add(slot, &result.events);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
@@ -302,6 +312,7 @@ impl Running {
         Ok(AppliedSlot {
             slot,
             result,
+            states: (before, point_of(&self.replica)),
             time: self.replica.time(),
             date: self.replica.date(),
             replayed: self.replica.replayed().to_vec(),

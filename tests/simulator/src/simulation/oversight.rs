@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxos_core::{
-    Announcer, Ballot, Digests, Envelope, ExtendedEntry, FrameworkVersion, LocalMessage, NodeId,
-    Proposal, Replica,
+    Announcer, Ballot, Digests, Envelope, ExtendedEntry, FrameworkVersion, HistoryReport,
+    LocalMessage, NodeId, Proposal, Replica,
 };
 
 use super::events::Event;
@@ -43,6 +43,7 @@ pub(super) struct PeerReport {
     incarnation: u64,
     date: Duration,
     digests: Option<Rc<Digests>>,
+    history: Option<HistoryReport>,
 }
 
 impl World<'_> {
@@ -77,6 +78,7 @@ impl World<'_> {
         }
         self.schedule(REPORT_INTERVAL, Event::Oversee(node, incarnation));
         self.resume_ticks(node);
+        self.tick_upgrader(node)?;
         // A leader with a drifting clock corrects the date for ever, so the run would not end.
         if self.plan.drift && self.healed.is_some() && self.timeline.last().date.is_some() {
             return Ok(());
@@ -85,7 +87,11 @@ impl World<'_> {
     }
 
     pub(super) fn deliver_report(&mut self, report: PeerReport) -> Result<(), String> {
-        let PeerReport { from, to, incarnation, date, digests } = report;
+        let PeerReport { from, to, incarnation, date, digests, history } = report;
+        if let Some(history) = history.filter(|_| self.runs(to, incarnation)) {
+            self.deliver_history(from, to, &history)?;
+        }
+        let digests = digests.filter(|_| self.has_all_votes());
         let reading = self.reading(from, date);
         let running = self.running.get_mut(&to).filter(|it| it.incarnation() == incarnation);
         let Some(running) = running else { return Ok(()) };
@@ -110,7 +116,8 @@ impl World<'_> {
         if let Some(oversight) = self.oversight_of(node) {
             oversight.leader = leader;
         }
-        self.announce(node)
+        self.announce(node)?;
+        self.tick_upgrader(node)
     }
 
     pub(super) fn on_refused_announcement(&mut self, node: NodeId) {
@@ -155,9 +162,10 @@ impl World<'_> {
     fn send_report(&mut self, from: NodeId, to: NodeId, digests: Option<Rc<Digests>>) {
         let process = |node| self.running.get(&node).filter(|it| it.oversight.is_some());
         let Some(receiver) = process(from).and(process(to)) else { return };
-        let incarnation = receiver.incarnation();
+        let (incarnation, history) = (receiver.incarnation(), self.running[&from].forks.report());
         if let Some(delay) = self.stream_delay(from, to) {
-            let report = PeerReport { from, to, incarnation, date: self.date_of(from), digests };
+            let date = self.date_of(from);
+            let report = PeerReport { from, to, incarnation, date, digests, history };
             self.schedule(delay, Event::DeliverReport(Box::new(report)));
         }
     }

@@ -14,6 +14,7 @@ use paxos_core::{
 pub use paxos_machines::{FAULT_KINDS, FaultKind};
 
 use super::adaptation::Adaptation;
+use super::late_faults::LateFaults;
 use super::services::{Service, Services};
 
 /// The plan of one run. A seed determines it.
@@ -51,7 +52,7 @@ pub struct Plan {
     pub upgrades: bool,
     /// Whether nodes restart with different releases of the framework.
     pub mixed_frameworks: bool,
-    /// The version of the framework that all nodes run, unless their releases are mixed.
+    /// The version of the framework that all nodes run. With mixed releases, that of the old one.
     pub framework: FrameworkVersion,
     /// Whether clients send some commands with an idempotency key instead of a session.
     pub idempotency_keys: bool,
@@ -72,6 +73,8 @@ pub struct Plan {
     pub fault_period: Duration,
     /// Far links, measurements, changes of the lease and priorities.
     pub adaptation: Adaptation,
+    /// The faults that follow when the clients have finished.
+    pub late_faults: LateFaults,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -200,6 +203,9 @@ impl Plan {
         let operations = 60 + random.below(80);
         let think_time = fault_period * (1 + random.below(50)) as u32 / (20 * operations as u32);
         settings.election.policy = policy(random);
+        // Snapshots contain the lineage, which grows with each change of leader.
+        settings.snapshot_sync.chunk_bytes *= 2;
+        settings.snapshot_sync.bytes_per_second *= 2;
         let idempotency_keys = third.below(2) == 0;
         if idempotency_keys {
             // Snapshots contain the replies.
@@ -223,8 +229,9 @@ impl Plan {
             service_timers: operations.is_multiple_of(2),
             upgrades: separate_random(random).below(4) == 0,
             mixed_frameworks: false,
-            framework: match third.below(8) {
+            framework: match third.below(16) {
                 0 => FrameworkVersion::V1,
+                1 => FrameworkVersion::V2,
                 _ => FrameworkVersion::LATEST,
             },
             idempotency_keys,
@@ -232,6 +239,7 @@ impl Plan {
             closed_ports: third.below(2) == 0,
             wrong_dates: minority(&mut third, membership.members.len() as u64),
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
+            late_faults: LateFaults::default(),
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,
@@ -264,8 +272,8 @@ impl Plan {
 
     /// The same plan with the [`Adaptation`] that its seed determines.
     pub fn with_adaptation(mut self) -> Self {
-        let framework = (!self.mixed_frameworks).then_some(self.framework);
-        self.adaptation = Adaptation::draw(self.adaptation.seed, framework);
+        self.adaptation =
+            Adaptation::draw(self.adaptation.seed, self.framework, self.mixed_frameworks);
         match self.adaptation.round_trip_max {
             Some(round_trip) => self.with_links_up_to(round_trip),
             None => self,
@@ -276,7 +284,7 @@ impl Plan {
     /// the limits are such that the run can end in time.
     pub fn with_links_up_to(mut self, round_trip: Duration) -> Self {
         self.adaptation.round_trip_max = Some(round_trip);
-        self.framework = FrameworkVersion::LATEST;
+        self.framework = self.framework.max(FrameworkVersion::V2);
         self.latency = Duration::from_micros(100);
         let slower = 1 + round_trip.as_millis() as u64 / 100;
         self.operations = self.operations.div_ceil(slower);
@@ -379,7 +387,7 @@ fn between(random: &mut Random, low: u64, high: u64) -> Duration {
     Duration::from_millis(low + random.below(high - low + 1))
 }
 
-/// Fewer than half of the nodes from 1 to `count`.
+/// Fewer than half of the nodes from 1 to `count`. The date is a median, so more would move it.
 fn minority(random: &mut Random, count: u64) -> BTreeSet<NodeId> {
     (0..random.below(count.div_ceil(2))).map(|_| NodeId(1 + random.below(count))).collect()
 }
@@ -448,6 +456,8 @@ fn membership(random: &mut Random) -> Membership {
         alpha: 1 + random.below(32),
         lease: Duration::ZERO,
         drift_ppm: 0,
+        // No session is evicted: a client would not learn an outcome that its history needs. The
+        // copy of a command meets an ended session in `stranded_batches.rs`.
         sessions: SessionLimits::default(),
         snapshot_replicas: 1 + random.below(learners),
     };

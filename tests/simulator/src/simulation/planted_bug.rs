@@ -7,10 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput, Input,
-    Learner, LocalMessage, Membership, MembershipStatus, NodeId, Page, Position, Proposer,
-    Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time,
-    TopicFilter, Undecodable, Value,
+    Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput,
+    FrameworkVersion, Input, Learner, LocalMessage, Membership, MembershipStatus, NodeId, Page,
+    Position, Proposer, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync,
+    Status, Time, TopicFilter, Undecodable, Value,
 };
 
 use super::services::Services;
@@ -23,6 +23,11 @@ pub trait PlantedBug {
     /// What compares the replicas in this run.
     fn comparison(&self) -> Comparison {
         Comparison::ByBoth
+    }
+
+    /// The version of the framework to which a new cluster switches.
+    fn framework(&self, planned: FrameworkVersion) -> FrameworkVersion {
+        planned
     }
 
     /// The disk that the log of a starting node uses.

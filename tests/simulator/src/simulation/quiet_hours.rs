@@ -14,10 +14,11 @@ use super::services::Service;
 use super::world::World;
 
 /// A jump lasts between one and two of these, so it outlasts every idempotency key.
-const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
-/// No jump begins beyond this sum, because the sessions of the clients end after 24 hours.
-const SKIPPED_MAX: Duration = Duration::from_secs(20 * 3600);
+/// No jump begins beyond this sum, because the sessions of the clients end after 24 hours, and
+/// their histories need them. `stranded_batches.rs` passes that time when they have finished.
+pub(super) const SKIPPED_MAX: Duration = Duration::from_secs(20 * 3600);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -79,15 +80,20 @@ impl World<'_> {
     }
 
     /// No deposed leader and no campaign would last for hours.
-    fn only_leader(&self) -> Option<NodeId> {
+    pub(super) fn only_leader(&self) -> Option<NodeId> {
         let mut active = self.running.values().filter(|running| running.ballot().is_some());
         let ballot = active.next()?.leads_under()?;
         active.next().is_none().then_some(ballot.node)
     }
 
-    /// Whether no timer is set and no lock is claimed, and no copy of a command is on its way into
-    /// the log. After the hour of its key, such a copy would rightly run again.
     fn is_quiet(&self) -> bool {
+        // Before version 3, a batch that outlasts its key does run again. Old slots keep that rule.
+        self.is_idle() && (self.frameworks.switched || !self.timeline.has_open_batches())
+    }
+
+    /// Whether no client waits, no timer is set and no lock is claimed. Real hours would have
+    /// ended all of these, so a jump of the clocks cannot stand for them.
+    pub(super) fn is_idle(&self) -> bool {
         let is_done = |client: &Client| {
             client.pending.is_none()
                 && client.lock_client.claims.iter().all(|claim| claim.until <= self.now)
@@ -96,22 +102,25 @@ impl World<'_> {
             let has_timer = self.plan.service_timers
                 && running.ballot().is_some()
                 && running.replica.machine().next_deadline().is_some();
+            // A copy that reaches a leader's log only after the hour of its key is a new request.
             !has_timer && running.unproposed_keys.is_empty()
         };
-        self.clients.iter().all(is_done)
-            && self.running.values().all(is_idle)
-            && !self.timeline.has_open_batches()
+        self.clients.iter().all(is_done) && self.running.values().all(is_idle)
+    }
+
+    pub(super) fn advance_all_clocks(&mut self, hours: Duration) {
+        self.trace(NodeId(0), || format!("-- all clocks advance by {hours:?}"));
+        self.quiet_hours.skipped += hours;
+        for node in self.hosts.keys().copied().collect::<Vec<_>>() {
+            self.advance_clock(node, hours);
+        }
     }
 
     fn skip_hours(&mut self, leader: NodeId) {
         let hours = HOUR + self.random_duration(HOUR);
-        self.trace(leader, || format!("-- all clocks advance by {hours:?}"));
-        self.quiet_hours.skipped += hours;
+        self.advance_all_clocks(hours);
         *self.faults.counts.entry(FaultKind::QuietHours).or_default() += 1;
         let mut nodes: Vec<_> = self.hosts.keys().copied().collect();
-        for node in &nodes {
-            self.advance_clock(*node, hours);
-        }
         for client in &mut self.clients {
             client.wants_key = self.plan.idempotency_keys;
         }

@@ -78,6 +78,14 @@ pub struct Counts {
     pub hash_reports: u64,
     /// Reports that a leader's port is closed.
     pub closed_ports: u64,
+    /// How often batches were stranded in the log of a failed leader.
+    pub strandings: u64,
+    /// Copies of commands that were refused, because their key or session had expired.
+    pub refused_copies: u64,
+    /// Disks that were replaced by older copies.
+    pub old_disks: u64,
+    /// Nodes that have stopped serving, because their histories have forked.
+    pub stopped_at_forks: u64,
     /// Measurements, changes of the lease and priorities.
     pub adaptation: AdaptationCounts,
 }
@@ -92,6 +100,10 @@ impl Counts {
         self.direct_snapshots += other.direct_snapshots;
         self.hash_reports += other.hash_reports;
         self.closed_ports += other.closed_ports;
+        self.strandings += other.strandings;
+        self.refused_copies += other.refused_copies;
+        self.old_disks += other.old_disks;
+        self.stopped_at_forks += other.stopped_at_forks;
         self.adaptation.add(other.adaptation);
     }
 }
@@ -197,6 +209,9 @@ impl World<'_> {
             return Err(format!("faults: planned, but did not happen: {}", missing.join(", ")));
         }
         first.hash(&mut self.hash);
+        if self.late_faults().rolls_back_disks {
+            self.roll_back_disks()?;
+        }
         Ok(Report {
             hash: self.hash.finish(),
             nodes: self.plan.membership.members.len(),
@@ -217,6 +232,7 @@ impl World<'_> {
             counts: Counts {
                 keys: self.keys.count(),
                 repeated_keys: self.keys.repeats(),
+                refused_copies: self.keys.refused_copies(),
                 quiet_seconds: self.quiet_hours.skipped.as_secs(),
                 late_batches: self.timeline.late_batches(),
                 ..self.counts

@@ -33,6 +33,10 @@ pub enum Situation {
     FormerVoterNeedsAcceptor,
     /// The clients have finished and all nodes agree, but none knows the last chosen slot.
     LastChosenSlotIsUnknown,
+    /// A node has stopped serving, because its history has forked.
+    NodeStopsAtFork,
+    /// A node refuses a fetched snapshot, because it does not continue its history.
+    ForkedSnapshotIsRefused,
 }
 
 /// The situations of a run so far.

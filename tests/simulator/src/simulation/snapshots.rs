@@ -10,9 +10,12 @@ use paxos_core::{
 };
 
 use super::events::Event;
+use super::old_disks::point_of;
 use super::planted_bug::Comparison;
 use super::services::Services;
+use super::situations::Situation;
 use super::world::World;
+use crate::checkers::ancestry::Point;
 
 /// A snapshot that is not stored yet.
 #[derive(Debug)]
@@ -29,6 +32,7 @@ pub(super) struct EncodedState {
     pub(super) end: Slot,
     pub(super) bytes: Bytes,
     pub(super) digest: StateDigest,
+    point: Point,
 }
 
 impl EncodedState {
@@ -37,6 +41,7 @@ impl EncodedState {
             end: replica.next(),
             bytes: replica.snapshot(),
             digest: replica.state_digest(),
+            point: point_of(replica),
         }
     }
 }
@@ -44,11 +49,12 @@ impl EncodedState {
 impl World<'_> {
     /// Schedules a snapshot if one is due. It takes up to four times as long as a sync.
     pub(super) fn snapshot_if_due(&mut self, node: NodeId) -> Result<(), String> {
+        let is_checked = self.bug.comparison() != Comparison::ByNodes && self.has_all_votes();
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
         let Some(values) = running.snapshot_schedule.due() else { return Ok(()) };
         let mut is_current = true;
         if let Some(((first, _), (last, _))) = values.first().zip(values.last()) {
-            if self.bug.comparison() != Comparison::ByNodes {
+            if is_checked {
                 let interval = self.plan.settings.snapshots.every_bytes;
                 self.timeline.check_snapshot(*first, *last, interval)?;
             }
@@ -86,11 +92,11 @@ impl World<'_> {
             return Ok(());
         }
         match running.take_snapshot(genesis, self.bug) {
-            Ok(Some(EncodedState { end, bytes, .. })) => {
+            Ok(Some(EncodedState { end, bytes, point, .. })) => {
                 self.snapshots_taken += 1;
                 self.trace(node, || format!("saves a snapshot of every slot below {end}"));
                 self.compare_state(node, end, &bytes)?;
-                self.report_snapshots(node, end);
+                self.report_snapshots(node, point)?;
             }
             Ok(None) if running.due_snapshot.is_some() => self.retry_snapshot(node),
             Ok(None) => {}
@@ -100,11 +106,15 @@ impl World<'_> {
     }
 
     /// Reports the stored snapshots to the snapshot sync role.
-    fn report_snapshots(&mut self, node: NodeId, end: Slot) {
-        self.snapshots.stored(node, end);
-        let Some(running) = self.running.get(&node) else { return };
+    fn report_snapshots(&mut self, node: NodeId, newest: Point) -> Result<(), String> {
+        self.snapshots.stored(node, newest.0);
+        let Some(running) = self.running.get(&node) else { return Ok(()) };
+        if self.plan.late_faults.rolls_back_disks {
+            self.ancestry.stored(node, point_of(&running.replica), newest)?;
+        }
         let snapshots = running.snapshots.stored().to_vec();
         self.send_local(node, LocalMessage::SnapshotsStored { snapshots });
+        Ok(())
     }
 
     pub(super) fn send_local(&mut self, node: NodeId, message: LocalMessage) {
@@ -158,6 +168,14 @@ impl World<'_> {
     fn fetched(&mut self, node: NodeId, end: Slot, mut state: Vec<u8>) -> Result<(), String> {
         self.trace(node, || format!("has fetched a snapshot of every slot below {end}"));
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
+        self.bug.snapshot(node, &mut state);
+        let replica = Replica::restore(&state)
+            .map_err(|error| format!("snapshots: {node} fetched an invalid snapshot: {error}"))?;
+        if !running.forks.admit_snapshot(replica.lineage()) {
+            self.situations.record(Situation::ForkedSnapshotIsRefused);
+            running.snapshots.discard().map_err(|error| format!("snapshots: {node}: {error}"))?;
+            return self.store_forks(node);
+        }
         if let Err(error) = running.snapshots.store() {
             match error.is_no_space() {
                 true => self.retry_fetch(node, end),
@@ -165,12 +183,9 @@ impl World<'_> {
             }
             return Ok(());
         }
-        self.bug.snapshot(node, &mut state);
-        let replica = Replica::restore(&state)
-            .map_err(|error| format!("snapshots: {node} fetched an invalid snapshot: {error}"))?;
-        let restored = replica.restored();
+        let (restored, point) = (replica.restored(), point_of(&replica));
         running.restored.insert(restored.next, replica);
-        self.report_snapshots(node, end);
+        self.report_snapshots(node, point)?;
         self.send_local(node, LocalMessage::Restored(restored));
         Ok(())
     }
@@ -182,6 +197,10 @@ impl World<'_> {
             return Err(format!("snapshots: {node} has no snapshot of every slot below {next}"));
         };
         running.restored = running.restored.split_off(&next);
+        if self.plan.late_faults.rolls_back_disks {
+            self.ancestry.restored(node, point_of(&running.replica), point_of(&replica))?;
+        }
+        running.forks.on_restored(replica.lineage(), replica.date());
         running.divergence.on_restored(replica.log_digest());
         running.recent_events.restored(next);
         running.replica = replica;

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use paxos_core::{Applied, NodeId, Outcome, Slot, Time, Value};
+use paxos_core::{Applied, NodeId, Outcome, Rejection, Slot, Time, Value};
 
 use super::client::Client;
 use super::events::Event;
 use super::planted_bug::Comparison;
 use super::world::World;
+use crate::checkers::ancestry::Point;
 
 /// The states of the replicas are compared once per this number of slots.
 const COMPARE_STATES_EVERY: u64 = 16;
@@ -27,6 +28,8 @@ pub(super) enum StateMachineTask {
 pub(super) struct AppliedSlot {
     pub(super) slot: Slot,
     pub(super) result: Applied,
+    /// The states before and after the slot.
+    pub(super) states: (Point, Point),
     pub(super) time: Time,
     pub(super) date: Option<Duration>,
     /// The indexes of the outcomes that are stored replies to an idempotency key.
@@ -87,16 +90,20 @@ impl World<'_> {
         applied: &AppliedSlot,
     ) -> Result<(), String> {
         let AppliedSlot { slot, result: Applied { outcomes, events, .. }, replayed, .. } = applied;
+        if self.plan.late_faults.rolls_back_disks {
+            self.ancestry.applied(node, value, applied.states.0, applied.states.1);
+        }
+        if !self.has_all_votes() {
+            return Ok(());
+        }
         if *slot == self.timeline.next() {
             self.count_lease_change(value);
             self.timeline.extend(value, self.agreement.memberships());
             if self.clocks_are_accurate() {
                 self.timeline.check_pace(self.real_time())?;
             }
-            if let Value::Commands(batch) = value
-                && self.plan.idempotency_keys
-            {
-                self.keys.applied(self.timeline.last().time, &batch.bytes, outcomes, replayed)?;
+            if let Value::Commands(batch) = value {
+                self.keys.applied(&batch.bytes, outcomes, replayed)?;
             }
         }
         if self.bug.comparison() != Comparison::ByNodes {
@@ -119,9 +126,9 @@ impl World<'_> {
         end: Slot,
         state: &[u8],
     ) -> Result<(), String> {
-        match self.bug.comparison() {
-            Comparison::ByNodes => Ok(()),
-            _ => self.replication.state(node, Slot(end.0 - 1), state),
+        match self.bug.comparison() != Comparison::ByNodes && self.has_all_votes() {
+            true => self.replication.state(node, Slot(end.0 - 1), state),
+            false => Ok(()),
         }
     }
 
@@ -148,6 +155,9 @@ impl World<'_> {
 
     fn apply(&mut self, node: NodeId, slot: Slot, value: &Value) -> Result<(), String> {
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
+        if !running.forks.admit_value(value) {
+            return self.store_forks(node);
+        }
         let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
         let framework = running.replica.framework_version();
         self.check_applied(node, value, &applied)?;
@@ -171,6 +181,11 @@ impl World<'_> {
             Outcome::Opened(session) => session.0,
             Outcome::Replied(reply) => postcard::from_bytes(reply)
                 .map_err(|error| format!("answers: invalid reply: {error}"))?,
+            // The client cannot know the outcome, and repeats its command.
+            Outcome::Rejected(Rejection::Overtaken) => {
+                self.on_refusal(node, origin.number);
+                return Ok(());
+            }
             other => return Err(format!("answers: client {id} was answered {other:?}")),
         };
         self.answer(id, value)

@@ -22,6 +22,7 @@ use super::frameworks::Frameworks;
 use super::full_disks::SPACE_RETRY;
 use super::links::Links;
 use super::node::{Host, ROLE_KINDS, Running};
+use super::old_disks::OldDisks;
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};
 use super::quiet_hours::QuietHours;
@@ -29,6 +30,7 @@ use super::report::{Counts, Report};
 use super::situations::{Situation, Situations};
 use super::state_machine::StateMachineTask;
 use crate::checkers::agreement::Agreement;
+use crate::checkers::ancestry::Ancestry;
 use crate::checkers::followers::Followers;
 use crate::checkers::holders::Holders;
 use crate::checkers::keys::Keys;
@@ -144,7 +146,9 @@ pub(super) struct World<'a> {
     pub(super) holders: Holders,
     pub(super) timeline: Timeline,
     pub(super) keys: Keys,
+    pub(super) ancestry: Ancestry,
     pub(super) quiet_hours: QuietHours,
+    pub(super) old_disks: OldDisks,
     pub(super) counts: Counts,
     pub(super) faults: FaultCounts,
     pub(super) leaders: BTreeSet<paxos_core::Ballot>,
@@ -215,7 +219,9 @@ impl<'a> World<'a> {
             holders: Holders::new(plan.clocks_are_accurate()),
             timeline: Timeline::default(),
             keys: Keys::default(),
+            ancestry: Ancestry::default(),
             quiet_hours: QuietHours::default(),
+            old_disks: OldDisks::default(),
             counts: Counts::default(),
             faults: FaultCounts::default(),
             leaders: BTreeSet::new(),
@@ -241,6 +247,17 @@ impl<'a> World<'a> {
         self.schedule(self.plan.fault_period, Event::EndFaults);
         let faults: Vec<_> = self.plan.faults.keys().copied().collect();
         faults.into_iter().for_each(|fault| self.schedule_fault(fault));
+        self.run_until_done()?;
+        if self.late_faults().strands_batches {
+            self.strand_batches()?;
+            self.healed = Some(self.now);
+            self.run_until_done()?;
+        }
+        self.finish()
+    }
+
+    /// Runs until the faults have ended, all clients have their replies and all nodes agree.
+    fn run_until_done(&mut self) -> Result<(), String> {
         while self.process_next(Time(u64::MAX))? {
             if self.now > self.memory_checked.after(MEMORY_CHECK_INTERVAL) {
                 self.memory_checked = self.now;
@@ -248,7 +265,7 @@ impl<'a> World<'a> {
             }
             if self.healed.is_some() && self.is_at_rest() {
                 if self.all_know_the_chosen_slots() {
-                    return self.finish();
+                    return Ok(());
                 }
                 self.situations.record(Situation::LastChosenSlotIsUnknown);
             }
@@ -389,7 +406,8 @@ impl<'a> World<'a> {
                 }
                 Ok(())
             }
-            Event::PollFollower(id) => self.poll_follower(id),
+            Event::PollFollower(id) if self.has_all_votes() => self.poll_follower(id),
+            Event::PollFollower(_) => Ok(()),
             Event::EndFaults => self.heal(),
         }
     }
@@ -400,6 +418,9 @@ impl<'a> World<'a> {
             return Ok(());
         };
         if envelope.from == envelope.to && running.incarnation() != incarnation {
+            return Ok(());
+        }
+        if !is_admitted(running, envelope.from, &envelope.message) {
             return Ok(());
         }
         running.service_timers.on_delivery(&envelope.message);
@@ -447,7 +468,8 @@ impl<'a> World<'a> {
                 self.trace(node, || format!("{kind:?} timer"));
                 self.block_roles(node, self.plan.handling);
                 self.input(node, kind, Input::Timeout)?;
-                if kind == RoleKind::Proposer { self.check_idle_leader(node) } else { Ok(()) }
+                let is_checked = kind == RoleKind::Proposer && self.has_all_votes();
+                if is_checked { self.check_idle_leader(node) } else { Ok(()) }
             }
             _ => {
                 self.schedule_timer(node, kind);
@@ -520,8 +542,10 @@ impl<'a> World<'a> {
             Effect::Persist(persist) => self.write(node, persist),
             Effect::Apply { slot, value } => {
                 self.trace(node, || format!("applies {slot} {value}"));
-                self.agreement.applied(node, slot, &value)?;
-                self.replication.applies(node, slot, &value)?;
+                if self.has_all_votes() {
+                    self.agreement.applied(node, slot, &value)?;
+                    self.replication.applies(node, slot, &value)?;
+                }
                 if let Some(running) = self.running.get(&node) {
                     self.situations.on_apply(&running.replica, slot, &value);
                 }
@@ -529,7 +553,9 @@ impl<'a> World<'a> {
             }
             Effect::Restore { next } => {
                 self.trace(node, || format!("restores the snapshot of every slot below {next}"));
-                self.replication.restored(node, next)?;
+                if self.has_all_votes() {
+                    self.replication.restored(node, next)?;
+                }
                 self.submit_task(node, StateMachineTask::Restore(next))
             }
             Effect::ReadChunk { to, snapshot, offset, bytes } => {
@@ -559,17 +585,24 @@ impl<'a> World<'a> {
             Effect::MembershipChanged(membership_status) => {
                 self.on_membership_status(node, membership_status)
             }
-            Effect::Alarm(why) => Err(format!("alarms: {why}")),
+            Effect::Alarm(why) if self.has_all_votes() => Err(format!("alarms: {why}")),
+            Effect::Alarm(_) => Ok(()),
         }
     }
 
     pub(super) fn send(&mut self, envelope: Envelope) -> Result<(), String> {
+        let sender = self.running.get(&envelope.from);
+        if sender.is_some_and(|sender| !is_admitted(sender, envelope.to, &envelope.message)) {
+            return Ok(());
+        }
         if let Some(host) = self.hosts.get(&envelope.from) {
             durability::check(&envelope.message, &host.durable)?;
         }
-        let next = self.replication.next(envelope.from);
-        window::check(&envelope, next, self.plan.membership.alpha)?;
-        self.leadership.sent(self.now, &envelope)?;
+        if self.has_all_votes() {
+            let next = self.replication.next(envelope.from);
+            window::check(&envelope, next, self.plan.membership.alpha)?;
+            self.leadership.sent(self.now, &envelope)?;
+        }
         self.record_lease_request(&envelope);
         self.count_preferred_transfer(&envelope);
         self.timeline.sent(self.real_time(), &envelope);
@@ -665,10 +698,13 @@ impl<'a> World<'a> {
             }
         };
         for record in records {
-            self.agreement.synced(node, &record)?;
-            self.apply_chosen_membership();
-            self.snapshots.synced(node, &record)?;
+            if self.has_all_votes() {
+                self.agreement.synced(node, &record)?;
+                self.apply_chosen_membership();
+                self.snapshots.synced(node, &record)?;
+            }
             if let Some(host) = self.hosts.get_mut(&node) {
+                self.ancestry.synced(node, &record, &host.durable);
                 host.durable.absorb(record);
             }
         }
@@ -678,4 +714,9 @@ impl<'a> World<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a node exchanges this message with a peer, or with itself.
+fn is_admitted(node: &Running, peer: NodeId, message: &Message) -> bool {
+    node.forks.admit_messages(peer) || matches!(message, Message::Local(_))
 }

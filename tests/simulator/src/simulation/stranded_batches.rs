@@ -1,0 +1,113 @@
+//! Batches that wait in the log of a failed leader beyond every lifetime. Their commands are
+//! repeated at its successor, their keys or sessions expire, and then the old leader returns.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxos_core::{
+    Envelope, ExtendedEntry, IdempotencyKey, KeyLimits, KeyLimitsChange, LocalMessage, NodeId,
+    Operation, Proposal,
+};
+use paxos_machines::partitions::{Shape, cut_links};
+
+use super::quiet_hours::{HOUR, SKIPPED_MAX};
+use super::world::World;
+
+const IDENTITY: &str = "client/stranded";
+
+/// No step waits longer. The next one then follows anyway.
+const STEP_MAX: Duration = Duration::from_secs(15);
+
+/// An addition to the counter.
+fn command() -> Bytes {
+    postcard::to_stdvec(&1u64).expect("plain data always encodes").into()
+}
+
+fn with_key(key: &str) -> Operation {
+    Operation::RunOnce { key: IdempotencyKey::new(key, &command()), command: command() }
+}
+
+impl World<'_> {
+    pub(super) fn strand_batches(&mut self) -> Result<(), String> {
+        // Without a successor, no other value can take the slots before the batches.
+        let old = self.wait_for(STEP_MAX, Self::only_leader)?;
+        let Some(old) = old.filter(|leader| self.can_lose(*leader)) else { return Ok(()) };
+        let in_session = self.next_command_in_a_session();
+        self.strand_at(old, in_session.clone())?;
+
+        if let Some((leader, (identity, operation))) =
+            self.wait_for(STEP_MAX, Self::only_leader)?.zip(in_session)
+        {
+            self.propose(leader, &identity, operation)?;
+        }
+        self.run_with_key("last")?;
+        self.let_lifetimes_pass()?;
+        self.run_with_key("later")?;
+
+        self.bring_back(old)?;
+        self.run_for(Duration::from_secs(2) + self.plan.membership.lease)?;
+        if let Some(leader) = self.wait_for(STEP_MAX, Self::only_leader)? {
+            self.transfer_to(leader, Some(old));
+        }
+        self.counts.strandings += 1;
+        self.run_for(Duration::from_secs(3))
+    }
+
+    /// The command that the first client would send next, with its identity.
+    fn next_command_in_a_session(&mut self) -> Option<(String, Operation)> {
+        let client = self.clients.first()?;
+        let (session, sequence) = (client.session?, client.sequence + 1);
+        let identity = format!("client/{}", client.id);
+        self.keys.follow(session, sequence);
+        Some((identity, Operation::Run { session, sequence, command: command() }))
+    }
+
+    /// Fills the window of an isolated leader, and stops it.
+    fn strand_at(
+        &mut self,
+        leader: NodeId,
+        in_session: Option<(String, Operation)>,
+    ) -> Result<(), String> {
+        let mut nodes: Vec<_> = self.hosts.keys().copied().collect();
+        nodes.sort_by_key(|node| *node != leader);
+        let partition = self.random.draw();
+        self.partitions.insert(partition, cut_links(Shape::Isolated, &nodes));
+        let window =
+            self.plan.membership.alpha.min(self.plan.settings.proposer.in_flight_max as u64);
+        let keyed = |key: &str| (IDENTITY.to_owned(), with_key(key));
+        let others = (2..window).map(|number| keyed(&number.to_string()));
+        for (identity, operation) in others.chain(in_session).chain([keyed("last")]) {
+            self.propose(leader, &identity, operation)?;
+            self.run_for(Duration::from_millis(1))?;
+        }
+        self.run_for(2 * self.plan.sync)?;
+        self.take_down(leader);
+        self.partitions.remove(&partition);
+        Ok(())
+    }
+
+    fn run_with_key(&mut self, key: &str) -> Result<(), String> {
+        let Some(leader) = self.wait_for(STEP_MAX, Self::only_leader)? else { return Ok(()) };
+        self.propose(leader, IDENTITY, with_key(key))?;
+        self.wait_for(STEP_MAX, |world| world.keys.has_run(IDENTITY, key).then_some(())).map(drop)
+    }
+
+    /// Lets the keys expire by a lowered limit or by their hour, or the sessions too.
+    fn let_lifetimes_pass(&mut self) -> Result<(), String> {
+        let idle_leader = |world: &Self| world.only_leader().filter(|_| world.is_idle());
+        let Some(leader) = self.wait_for(STEP_MAX, idle_leader)? else { return Ok(()) };
+        match self.random.below(3) {
+            0 => {
+                let lifetime = *KeyLimits::LIFETIMES.start();
+                let mut change = KeyLimitsChange::default();
+                change.lifetime = Some(lifetime);
+                let proposal = Proposal::Commands(ExtendedEntry::KeyLimits(change).encode());
+                self.send(Envelope::local(leader, LocalMessage::Propose { ticket: 0, proposal }))?;
+                return self.run_for(lifetime);
+            }
+            1 if self.quiet_hours.skipped <= SKIPPED_MAX => self.advance_all_clocks(HOUR),
+            _ => self.advance_all_clocks(self.plan.membership.sessions.idle + HOUR),
+        }
+        Ok(())
+    }
+}
