@@ -466,6 +466,8 @@ impl Queue {
 
     /// Durably marks the last group as synced.
     fn idle(&mut self) -> Result<(), LogError> {
+        // A node that has stopped at a fork may write no further group.
+        unless_full(self.store_forks())?;
         unless_full(self.log.idle()).map(|_| ())
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use paxos_core::{
-    Applied, Configurations, DivergenceCheck, EventBufferOptions, Fork, HostedRoles, Learner,
+    Applied, Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, Learner,
     LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
     SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
@@ -43,7 +43,7 @@ pub(super) struct Run {
     /// The hashes of the applied slots.
     pub(super) divergence: DivergenceCheck,
     /// The forks that the node has stored.
-    pub(super) forks: Vec<Fork>,
+    pub(super) forks: ForkCheck,
 }
 
 impl Run {
@@ -65,8 +65,17 @@ pub(super) fn recover(
     service.check_runs(&genesis.service, genesis.service_version)?;
     let configurations = Configurations::genesis(genesis.clone());
     let mut divergence = DivergenceCheck::new(*me, log.incarnation(), (service.family)());
-    let recover =
-        || State::recover(config, snapshots, &recovered, configurations.clone(), &mut divergence);
+    let forks = ForkCheck::new(*me, &log.ancestry().forks);
+    let recover = || {
+        State::recover(
+            config,
+            snapshots,
+            &recovered,
+            configurations.clone(),
+            &forks,
+            &mut divergence,
+        )
+    };
     let state = identity.role.learns().then(recover).transpose()?;
     let membership = match &state {
         Some(state) => state.learner.membership_status(),
@@ -84,7 +93,7 @@ pub(super) fn recover(
         lease: log.lease(),
         next,
         divergence,
-        forks: log.ancestry().forks.clone(),
+        forks,
     };
     Ok((run, log, state))
 }
@@ -119,6 +128,7 @@ impl State {
         disk: Box<dyn Disk + Send>,
         recovered: &Recovered,
         genesis: Configurations,
+        forks: &ForkCheck,
         divergence: &mut DivergenceCheck,
     ) -> Result<Self, StartError> {
         let GraphConfig { service, cluster, me, database: folder, .. } = config;
@@ -148,7 +158,7 @@ impl State {
         let mut commands = 0;
         let mut watches =
             Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
-        for (slot, value) in learner.chosen(next) {
+        for (slot, value) in learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot)) {
             let Applied { outcomes, events, .. } = replica.apply(slot, value)?;
             folder.iter().try_for_each(|folder| folder.check(&mut *replica))?;
             commands += outcomes.len();

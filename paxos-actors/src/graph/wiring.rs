@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::{ForkCheck, HostedRoles, Role, RoleKind, Upgrader};
+use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::listener::Listener;
@@ -240,11 +240,7 @@ impl Mailboxes {
             exports: exports.map(Into::into),
             view_gate: Default::default(),
             health: ReplicaHealth::new(run.divergence.clone()),
-            forks: Forks::new(
-                config.me,
-                ForkCheck::new(config.me, &run.forks),
-                self.log.address().recipient(),
-            ),
+            forks: Forks::new(config.me, run.forks.clone(), self.log.address().recipient()),
             network: NetworkState::new(
                 parts::network_details(config),
                 self.roles.values().map(|role| role.address().recipient()).collect(),

@@ -13,7 +13,7 @@ use crate::ids::{NodeId, Slot};
 pub struct Fork {
     /// The node that has stopped.
     pub node: NodeId,
-    /// The first slot that it had not applied when the fork was found.
+    /// The first slot that it has not applied. Its peers may know an earlier one.
     pub next: Slot,
     pub(super) evidence: ForkEvidence,
 }

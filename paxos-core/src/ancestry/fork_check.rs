@@ -50,6 +50,12 @@ impl ForkCheck {
         ForkCheck { me, applied: None, date: None, fetched: None, forks, has_changed: false }
     }
 
+    /// Whether a starting node applies this slot of its log. After a stop, its learner may have
+    /// recorded slots of the other side.
+    pub fn replays(&self, slot: Slot) -> bool {
+        self.forks.get(&self.me).is_none_or(|fork| slot < fork.next)
+    }
+
     /// The replica was recovered at a start, or replaced by an admitted snapshot.
     pub fn on_restored(&mut self, lineage: &Lineage, date: Option<Duration>) {
         self.applied = Some(lineage.clone());
@@ -60,8 +66,13 @@ impl ForkCheck {
     pub fn admit_value(&mut self, value: &Value) -> bool {
         let is_stopped = self.has_stopped(self.me);
         let Some(applied) = self.applied.as_mut().filter(|_| !is_stopped) else { return false };
+        // Only the replica knows whether this slot is the switch. Until it has said so, a tip after
+        // the slot would look like one of another history.
+        if !applied.has_begun() {
+            return true;
+        }
         // That snapshot is stored, so it would replace the slot at the next start at the latest.
-        if let Some(fetched) = self.fetched.as_ref().filter(|_| applied.has_begun())
+        if let Some(fetched) = &self.fetched
             && fetched.descent_from(applied.tip_after(value)) == Some(Descent::Forks)
         {
             self.stop(ForkEvidence::Snapshot(fetched.next()));
@@ -118,7 +129,9 @@ impl ForkCheck {
         let Some(applied) = &self.applied else { return self.mirror(peer, &theirs.forks) };
         let has_forked = applied.descent_from(theirs.tip) == Some(Descent::Forks);
         for fork in &theirs.forks {
-            if fork.node == self.me || newest.members.contains_key(&fork.node) {
+            if fork.node == self.me {
+                self.stop(fork.evidence);
+            } else if newest.members.contains_key(&fork.node) {
                 self.add(*fork);
             }
         }
@@ -126,7 +139,7 @@ impl ForkCheck {
         if !has_forked || is_peer_stopped || !self.admit_messages(peer) {
             return;
         }
-        if self.date < theirs.date {
+        if (self.date, peer) < (theirs.date, self.me) {
             self.stop(ForkEvidence::Peer(peer));
         } else {
             let evidence = ForkEvidence::Peer(self.me);

@@ -84,6 +84,37 @@ fn slots_from_before_the_switch_raise_no_alarm() {
 }
 
 #[test]
+fn a_node_that_is_applying_the_switch_raises_no_alarm() {
+    let (mut switching, mut ahead) = (ForkCheck::new(ONE, &[]), check(TWO, &[1], 5));
+    switching.on_restored(&Lineage::before_switch(Slot(2)), None);
+    assert!(switching.admit_value(&value(1)));
+    report((ONE, &switching), &mut ahead);
+    report((TWO, &check(TWO, &[], 5)), &mut switching);
+    assert!(switching.admit_snapshot(&lineage(&[1])));
+    assert_eq!([&switching, &ahead].map(stopped), [[], []]);
+}
+
+#[test]
+fn only_one_of_two_nodes_with_equal_dates_stops() {
+    let (mut one, mut two) = (check(ONE, &[1], 5), check(TWO, &[2], 5));
+    let earlier = one.clone();
+    report((TWO, &two), &mut one);
+    report((ONE, &earlier), &mut two);
+    assert_eq!([&one, &two].map(stopped), [[TWO], [TWO]]);
+}
+
+#[test]
+fn a_node_that_has_stopped_replays_only_what_it_had_applied() {
+    let (mut one, mut two) = (check(ONE, &[1], 5), check(TWO, &[2, 2], 6));
+    report((ONE, &one), &mut two);
+    assert!(one.admit_value(&value(1)));
+    report((TWO, &two), &mut one);
+    let restarted = ForkCheck::new(ONE, &one.forks().copied().collect::<Vec<_>>());
+    assert!(restarted.replays(Slot(4)) && !restarted.replays(Slot(5)));
+    assert!(two.replays(Slot(5)));
+}
+
+#[test]
 fn a_node_stores_no_snapshot_that_lacks_its_slots() {
     let mut node = check(ONE, &[1, 1], 5);
     assert!(node.admit_snapshot(&lineage(&[1])), "the log has overtaken this one");

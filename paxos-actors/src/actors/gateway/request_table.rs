@@ -52,6 +52,9 @@ const RUN_SHIFT: u32 = 40;
 /// Maximum waiting time of a request in ms.
 const TIMEOUT_MAX_MS: u64 = 60_000;
 
+/// Ticks refuse an expired request long before this time has passed, unless the process is paused.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+
 /// What the actor has to do for the request table.
 #[derive(Debug)]
 pub enum GatewayAction {
@@ -445,11 +448,12 @@ impl RequestTable {
     }
 
     /// Proposes, confirms or relays the waiting requests, as far as possible.
-    ///
-    /// Invariant: no request is sent after its deadline, even after a pause of the process. Its
-    /// idempotency key may have expired by then.
     fn send_waiting(&mut self, now: Time) {
-        self.refuse_expired(now);
+        // After a pause of the process, this can precede the next tick. The idempotency key of a
+        // waiting request may have expired by then.
+        if self.expires.is_some_and(|expires| expires.after(PAUSE_MIN) <= now) {
+            self.refuse_expired(now);
+        }
         let Some(leader) = self.leader.node() else { return };
         self.start_transfers(leader);
         if leader == self.me {

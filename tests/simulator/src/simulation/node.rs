@@ -287,7 +287,10 @@ impl Running {
         if !self.snapshots.stored().is_empty() {
             self.divergence.on_snapshot(self.replica.state_digest());
         }
-        let chosen = learner.chosen(self.replica.next()).map(|(slot, value)| (slot, value.clone()));
+        let chosen = learner.chosen(self.replica.next());
+        let chosen = chosen
+            .take_while(|(slot, _)| self.forks.replays(*slot))
+            .map(|(slot, value)| (slot, value.clone()));
         for (slot, value) in chosen.collect::<Vec<_>>() {
             let applied = self.apply(slot, &value, bug)?;
             self.applied_at_start.push((value, applied));
