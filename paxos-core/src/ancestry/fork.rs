@@ -52,8 +52,8 @@ impl fmt::Display for Fork {
         }
         write!(
             f,
-            ". Save this copy with `backup DIR --node {node} --without-quorum`. Then stop the \
-             node. Restore that backup, or keep the other side with `members replace {node}`"
+            ". Save this copy with `backup DIR --node {node} --without-quorum`, and the other side \
+             too. The page \"Old disks\" of the manual says how to keep one of them"
         )
     }
 }
