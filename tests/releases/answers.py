@@ -8,6 +8,8 @@ from deployment import PATIENT, Deployment, require
 
 # Fields whose values depend on the moment of the call.
 VOLATILE = {"slot", "held_ms", "left_ms", "waited_ms"}
+# `keys show` counts the keys of up to a second ago.
+VOLATILE |= {"keys", "bytes", "largest_identity", "percent_of_share"}
 # A node omits this field while it does not know the age of its state.
 OPTIONAL = {"behind_ms"}
 
@@ -38,7 +40,7 @@ def ask_restored(program: Path, backup: Path, folder: Path, lines: list[str]) ->
 
 
 def expect_new_tokens(old: list[Answer], new: list[Answer]) -> None:
-    """Corrects the answers of a restored lock service of a release, which reused numbers."""
+    """Corrects the answers of a restored lock service: each restore has its own numbers."""
     first_number = new[-1]["output"][0]["token"]
     require(10**15 <= first_number < 2**53, f"the first token after a restore is {first_number}")
     listing, *acquisitions = (one["output"][0] for one in old[-3:])

@@ -1,5 +1,6 @@
 """Fills a cluster with everything that an upgrade must keep."""
 
+import json
 import re
 import tomllib
 
@@ -8,14 +9,19 @@ from deployment import ADMIN, PATIENT, Deployment, Failed, until
 # The members at the end: voters 1, 2 and 6, witness 4, read replicas 5 and 7. Node 3 is removed.
 MEMBERS = (1, 2, 4, 5, 6, 7)
 WITNESS = 4
+# The changes of the lease after the snapshot, which has a lease of 150 ms.
+LEASES_IN_TAIL = {"lock": ["200ms"], "chat": ["auto", "none"]}
 
 
 def fill(cluster: Deployment) -> list[str]:
     """Creates, fills and stops a cluster. Returns command lines that show its contents."""
     app = cluster.program.name
-    write = {"counter": write_counters, "lock": write_locks, "chat": write_messages}[app]
     cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS --witnesses ADDRESS --read-replicas ADDRESS")
     cluster.configure(segment_bytes=4096)
+    if app == "disk_kv":
+        # Otherwise a node keeps the log after an export, and a new node would import none.
+        for node in (1, 2, 3, 5):
+            cluster.settings(node).write_text("catch_up_bytes = 1\n")
     cluster.start(1, 2, 3, 4, 5)
     lines = write(cluster, "snapshot")
     cluster.run(f"members remove 3 {ADMIN}")
@@ -30,6 +36,8 @@ def fill(cluster: Deployment) -> list[str]:
         cluster.start(node)
     cluster.await_caught_up()
     lines += write(cluster, "tail")
+    if cluster.has_command("keys"):
+        lines += ["keys show", "lease show"]
     for node in (5, 2):
         cluster.stop(node)
         write_one(cluster, f"without-{node}")
@@ -40,8 +48,49 @@ def fill(cluster: Deployment) -> list[str]:
     return [listing(cluster), *lines, listing(cluster), *acquisitions]
 
 
+def write(cluster: Deployment, name: str) -> list[str]:
+    """Writes the contents of the snapshot or the tail. Returns command lines that show them."""
+    first, later = {
+        "counter": (write_counters, write_keyed_counters),
+        "lock": (write_locks, write_keyed_locks),
+        "chat": (write_messages, write_keyed_messages),
+        "disk_kv": (write_entries, write_keyed_entries),
+    }[cluster.program.name]
+    lines = first(cluster, name)
+    # Release 494ae4f has added this command, and version 2 of the services.
+    if cluster.has_command("keys"):
+        write_settings(cluster, name)
+        lines += later(cluster, name)
+    return lines
+
+
+def write_settings(cluster: Deployment, name: str) -> None:
+    limit, leases = {
+        "snapshot": ("--lifetime 720h", ["150ms"]),
+        "tail": ("--size 64MiB", LEASES_IN_TAIL.get(cluster.program.name, [])),
+    }[name]
+    cluster.run(f"keys set {limit} {ADMIN}")
+    for lease in leases:
+        cluster.run(f"lease set {lease} {ADMIN}")
+
+
+def call(kind: str, variant: str, **fields: object) -> str:
+    """The command line of a command or a query. Its JSON has no blanks, so it is one word."""
+    return f"{kind} {json.dumps({variant: fields}, separators=(',', ':'))}"
+
+
+def run_keyed(cluster: Deployment, key: str, command: str, other: str) -> list[str]:
+    """Runs a command with one key as two identities. Returns their repeats, and a misuse."""
+    lines = [f"{command} --idempotency-key {key} --identity {who}" for who in ("client", "admin")]
+    for line in lines:
+        cluster.run(f"{line} {PATIENT}")
+    return [*lines, f"{other} --idempotency-key {key}"]
+
+
 def listing(cluster: Deployment) -> str:
-    return "history marks --read linearizable" if cluster.program.name == "chat" else "list"
+    entries = call("query", "Range", **{"from": "", "to": None, "limit": 1000})
+    lines = {"chat": "history marks --read linearizable", "disk_kv": entries}
+    return lines.get(cluster.program.name, "list")
 
 
 def await_contents(cluster: Deployment) -> None:
@@ -52,8 +101,13 @@ def await_contents(cluster: Deployment) -> None:
 
 
 def write_one(cluster: Deployment, name: str) -> None:
-    command = {"counter": "incr", "lock": "acquire --ttl 24h", "chat": "say marks"}
-    cluster.run(f"{command[cluster.program.name]} {name} {PATIENT}")
+    line = {
+        "counter": f"incr {name}",
+        "lock": f"acquire --ttl 24h {name}",
+        "chat": f"say marks {name}",
+        "disk_kv": call("command", "Append", key=name, value="once"),
+    }[cluster.program.name]
+    cluster.run(f"{line} {PATIENT}")
 
 
 def write_counters(cluster: Deployment, name: str) -> list[str]:
@@ -70,6 +124,13 @@ def write_counters(cluster: Deployment, name: str) -> list[str]:
             f"bench --cluster cluster.toml --clients 1 --duration 20ms --payload 9 {PATIENT}"
         )
     return [increment, refused, f"get {name}", f"watch {name} --count 1"]
+
+
+def write_keyed_counters(cluster: Deployment, name: str) -> list[str]:
+    cluster.run(f"set {name}-deleted 5 {PATIENT}")
+    cluster.run(f"delete {name}-deleted {PATIENT}")
+    increment, other = (call("command", "Incr", name=f"{name}-keyed", by=by) for by in (3, 4))
+    return [*run_keyed(cluster, name, increment, other), f"get {name}-deleted"]
 
 
 def unused_request_ids(cluster: Deployment) -> list[str]:
@@ -112,7 +173,48 @@ def write_locks(cluster: Deployment, name: str) -> list[str]:
     ]
 
 
+def write_keyed_locks(cluster: Deployment, name: str) -> list[str]:
+    session = cluster.json(f"acquire {name}-amended --ttl 12h {PATIENT}")["session"]
+    day, zero = ({"secs": seconds, "nanos": 0} for seconds in (86_400, 0))
+    cluster.run(f"{call('command', 'Amend', session=session, ttl=day, command=name)} {PATIENT}")
+    client = {"host": "host", "user": "user", "process": 1, "command": name}
+    opening = call("command", "Open", times={"ttl": day, "grace": zero}, client=client)
+    other = call("command", "Close", session=session)
+    return [*run_keyed(cluster, name, opening, other), f"show {name}-amended"]
+
+
 def write_messages(cluster: Deployment, name: str) -> list[str]:
     cluster.run(f"say {name} hello {PATIENT}")
     cluster.run(f"say {name} grüße {ADMIN}")
     return [f"history {name}", f"tail {name}", "rooms"]
+
+
+def write_keyed_messages(cluster: Deployment, name: str) -> list[str]:
+    deleted, reused = f"{name}-deleted", f"{name}-reused"
+    for room in (deleted, reused):
+        cluster.run(f"say {room} before {PATIENT}")
+        cluster.run(f"delete {room} {PATIENT}")
+    say = call("command", "Say", room=reused, lines=[{"said_at": 1, "text": "after"}])
+    repeats = run_keyed(cluster, name, say, call("command", "Delete", room=reused))
+    numbers = call("query", "History", room=deleted, span={"After": 0}, limit=9)
+    return [*repeats, f"history {reused}", numbers]
+
+
+def write_entries(cluster: Deployment, name: str) -> list[str]:
+    deleted = f"{name}-deleted"
+    for line in (
+        call("command", "Put", key=name, value="hello"),
+        call("command", "CompareAndSet", key=name, expected="hello", value="grüße"),
+        # This value exceeds a page of the database and a segment of the log.
+        call("command", "Put", key=f"{name}-large", value=name * 1100),
+        call("command", "Put", key=deleted, value="hello"),
+        call("command", "Delete", key=deleted),
+    ):
+        cluster.run(f"{line} {PATIENT}")
+    return [call("query", "Get", key=key) for key in (name, deleted)]
+
+
+def write_keyed_entries(cluster: Deployment, name: str) -> list[str]:
+    key = f"{name}-keyed"
+    swap = call("command", "CompareAndSet", key=key, expected=None, value="once")
+    return run_keyed(cluster, name, swap, call("command", "Delete", key=key))

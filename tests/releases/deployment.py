@@ -11,7 +11,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
 
-APPS = ("counter", "lock", "chat")
 # The time limit of every wait, in seconds.
 TIMEOUT = 90
 PATIENT = "--timeout 60s"
@@ -95,6 +94,9 @@ class Deployment:
         require(result.returncode == code, f"{line}: exit {result.returncode}: {result.stderr}")
         return result.stdout.strip()
 
+    def has_command(self, line: str) -> bool:
+        return self.attempt(f"help {line.split()[0]}").returncode == 0
+
     def json(self, line: str, program: Path | None = None) -> Any:
         return json.loads(self.run(f"{line} -o json", program))
 
@@ -121,6 +123,9 @@ class Deployment:
             text, count = re.subn(rf"(?m)^{name} = .*$", f"{name} = {json.dumps(value)}", text)
             require(count == 1, f"no setting {name} in the cluster file")
         self.file.write_text(text)
+
+    def settings(self, node: int) -> Path:
+        return self.folder / f"node-{node}" / "settings.toml"
 
     def start(self, *nodes: int, program: Path | None = None) -> None:
         for node in nodes:

@@ -11,7 +11,7 @@ from pathlib import Path
 from deployment import Failed, require
 
 # Tried in this order for an argument whose help lists no values.
-SAMPLE_VALUES = ("1", "1s", "100", "1:1", "1a" * 16)
+SAMPLE_VALUES = ("1", "1s", "100", "1:1", "1a" * 16, "1h", "1MiB", "1=1", "3", "1%")
 ARGUMENT = re.compile(r"(?m)^(?= {2}[-<\[]| {6}--)")
 
 

@@ -4,37 +4,51 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from deployment import APPS, require
+from deployment import require
 
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAMS = (*APPS, "leadership")
+APPS = ("counter", "lock", "chat", "disk_kv")
+WITHOUT_DISK_KV = ("24bdc03", "056cc99")
+# Stands for this tree in the place of a commit.
+TREE = "new"
+
+
+def apps(commit: str) -> list[str]:
+    return [app for app in APPS if app != "disk_kv" or commit not in WITHOUT_DISK_KV]
+
+
+def names(commit: str) -> list[str]:
+    return [*apps(commit), "leadership"]
+
+
+def folder_of(commit: str, prebuilt: Path | None) -> Path:
+    """The folder with the programs of a commit. Builds them unless they are prebuilt."""
+    if prebuilt is None:
+        return of_tree(ROOT, TREE) if commit == TREE else of_release(commit)
+    for app in apps(commit):
+        require((prebuilt / app).is_file(), f"there is no program {app} in {prebuilt}")
+    return prebuilt.resolve()
 
 
 def of_release(commit: str) -> Path:
     """The folder with the programs of a release. They are built once."""
     folder = ROOT / "target" / "releases" / commit / "bin"
-    if all((folder / name).is_file() for name in PROGRAMS):
+    if all((folder / name).is_file() for name in names(commit)):
         return folder
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
     require(archive.returncode == 0, f"git has no commit {commit}: try git fetch --unshallow")
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as sources:
         subprocess.run(["tar", "-x"], cwd=sources, input=archive.stdout, check=True)
-        built = of_tree(Path(sources))
-        for name in PROGRAMS:
+        built = of_tree(Path(sources), commit)
+        for name in names(commit):
             (built / name).replace(folder / name)
     return folder
 
 
-def of_tree(sources: Path = ROOT) -> Path:
+def of_tree(sources: Path, commit: str) -> Path:
     line = ["cargo", "build", "--locked", "--workspace", "--target-dir", "target"]
-    line += [f"--bin={name}" for name in PROGRAMS]
+    line += [f"--bin={name}" for name in names(commit)]
     result = subprocess.run(line, cwd=sources, check=False)
     require(result.returncode == 0, f"the build in {sources} failed")
     return sources / "target" / "debug"
-
-
-def prebuilt(folder: str) -> Path:
-    for name in APPS:
-        require((Path(folder) / name).is_file(), f"there is no program {name} in {folder}")
-    return Path(folder).resolve()

@@ -1,4 +1,4 @@
-"""Upgrades a counter cluster node by node, while clients of the old release increment."""
+"""Upgrades a counter cluster node by node, and back, while clients of the old release increment."""
 
 import re
 import threading
@@ -13,8 +13,9 @@ from relay import Relay
 
 NODES = (1, 2, 3)
 IDENTITY = "node-1/data/identity.json"
-# The framework version of 056cc99.
-OLD_FRAMEWORK = 1
+
+# The field `versions` of a node in the output of `status`.
+Versions = dict[str, int]
 
 
 def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
@@ -30,17 +31,38 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
         old_identity = (cluster.folder / IDENTITY).read_bytes()
         cluster.start(*NODES)
         cluster.await_caught_up()
-        with long_lived_client(cluster), one_client_per_increment(cluster):
-            for node, program in ((1, new), (2, new), (1, old), (2, old), (1, new), (2, new)):
+        before = await_versions(cluster, new)[0]
+
+        def restart_without_switch(program: Path, *nodes: int) -> None:
+            for node in nodes:
                 restart(cluster, node, program, new)
-                versions = {one["cluster_framework"] for one in reported_versions(cluster, new)}
-                require(versions <= {OLD_FRAMEWORK}, "the version rose while an old node runs")
+                running = {one["cluster_framework"] for one in await_versions(cluster, new)}
+                require(running == {before["framework"]}, "the version rose too early")
+
+        with long_lived_client(cluster), one_client_per_increment(cluster):
+            restart_without_switch(new, 1, 2)
+            restart_without_switch(old, 1, 2)
+            print("  node 1 holds the upgrade", flush=True)
+            cluster.settings(1).write_text("hold_upgrade = true\n")
+            restart_without_switch(new, 1, 2, 3)
+            cluster.settings(1).unlink()
+            restart_without_switch(old, 3, 2, 1)
+            restart_without_switch(new, 1, 2)
             restart(cluster, 3, new, new)
             await_new_framework(cluster, new)
             await_increments(cluster)
-        require_old_node_stops_at_switch(cluster, new, old_identity)
-        operate_with_old_program(cluster, new, folder / "restored")
-        require_old_node_refuses(cluster, new)
+
+        after = await_versions(cluster, new)[0]
+        has_switched = after["framework"] > before["framework"]
+        if has_switched:
+            require_old_node_stops_at_switch(cluster, new, old_identity)
+        operate_with_old_program(cluster, new, before, after, folder / "restored")
+        if has_switched:
+            require_old_node_refuses(cluster, new)
+        else:
+            print("  both programs have the same framework version, so the way back stays open")
+            with one_client_per_increment(cluster):
+                restart_without_switch(old, *NODES)
 
 
 def restart(cluster: Deployment, node: int, program: Path, new: Path) -> None:
@@ -73,16 +95,25 @@ def await_increments(cluster: Deployment) -> None:
     until("increments continue", lambda: int(cluster.run(f"get hits {PATIENT}")) >= before + 3)
 
 
-def reported_versions(cluster: Deployment, new: Path) -> list[dict[str, int]]:
-    versions = [node.get("versions") for node in cluster.json("status", new)["nodes"]]
-    return [one for one in versions if one and one.get("cluster_framework")]
+def await_versions(cluster: Deployment, new: Path) -> list[Versions]:
+    """The versions of all running nodes. The new program also knows those of 056cc99."""
+    versions: list[Versions] = []
+
+    def all_report() -> bool:
+        nodes = cluster.json("status", new)["nodes"]
+        versions[:] = [node["versions"] for node in nodes if node.get("versions")]
+        return len(versions) == len(cluster.nodes)
+
+    until("all nodes report their versions", all_report)
+    return versions
 
 
 def await_new_framework(cluster: Deployment, new: Path) -> None:
+    """Waits until the cluster uses the highest version of `new`, which all nodes must run."""
+
     def has_risen() -> bool:
-        versions = reported_versions(cluster, new)
-        risen = [one["cluster_framework"] == one["framework"] > OLD_FRAMEWORK for one in versions]
-        return sum(risen) == len(cluster.nodes)
+        versions = await_versions(cluster, new)
+        return all(one["cluster_framework"] == one["framework"] for one in versions)
 
     until("all nodes use the new framework version", has_risen)
 
@@ -126,7 +157,9 @@ def one_client_per_increment(cluster: Deployment) -> Iterator[None]:
     print(f"  {total} runs of incr: none failed, lost or doubled")
 
 
-def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> None:
+def operate_with_old_program(
+    cluster: Deployment, new: Path, before: Versions, after: Versions, restored: Path
+) -> None:
     watch = cluster.spawn("watch", f"watch hits --count 2 {PATIENT}")
     until("the watch has begun", lambda: cluster.log("watch"))
     value = cluster.run(f"incr hits {PATIENT}")
@@ -136,10 +169,8 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
         return [member["node"] for member in cluster.json(f"members list {PATIENT}")["members"]]
 
     cluster.run(f"members add ADDRESS {ADMIN}")
-    code = cluster.spawn("node-4", cluster.serve_line(4)).wait(TIMEOUT)
-    log = cluster.log("node-4")
-    require(code and "start the node with the new program" in log, f"an old node joins: {log}")
-    require(cluster.attempt("status --check", new).returncode == 1, "`status --check` passes")
+    if after["framework"] > before["framework"]:
+        require_old_node_cannot_join(cluster, new, after["service"] > before["service"])
     cluster.start(4, program=new)
     require(members() == [*NODES, 4], "node 4 is not a member")
     require(cluster.run(f"get hits --via 4 {PATIENT}") == value, "node 4 has another value")
@@ -153,6 +184,18 @@ def operate_with_old_program(cluster: Deployment, new: Path, restored: Path) -> 
     require_same(ask(cluster, ["list"]), answers)
 
 
+def require_old_node_cannot_join(cluster: Deployment, new: Path, has_old_service: bool) -> None:
+    """A node with an old service stops. One with only an old protocol waits, and logs why."""
+    node = cluster.spawn("node-4", cluster.serve_line(4))
+    if has_old_service:
+        code, log = node.wait(TIMEOUT), cluster.log("node-4")
+        require(code and "start the node with the new program" in log, f"an old node joins: {log}")
+    else:
+        until("the old node is refused", lambda: "upgrade the older one" in cluster.log("node-4"))
+    require(cluster.attempt("status --check", new).returncode == 1, "`status --check` passes")
+    node.communicate(timeout=TIMEOUT)
+
+
 def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identity: bytes) -> None:
     """As after a crash between the slot of the switch and the new format number."""
     cluster.await_caught_up()
@@ -160,9 +203,8 @@ def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identit
     (cluster.folder / IDENTITY).write_bytes(old_identity)
     refusal = cluster.attempt(cluster.serve_line(1))
     # A snapshot may cover the switch already, or the version of the service may have risen first.
-    reasons = ("cannot apply slot", "the newest snapshot cannot be used",
-               "runs version 2 of the service")
-    stops = refusal.returncode and any(reason in refusal.stderr for reason in reasons)
+    reasons = r"cannot apply slot|newest snapshot cannot be used|runs version \d+ of the service"
+    stops = refusal.returncode and re.search(reasons, refusal.stderr)
     require(stops, f"an old node passes the switch: {refusal.stderr}")
     cluster.start(1, program=new)
     await_health(cluster, new)

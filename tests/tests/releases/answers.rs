@@ -13,6 +13,12 @@ use crate::sample_cluster::SampleCluster;
 /// Fields whose values depend on the moment of the call.
 const VOLATILE: [&str; 4] = ["slot", "held_ms", "left_ms", "waited_ms"];
 
+/// Fields of `keys show` that count the keys of up to a second ago.
+const KEY_COUNTS: [&str; 4] = ["keys", "bytes", "largest_identity", "percent_of_share"];
+
+/// Parts of the commands whose answers stay the same after all other commands.
+const REPEATABLE: [&str; 4] = ["--request-id", "--idempotency-key", "keys show", "lease show"];
+
 /// Fields that are present or not, depending on the course of elections.
 const OPTIONAL: [&str; 4] = ["behind_ms", "detect_ms", "elect_ms", "ready_ms"];
 
@@ -25,14 +31,23 @@ struct Recorded {
 
 /// Asserts that each command in a file prints the recorded fields with the recorded values.
 pub fn assert_same_values(cluster: &SampleCluster, file: &Path) {
-    for recorded in read(file) {
+    assert_same_values_of(cluster, file, |_| true);
+}
+
+/// Like [`assert_same_values`], but only for stored replies and replicated settings.
+pub fn assert_same_replies_and_settings(cluster: &SampleCluster, file: &Path) {
+    assert_same_values_of(cluster, file, |line| REPEATABLE.iter().any(|part| line.contains(part)));
+}
+
+fn assert_same_values_of(cluster: &SampleCluster, file: &Path, is_selected: fn(&str) -> bool) {
+    for recorded in read(file).into_iter().filter(|recorded| is_selected(&recorded.line)) {
         let (new, Recorded { line, output: old, .. }) = (repeat(cluster, &recorded), recorded);
         assert!(is_kept(&old, &new), "{}: {line}\n{old}\n{new}", file.display());
     }
 }
 
-/// Like [`assert_same_values`] for a restored lock service. The releases reused tokens and sessions
-/// of the old cluster. Grants after the restore must have higher ones now.
+/// Like [`assert_same_values`] for a restored lock service. Grants after a restore have tokens and
+/// sessions that follow from its time. The first two releases reused those of the old cluster.
 pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) {
     let mut released = false;
     let mut answers = Vec::new();
@@ -84,10 +99,13 @@ fn repeat(cluster: &SampleCluster, Recorded { line, code, .. }: &Recorded) -> Va
 }
 
 /// Whether `new` has all fields and values of `old`.
-fn is_kept(old: &Value, new: &Value) -> bool {
+pub fn is_kept(old: &Value, new: &Value) -> bool {
+    let is_key_usage = old.get("percent_of_share").is_some();
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => required(old).all(|(key, old)| {
-            new.get(key).is_some_and(|new| VOLATILE.contains(&key.as_str()) || is_kept(old, new))
+            let is_volatile = VOLATILE.contains(&key.as_str())
+                || (is_key_usage && KEY_COUNTS.contains(&key.as_str()));
+            new.get(key).is_some_and(|new| is_volatile || is_kept(old, new))
         }),
         (Value::Array(old), Value::Array(new)) => {
             old.len() == new.len() && old.iter().zip(new).all(|(old, new)| is_kept(old, new))

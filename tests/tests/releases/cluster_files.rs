@@ -7,16 +7,16 @@ use paxos_tests::processes::Cluster;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_app;
 
-use crate::samples::{FIRST, releases, sample};
+use crate::samples::{FIRST, releases, releases_since_0_2, sample};
 
 #[test]
 fn cluster_files_keep_their_settings() {
     for release in releases() {
-        for (app, policy, batches_in_flight) in [
-            ("counter", ElectionPolicy::Heartbeat, 8),
-            ("lock", ElectionPolicy::Phi, 64),
-            ("chat", ElectionPolicy::Heartbeat, 4),
-        ] {
+        let is_since_0_2 = releases_since_0_2().any(|later| later == release);
+        let usual = if is_since_0_2 { ElectionPolicy::Fixed } else { ElectionPolicy::Heartbeat };
+        for (app, policy, batches_in_flight) in
+            [("counter", usual, 8), ("lock", ElectionPolicy::Phi, 64), ("chat", usual, 4)]
+        {
             let file = ClusterFile::load(&sample(release, app).join("cluster.toml")).unwrap();
             assert_eq!(file.service, if release == FIRST { "" } else { app });
             assert_eq!(file.election.policy, policy, "{release} {app}");

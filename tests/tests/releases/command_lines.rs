@@ -2,23 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
-use paxos_tests::processes::binary::{app, program};
 use paxos_tests::processes::output::run_command;
 
-use crate::sample_cluster::SampleCluster;
+use crate::sample_cluster::{SampleCluster, program_command};
 use crate::samples::{releases, sample};
 
 #[test]
 fn all_recorded_flags_and_values_are_accepted() {
-    let leadership = program("leadership");
     let is_accepted = |line: &str| {
         let (name, arguments) = line.split_once(' ').unwrap();
-        let path = if name == "leadership" { leadership.clone() } else { app(name) };
-        let mut command = Command::new(path);
-        command.args(arguments.split(' ')).env_remove("PAXOS_CLUSTER");
-        run_command(command).code == Some(0)
+        run_command(program_command(name, arguments.split(' ').map(str::to_owned))).code == Some(0)
     };
     // The lines contain --help, which must not hide an error before it.
     assert!(!is_accepted("counter get --color --help"));

@@ -1,15 +1,18 @@
 //! Data directories and backups open with all their contents.
 
 use lock::{Command, LockService, LockServiceError, LockSession};
-use paxos_core::{SessionId, StateMachine};
+use paxos_core::{FrameworkVersion, SessionId, StateMachine};
 use paxos_net::Client;
 use paxos_tests::processes::binary::APPS;
 use paxos_tests::processes::until;
 use serde_json::Value;
 
-use crate::answers::{assert_same_fields, assert_same_values, assert_same_values_with_new_tokens};
+use crate::answers::{
+    assert_same_fields, assert_same_replies_and_settings, assert_same_values,
+    assert_same_values_with_new_tokens,
+};
 use crate::sample_cluster::SampleCluster;
-use crate::samples::{FIRST, releases, sample};
+use crate::samples::{FIRST, releases, releases_since_0_2, sample};
 
 #[test]
 fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
@@ -45,6 +48,25 @@ fn chat_rooms_are_kept() {
         // `verify --all-nodes` connects only to the addresses in the membership.
         cluster.move_members();
         assert_same_fields(&cluster, &sample(release, "chat/reports.jsonl"));
+    }
+}
+
+#[test]
+fn databases_and_their_backups_are_kept() {
+    for release in releases_since_0_2() {
+        assert_opens(release, "disk_kv", r#"query {"Range":{"from":"","to":null,"limit":1000}}"#);
+        let cluster = SampleCluster::restore(release, "disk_kv");
+        assert_same_values(&cluster, &sample(release, "disk_kv/restored.jsonl"));
+    }
+}
+
+#[test]
+fn a_restored_cluster_keeps_its_first_number() {
+    for release in releases_since_0_2() {
+        let mut cluster = SampleCluster::open(release, "chat/restored");
+        restart_from_new_snapshots(&mut cluster);
+        assert_same_values(&cluster, &sample(release, "chat/restored/contents.jsonl"));
+        await_health(&cluster);
     }
 }
 
@@ -88,11 +110,11 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     let mut cluster = SampleCluster::open(release, app);
     // After this, stale reads return all contents too.
     list_at_every_replica(&cluster, listing);
-    assert_same_values(&cluster, &sample(release, app).join("contents.jsonl"));
+    let contents = sample(release, app).join("contents.jsonl");
+    assert_same_values(&cluster, &contents);
     let listed = list_at_every_replica(&cluster, listing);
-    cluster.run("snapshot now --identity admin --timeout 60s").assert_ok();
-    await_health(&cluster);
-    cluster.restart();
+    restart_from_new_snapshots(&mut cluster);
+    assert_same_replies_and_settings(&cluster, &contents);
     assert_eq!(list_at_every_replica(&cluster, listing), listed, "{release}");
     let roles = "1 voter, 2 voter, 4 witness, 5 read-replica, 6 voter, 7 read-replica";
     // The memberships of the first release list read replicas as learners.
@@ -103,6 +125,19 @@ fn assert_opens(release: &str, app: &'static str, listing: &str) -> SampleCluste
     });
     await_health(&cluster);
     cluster
+}
+
+/// The snapshots have the layout of this tree, because the cluster switches first.
+fn restart_from_new_snapshots(cluster: &mut SampleCluster) {
+    until("all nodes use the newest version of the framework", || {
+        let status: Value = serde_json::from_str(&cluster.run("status -o json").stdout).ok()?;
+        let format = FrameworkVersion::LATEST.data_format();
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.all(|node| node["versions"]["data_format"] == format).then_some(())
+    });
+    cluster.run("snapshot now --identity admin --timeout 60s").assert_ok();
+    await_health(cluster);
+    cluster.restart();
 }
 
 fn list_at_every_replica(cluster: &SampleCluster, listing: &str) -> String {

@@ -2,14 +2,15 @@
 
 use std::fs;
 
-use paxos_core::Message;
-use paxos_net::Codec;
+use paxos_core::{ExtendedEntry, ExtendedMessage, Message, VersionEnvelope};
 use paxos_net::protocol::{
     ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
 };
+use paxos_net::{Codec, ExtendedCall, ExtendedResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::answers::is_kept;
 use crate::samples::{FIRST, releases, sample};
 
 #[test]
@@ -19,7 +20,8 @@ fn messages_keep_both_encodings() {
             let (kind, encodings) = line.split_once(' ').unwrap();
             let (hex, json) = encodings.split_once(' ').unwrap();
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-            let bytes: Vec<_> = (0..hex.len()).step_by(2).map(byte).collect();
+            let digits = if hex == "-" { 0 } else { hex.len() };
+            let bytes: Vec<_> = (0..digits).step_by(2).map(byte).collect();
             match kind {
                 // A node of the first release must not be mistaken for a later one.
                 "Hello" if release == FIRST => {
@@ -33,10 +35,31 @@ fn messages_keep_both_encodings() {
                 "ClientResponse" => assert_same::<ClientResponse>(&bytes, json),
                 "Message" => assert_same::<Message>(&bytes, json),
                 "Relay" => assert_same::<Relay>(&bytes, json),
+                "ExtendedMessage" => {
+                    assert_same::<VersionEnvelope<ExtendedMessage>>(&bytes, json);
+                    let sent: VersionEnvelope<ExtendedMessage> =
+                        Codec::Binary.decode(&bytes).unwrap();
+                    assert_eq!(sent.body.since(), sent.version, "{json}");
+                }
+                "ExtendedEntry" => {
+                    assert_same::<VersionEnvelope<ExtendedEntry>>(&bytes, json);
+                    assert_eq!(ExtendedEntry::decode(&bytes).expect(json).encode(), bytes);
+                }
+                "ExtendedCall" => assert_eq!(encoded_again::<ExtendedCall>(json), json),
+                // A response may gain fields.
+                "ExtendedResponse" => {
+                    let new = encoded_again::<ExtendedResponse>(json);
+                    let is_kept = is_kept(&json.parse().unwrap(), &new.parse().unwrap());
+                    assert!(is_kept, "{json}\n{new}");
+                }
                 _ => panic!("unknown type: {line}"),
             }
         }
     }
+}
+
+fn encoded_again<T: Serialize + DeserializeOwned>(json: &str) -> String {
+    serde_json::to_string(&serde_json::from_str::<T>(json).expect(json)).unwrap()
 }
 
 fn assert_same<T: Serialize + DeserializeOwned>(bytes: &[u8], json: &str) {

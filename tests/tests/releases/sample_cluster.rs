@@ -3,10 +3,13 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use paxos_actors::ClusterFile;
 use paxos_app::ports::free_addresses;
 use paxos_net::{Authority, ClientConfig, Credentials};
+use paxos_tests::processes::binary::program;
+use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::output::run_command;
 use paxos_tests::processes::process::app_command;
 use paxos_tests::processes::wait::TIMEOUT;
@@ -24,8 +27,8 @@ pub struct SampleCluster {
 
 impl SampleCluster {
     /// Starts the recorded data directories, with free addresses and new certificates.
-    pub fn open(release: &str, app: &'static str) -> Self {
-        let mut cluster = Self::unpack(release, app);
+    pub fn open(release: &str, folder: &'static str) -> Self {
+        let mut cluster = Self::unpack(release, folder);
         let file = cluster.file();
         Authority::create(file.cluster).unwrap().save(&cluster.path("ca")).unwrap();
         cluster.run("certs new client client").assert_ok();
@@ -41,10 +44,10 @@ impl SampleCluster {
         cluster
     }
 
-    /// Copies the recorded data directories, and starts no node.
-    pub fn unpack(release: &str, app: &'static str) -> Self {
-        let cluster = Self::empty(app);
-        let recorded = sample(release, app);
+    /// Copies the recorded data directories, and starts no node. `folder` begins with the app.
+    pub fn unpack(release: &str, folder: &'static str) -> Self {
+        let cluster = Self::empty(folder.split('/').next().unwrap());
+        let recorded = sample(release, folder);
         let mut tar = Command::new("tar");
         tar.args(["--no-same-owner", "-xzf"])
             .arg(recorded.join("data.tar.gz"))
@@ -108,7 +111,7 @@ impl SampleCluster {
 
     fn command(&self, line: &str) -> Command {
         let word = |word: &str| if word == "ADDRESS" { free_address() } else { word.to_owned() };
-        let mut command = app_command(self.app, line.split(' ').map(word));
+        let mut command = program_command(self.app, line.split(' ').map(word));
         command.current_dir(self.folder.path());
         command
     }
@@ -120,6 +123,18 @@ impl SampleCluster {
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
+}
+
+/// A command line of an app, or of another program with samples.
+pub fn program_command(name: &str, arguments: impl Iterator<Item = String>) -> Command {
+    static DISK_KV: LazyLock<PathBuf> = LazyLock::new(|| program("disk_kv"));
+    static LEADERSHIP: LazyLock<PathBuf> = LazyLock::new(|| program("leadership"));
+    let app = match name {
+        "disk_kv" => path_text(&DISK_KV),
+        "leadership" => path_text(&LEADERSHIP),
+        app => app,
+    };
+    app_command(app, arguments)
 }
 
 fn free_address() -> String {

@@ -8,15 +8,23 @@ use ring::digest::{SHA256, digest};
 /// The release whose data directories need `migrate`.
 pub const FIRST: &str = "24bdc03";
 
+/// The releases that had no `disk_kv`, and whose restored clusters had no numbers of their own.
+const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
+
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[
     (FIRST, "e7b6924a2e014012aaa8f647bc0072312457d65c4268cff1db59d4eb99321570"),
     ("056cc99", "99f18b0e428b76a1e77b96b2536367432162db1c62fa5070adddf905f9ce5a3b"),
+    ("494ae4f", "13eb26074a565bfec909dd9dabde3449c7b97cc99eac8bb161c16afae4f41eab"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.
 pub fn releases() -> impl Iterator<Item = &'static str> {
     RELEASES.iter().rev().map(|(release, _)| *release)
+}
+
+pub fn releases_since_0_2() -> impl Iterator<Item = &'static str> {
+    releases().filter(|release| !BEFORE_0_2.contains(release))
 }
 
 pub fn sample(release: &str, name: &str) -> PathBuf {

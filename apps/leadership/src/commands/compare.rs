@@ -114,13 +114,15 @@ mod tests {
         output.write_csv("cells.csv", table::cell_lines(&summary::summaries(&cells))).unwrap();
         for name in ["runs.csv", "cells.csv"] {
             let text = fs::read_to_string(folder.path().join(name)).unwrap();
-            assert!(text.starts_with(sample("056cc99", name).trim_end()), "columns have moved");
+            for release in ["056cc99", "494ae4f"] {
+                assert!(text.starts_with(sample(release, name).trim_end()), "columns have moved");
+            }
             let columns: Vec<_> = text.lines().next().unwrap().split(',').collect();
             for column in sample("24bdc03", name).trim_end().split(',') {
                 assert!(columns.contains(&column), "{name} lacks {column}");
             }
         }
-        for release in ["24bdc03", "056cc99"] {
+        for release in ["24bdc03", "056cc99", "494ae4f"] {
             assert!(sample(release, "files.txt").lines().all(|name| FILES.contains(&name)));
         }
     }
