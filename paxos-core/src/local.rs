@@ -9,8 +9,11 @@ use crate::membership::Configurations;
 use crate::record::Synced;
 use crate::value::Proposal;
 
-/// Messages between the roles of one node. They are lost only if the process crashes. Their order
-/// does not matter.
+/// Messages between the roles of one node. They are lost only if the process crashes. They can
+/// overtake each other, and reach their receivers at different times.
+///
+/// Two kinds of reports do not show which one is newer, so the last one to arrive counts. The
+/// driver repeats `DiskCondition`, and keeps the order of `Suspected` and `Trusted` for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LocalMessage {
     /// Gateway to proposer: propose this value.
@@ -186,7 +189,7 @@ pub enum LocalMessage {
         /// The peer.
         node: NodeId,
     },
-    /// Driver to election: the condition of this node's disk. Repeated while the disk cannot write.
+    /// Driver to election: the condition of this node's disk. The driver repeats it.
     DiskCondition {
         /// The condition.
         condition: DiskCondition,

@@ -91,6 +91,9 @@ pub struct SnapshotSync {
     options: SnapshotSyncOptions,
     /// The snapshots stored on this node, oldest first.
     stored: Vec<Manifest>,
+    /// The first slot that the learner does not know to be chosen.
+    #[serde(default)]
+    next: Slot,
     fetching: Option<Fetching>,
     /// The received part of a snapshot and its length in bytes, while no peer is asked for the
     /// rest.
@@ -140,6 +143,7 @@ impl SnapshotSync {
             me,
             options,
             stored,
+            next: Slot::FIRST,
             fetching,
             partial,
             measured: Measurements::default(),
@@ -169,10 +173,15 @@ impl SnapshotSync {
         self.newest().is_some_and(|newest| newest.end >= end)
     }
 
+    /// Whether a slot below `end` is neither in the log nor in a snapshot of this node.
+    fn needs(&self, end: Slot) -> bool {
+        self.next < end && !self.covers(end)
+    }
+
     /// A peer has trimmed the slots that the learner requested, and offers a snapshot. If a part of
     /// a snapshot is stored here that the peer may still have, only the rest is requested.
     fn on_missing_slots(&mut self, now: Time, peer: NodeId, offered: Slot) {
-        if self.covers(offered) || self.fetching.is_some() {
+        if !self.needs(offered) || self.fetching.is_some() {
             return;
         }
         if let Some(declined) = self.declined.get(&peer).filter(|_| self.partial.is_some()) {
@@ -199,11 +208,17 @@ impl SnapshotSync {
         self.fetching = Some(fetching);
     }
 
-    /// The driver has found a part of a snapshot from before the restart.
-    fn on_partial_snapshot(&mut self, snapshot: Manifest, offset: u64) {
-        let partial = self.fetching.as_ref().is_some_and(|fetching| fetching.snapshot.is_some());
-        if !partial && !self.covers(snapshot.end) {
-            self.partial = Some((snapshot, offset));
+    /// The driver has found a part of a snapshot from before the restart. It is gone if a chunk was
+    /// written since. A fetch that has received nothing yet asks for the rest instead.
+    fn on_partial_snapshot(&mut self, now: Time, snapshot: Manifest, offset: u64) {
+        let has_chunks = self.fetching.as_ref().is_some_and(|fetching| fetching.snapshot.is_some());
+        if has_chunks || self.partial.is_some() || !self.needs(snapshot.end) {
+            return;
+        }
+        let begun = self.fetching.take_if(|fetching| snapshot.end <= fetching.end);
+        self.partial = Some((snapshot, offset));
+        if let Some(Fetching { peer, end, .. }) = begun {
+            self.on_missing_slots(now, peer, end);
         }
     }
 
@@ -325,6 +340,9 @@ impl SnapshotSync {
     }
 
     fn on_snapshots_stored(&mut self, stored: Vec<Manifest>, out: &mut Vec<Effect>) {
+        if recency(&stored) < recency(&self.stored) {
+            return;
+        }
         self.stored = stored;
         let (Some(oldest), Some(newest)) = (self.stored.first(), self.stored.last()) else {
             return;
@@ -366,6 +384,13 @@ impl SnapshotSync {
     }
 }
 
+/// Orders the lists of stored snapshots that a driver reports, by the ends of the newest snapshot,
+/// the oldest one and the newest file.
+fn recency(stored: &[Manifest]) -> [Option<Slot>; 3] {
+    let file = stored.iter().rfind(|snapshot| !snapshot.is_unexported());
+    [stored.last(), stored.first(), file].map(|snapshot| snapshot.map(|snapshot| snapshot.end))
+}
+
 impl Role for SnapshotSync {
     fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
@@ -383,7 +408,7 @@ impl Role for SnapshotSync {
             Input::Message(_, Message::Local(message)) => match message {
                 LocalMessage::MissingSlots { peer, end } => self.on_missing_slots(now, peer, end),
                 LocalMessage::PartialSnapshot { snapshot, offset } => {
-                    self.on_partial_snapshot(snapshot, offset)
+                    self.on_partial_snapshot(now, snapshot, offset)
                 }
                 LocalMessage::ChunkWritten { end, offset } => {
                     self.on_chunk_written(now, end, offset)
@@ -392,7 +417,10 @@ impl Role for SnapshotSync {
                     self.on_snapshots_stored(snapshots, out)
                 }
                 // The log may have caught up in the meantime.
-                LocalMessage::Advanced { next, .. } => self.drop_below(next),
+                LocalMessage::Advanced { next, .. } => {
+                    self.next = self.next.max(next);
+                    self.drop_below(next);
+                }
                 _ => {}
             },
             Input::Message(..) | Input::Timeout => {}

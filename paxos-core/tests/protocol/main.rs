@@ -10,6 +10,7 @@ mod hooks;
 mod late_batches;
 mod learner;
 mod lease_length;
+mod local_orders;
 mod measurements;
 mod priorities;
 mod quorums;

@@ -61,9 +61,8 @@ impl Oversight {
             return;
         }
         self.report_at = now.after(REPORT_INTERVAL);
-        if router.health.is_blocked() || router.forks.has_stopped() {
-            router.report_condition();
-        }
+        // Also a healthy one, in case an earlier report has arrived after it.
+        router.report_condition();
         let (links, linked) = (&peers.links, peers.links.peers());
         self.announcer.retain(&linked);
         router.health.divergence.lock().retain(&linked);

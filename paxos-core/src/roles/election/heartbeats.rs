@@ -69,7 +69,8 @@ impl Election {
             let had_failed = suspected.incarnation != heartbeat.incarnation;
             self.false_suspicions += u64::from(!had_failed);
         }
-        if stopped && self.lease > Duration::ZERO && matches!(self.stage, Stage::Leading(_)) {
+        // The stage does not matter: the proposer can hold a lease before `Elected` arrives here.
+        if stopped && self.lease > Duration::ZERO && self.peers.has_proposer {
             out.push(self.local(LocalMessage::ClockStopped));
         }
         let claim = heartbeat.leading.filter(|ballot| {

@@ -2,7 +2,7 @@
 //! leadership. Its decisions affect progress only: ballots and quorums alone keep the log
 //! consistent, so no election policy can make two nodes disagree.
 //!
-//! This role also protects lease reads. If it finds that the clock of a leader has stopped for some
+//! This role also protects lease reads. If it finds that the clock of its node has stopped for some
 //! time, it sends `ClockStopped` to the proposer, which drops its lease.
 
 mod axes;
@@ -69,6 +69,9 @@ pub struct Election {
     /// The last ballot that this node gave up. Local messages can overtake each other, so the
     /// message that it was elected may arrive later.
     given_up: Ballot,
+    /// The last ballot of this node whose first slot is chosen. The same applies to it.
+    #[serde(default)]
+    ready: Ballot,
     campaign_at: Time,
     heartbeat_at: Time,
     sequence: u64,
@@ -137,6 +140,7 @@ impl Election {
             leader: None,
             highest_ballot: Ballot::ZERO,
             given_up: Ballot::ZERO,
+            ready: Ballot::ZERO,
             campaign_at: now,
             heartbeat_at: now,
             sequence: 0,
@@ -359,8 +363,14 @@ impl Election {
             && self.detector.suspicion(self.me, self.now) > 0.0
     }
 
+    /// Whether the proposer has already reported on a later ballot. Its ballots rise, and it has
+    /// one at a time, so it has given up this one.
+    fn is_superseded(&self, ballot: Ballot) -> bool {
+        ballot < self.given_up || matches!(self.stage, Stage::Leading(newer) if newer > ballot)
+    }
+
     fn on_elected(&mut self, now: Time, ballot: Ballot, out: &mut Vec<Effect>) {
-        if ballot <= self.given_up {
+        if ballot == self.given_up || self.is_superseded(ballot) {
             return;
         }
         self.stage = Stage::Leading(ballot);
@@ -375,17 +385,51 @@ impl Election {
         out.push(LeaderChange::effect_after(phase, Some(ballot), why));
         self.elected_at = now;
         self.send_heartbeats(now, out);
+        // These reports may have overtaken `Elected`, when they had no effect yet.
+        self.report_if_ready(now, out);
+        self.resign_if_missing_slots(now, out);
+        self.leave_if_not_a_member(now, out);
+        if self.is_suspected() || self.defers_to_working_disk() {
+            self.begin_transfer(now, None, out);
+        }
+    }
+
+    fn report_if_ready(&self, now: Time, out: &mut Vec<Effect>) {
+        if self.stage == Stage::Leading(self.ready) {
+            let phase = ElectionPhase::Ready(now.since(self.elected_at));
+            let why = "the first slot of its leadership is chosen".to_owned();
+            out.push(LeaderChange::effect_after(phase, Some(self.ready), why));
+        }
+    }
+
+    fn resign_if_missing_slots(&self, now: Time, out: &mut Vec<Effect>) {
+        if let Stage::Leading(ballot) = self.stage
+            && self.peers.lacks_slots_of_another_candidate(now)
+        {
+            out.push(self.local(LocalMessage::Resign { ballot }));
+        }
+    }
+
+    /// Removes the nodes that are no longer needed from the detector. If `Settled` has overtaken
+    /// `Advanced`, this role does not know yet which nodes these are.
+    fn forget_removed_nodes(&mut self, now: Time) {
+        if self.peers.knows_settled_membership() {
+            // An external detector can suspect this node itself.
+            let nodes = self.peers.others(now).into_iter().chain([self.me]);
+            self.detector.retain(&nodes.collect());
+        }
     }
 
     fn on_resigned(&mut self, now: Time, ballot: Ballot, why: Resignation, out: &mut Vec<Effect>) {
-        self.given_up = self.given_up.max(ballot);
-        if matches!(self.stage, Stage::Leading(newer) if newer > ballot) {
+        if self.is_superseded(ballot) {
             return;
         }
+        self.given_up = ballot;
         self.stage = Stage::Following;
         self.transfer = None;
         self.failures += 1;
-        if self.leader == Some(ballot) {
+        // It may still lead under an earlier ballot, whose `Resigned` was overtaken.
+        if self.leader.is_some_and(|leader| leader.node == self.me) {
             let pause = match why {
                 Resignation::Transferred(_) => self.lease + self.campaign_time(),
                 _ => self.lease,
@@ -401,14 +445,16 @@ impl Election {
     fn on_local(&mut self, now: Time, message: LocalMessage, out: &mut Vec<Effect>) {
         match message {
             LocalMessage::Advanced { next, configurations, .. } => {
+                let was_overtaken = !self.peers.knows_settled_membership();
                 self.peers.advance(next, configurations);
+                if was_overtaken {
+                    self.forget_removed_nodes(now);
+                }
                 self.leave_if_not_a_member(now, out);
             }
             LocalMessage::Settled { from } => {
                 self.peers.settle(from);
-                // An external detector can suspect this node itself.
-                let nodes = self.peers.others(now).into_iter().chain([self.me]);
-                self.detector.retain(&nodes.collect());
+                self.forget_removed_nodes(now);
             }
             LocalMessage::Suspected { node, why } => {
                 self.detector.set_suspicion(node, Some(why));
@@ -452,16 +498,11 @@ impl Election {
             LocalMessage::Synced(synced) => self.synced = self.synced.raised(synced),
             LocalMessage::MissingSlots { end, .. } => {
                 self.peers.record_missing_below(end);
-                if let Stage::Leading(ballot) = self.stage
-                    && self.peers.lacks_slots_of_another_candidate(now)
-                {
-                    out.push(self.local(LocalMessage::Resign { ballot }));
-                }
+                self.resign_if_missing_slots(now, out);
             }
-            LocalMessage::Ready { ballot } if self.stage == Stage::Leading(ballot) => {
-                let phase = ElectionPhase::Ready(now.since(self.elected_at));
-                let why = "the first slot of its leadership is chosen".to_owned();
-                out.push(LeaderChange::effect_after(phase, Some(ballot), why));
+            LocalMessage::Ready { ballot } if ballot > self.ready => {
+                self.ready = ballot;
+                self.report_if_ready(now, out);
             }
             _ => {}
         }

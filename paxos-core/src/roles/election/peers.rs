@@ -165,6 +165,11 @@ impl PeerTable {
         self.settled = self.settled.max(from);
     }
 
+    /// Whether the log has advanced to the last membership that was reported as settled.
+    pub(super) fn knows_settled_membership(&self) -> bool {
+        self.settled <= self.next
+    }
+
     /// The nodes that receive heartbeats from this one: the members, the previous members until the
     /// newest membership is settled, and every node that was heard recently. The last group matters
     /// if this node has no learner, because then it does not learn of new memberships.

@@ -27,9 +27,10 @@ impl Transfer {
         Transfer { ballot, to, until: now.after(timeout), end: None }
     }
 
-    /// All proposals are chosen, the last one in the slot before `next`.
+    /// All proposals are chosen, the last one in the slot before `next`. A lower slot is a late
+    /// report for an earlier transfer.
     pub(super) fn proposals_chosen(&mut self, next: Slot) {
-        self.end = Some(next);
+        self.end = self.end.max(Some(next));
     }
 
     /// Whether the transfer names its successor.

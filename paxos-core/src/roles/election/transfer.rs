@@ -102,6 +102,10 @@ impl Election {
         }
         let why = format!("{} continues to lead: {}", self.me, transfer.failure());
         out.push(LeaderChange::effect(Some(ballot), why));
+        // A suspicion is reported once. It may have arrived just after the request for a transfer.
+        if transfer.is_named() && self.is_suspected() {
+            self.begin_transfer(now, None, out);
+        }
     }
 
     /// The leader has given up its ballot in favour of this node.

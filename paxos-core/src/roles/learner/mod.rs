@@ -77,6 +77,9 @@ pub struct Learner {
     peers: BTreeMap<NodeId, Slot>,
     /// For each node, including this one: the first slot that its newest snapshot does not cover.
     snapshot_ends: BTreeMap<NodeId, Slot>,
+    /// The first slot that the oldest snapshot of this node does not cover.
+    #[serde(default)]
+    oldest_snapshot: Slot,
     /// Enough replicas have a synced snapshot of every slot below this one.
     trim_allowed: Slot,
     /// The first slot that the newest settled membership governs; see [`Self::settle`].
@@ -158,6 +161,7 @@ impl Learner {
             ahead: BTreeMap::new(),
             peers: BTreeMap::new(),
             snapshot_ends: BTreeMap::new(),
+            oldest_snapshot: Slot(0),
             trim_allowed: Slot(0),
             settled: Slot::FIRST,
             gap_since: None,
@@ -414,6 +418,8 @@ impl Role for Learner {
             }
             Input::Message(_, Message::Local(LocalMessage::Restored(restored))) => {
                 self.on_restored(now, restored, out);
+                // `SnapshotsDurable` may have come first, when the log did not reach the snapshot.
+                self.trim(out);
             }
             Input::Message(
                 _,

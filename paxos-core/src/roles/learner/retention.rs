@@ -9,11 +9,17 @@ use crate::record::Record;
 use crate::roles::learner::Learner;
 
 impl Learner {
-    /// Snapshots of this node were synced. Removes the values that all of them cover.
+    /// Snapshots of this node were synced.
     pub(super) fn on_snapshots_durable(&mut self, end: Slot, oldest: Slot, out: &mut Vec<Effect>) {
         let known = self.snapshot_ends.entry(self.me).or_default();
         *known = end.max(*known);
-        let below = oldest.min(self.next);
+        self.oldest_snapshot = oldest.max(self.oldest_snapshot);
+        self.trim(out);
+    }
+
+    /// Removes the values that all snapshots of this node cover.
+    pub(super) fn trim(&mut self, out: &mut Vec<Effect>) {
+        let below = self.oldest_snapshot.min(self.next);
         if below > self.chosen_from {
             self.chosen_from = below;
             self.chosen = self.chosen.split_off(&below);

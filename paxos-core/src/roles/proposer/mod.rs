@@ -123,7 +123,11 @@ struct WaitingRead {
 struct NextTimer {
     /// The first slot that the state machine has not applied.
     next: Slot,
+    /// The earliest time that was reported for `next`.
     at: Option<Time>,
+    /// The latest one.
+    #[serde(default)]
+    latest: Option<Time>,
 }
 
 impl NextTimer {

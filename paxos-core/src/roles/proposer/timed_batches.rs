@@ -11,19 +11,26 @@ use crate::value::{Batch, Value};
 
 impl Proposer {
     /// The replica has applied the slots below `next`, and its next timer is due at `at`.
+    ///
+    /// If ticks begin or end, two reports have the same `next`. Their order is unknown, so the
+    /// leader proposes a batch for each of them.
     pub(super) fn on_service_deadline(&mut self, next: Slot, at: Option<Time>) {
-        if next >= self.due.next {
-            self.due = NextTimer { next, at };
+        if next > self.due.next {
+            self.due = NextTimer { next, at, latest: at };
+        } else if next == self.due.next {
+            self.due.at = self.due.at.into_iter().chain(at).min();
+            self.due.latest = self.due.latest.max(at);
         }
     }
 
     /// When the leader must propose a batch without commands, by its local clock. `None` if no
     /// timer is set, or if a batch with a late enough stamp is already proposed.
     pub(super) fn timed_batch_at(&self, leadership: &LeaderState) -> Option<Time> {
-        let at = self.due.at?;
-        let already_proposed =
-            leadership.stamped.is_some_and(|(slot, stamp)| slot >= self.due.next && stamp >= at);
-        if !leadership.ready || leadership.empty_wanted || already_proposed {
+        let is_proposed = |at: &Time| {
+            leadership.stamped.is_some_and(|(slot, stamp)| slot >= self.due.next && stamp >= *at)
+        };
+        let at = self.due.at.into_iter().chain(self.due.latest).find(|at| !is_proposed(at))?;
+        if !leadership.ready || leadership.empty_wanted {
             return None;
         }
         Some(leadership.local_time_of(at).max(leadership.empty_after).max(leadership.paused_until))

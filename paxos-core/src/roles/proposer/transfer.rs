@@ -11,7 +11,7 @@ use super::Proposer;
 
 impl Proposer {
     /// Accepts no commands until `until`. Batches that have no slot yet are refused with
-    /// [`Refusal::NotLeader`].
+    /// [`Refusal::NotLeader`]. A late message for an earlier transfer does not shorten the pause.
     pub(super) fn pause_proposals(
         &mut self,
         now: Time,
@@ -23,7 +23,7 @@ impl Proposer {
             .leadership
             .as_mut()
             .filter(|leadership| leadership.elected && leadership.ballot == ballot);
-        let Some(leadership) = leadership else { return };
+        let Some(leadership) = leadership.filter(|it| it.paused_until <= until) else { return };
         (leadership.paused_until, leadership.reported_all_chosen) = (until, false);
         for waiting in self.queue.drain(..) {
             out.push(Effect::Refuse { ticket: waiting.ticket, refusal: Refusal::NotLeader });
