@@ -81,6 +81,14 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Scenario(a_disk_of_the_leader_stalls),
         bug: ignores_stalled_disks,
     },
+    Canary {
+        id: "ready-before-elected-is-dropped",
+        property: Property::Progress,
+        rule: "a leader reports that it is ready, also if `Ready` overtakes `Elected`",
+        source: "the rule of `LocalMessage`",
+        detected_by: Seeds(|plan| plan),
+        bug: drops_an_early_ready,
+    },
 ];
 
 /// Neither the election role nor the proposer counts failed campaigns.
@@ -178,6 +186,16 @@ fn ignores_stalled_disks() -> Box<dyn PlantedBug> {
         if !matches!(input, Input::Message(_, Message::Local(LocalMessage::DiskCondition { .. }))) {
             role.handle(context.now, input, out);
         }
+    })
+}
+
+fn drops_an_early_ready() -> Box<dyn PlantedBug> {
+    roles(|context, role, input, out| match (&*role, &input) {
+        (
+            AnyRole::Election(election),
+            Input::Message(_, Message::Local(LocalMessage::Ready { ballot })),
+        ) if election.leader() != Some(*ballot) => {}
+        _ => role.handle(context.now, input, out),
     })
 }
 

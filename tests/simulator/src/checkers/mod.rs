@@ -11,6 +11,7 @@ pub mod followers;
 pub mod history_file;
 pub mod holders;
 pub mod keys;
+pub mod leader_reports;
 pub mod leadership;
 pub mod leases;
 pub mod locks;

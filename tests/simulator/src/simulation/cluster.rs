@@ -68,6 +68,8 @@ impl Cluster {
             loss_to: BTreeMap::new(),
             duplication: 0,
             reordering: 0,
+            // A scenario has only the faults that it asks for.
+            local_reordering: 0,
             sync: Duration::from_millis(1),
             handling: Duration::ZERO,
             drift: false,

@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
 use super::frameworks::ExtendedEnvelope;
+use super::local_order::HeldMessage;
 use super::oversight::PeerReport;
 use super::plan::FaultKind;
 
@@ -14,6 +15,8 @@ use super::plan::FaultKind;
 pub(super) enum Event {
     /// A message arrives. A local message is only for the incarnation that sent it.
     Deliver(Box<Envelope>, u64),
+    /// A local message that was held back arrives.
+    DeliverHeld(Box<HeldMessage>),
     /// An extended message arrives.
     DeliverExtended(Box<ExtendedEnvelope>),
     /// The date and the hashes of a peer arrive.
@@ -44,6 +47,8 @@ pub(super) enum Event {
     Snapshot(NodeId, u64),
     /// An incarnation with a full disk checks for free space.
     CheckDiskSpace(NodeId, u64),
+    /// An incarnation repeats the condition of its disk.
+    RepeatDiskCondition(NodeId, u64),
     /// A full disk has free space again.
     DiskSpaceFreed(NodeId),
     /// The state machine of an incarnation is no longer busy.

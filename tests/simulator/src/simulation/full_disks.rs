@@ -11,6 +11,9 @@ use super::world::World;
 /// Delay before a write that found no space is retried.
 pub(super) const SPACE_RETRY: Duration = Duration::from_millis(500);
 
+/// How often a process repeats the condition of its disk, once that has been full.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+
 impl World<'_> {
     /// Fills the disk of a node. Space becomes available again after `duration`.
     pub(super) fn fill_disk(&mut self, node: NodeId, duration: Duration) -> bool {
@@ -42,13 +45,33 @@ impl World<'_> {
     pub(super) fn report_disk_condition(&mut self, node: NodeId) {
         let Some(running) = self.running.get_mut(&node) else { return };
         let (full, incarnation) = (running.full, running.incarnation());
-        if std::mem::replace(&mut running.reported_full, full) != full {
-            let condition = if full { DiskCondition::Full } else { DiskCondition::Healthy };
-            self.send_local(node, LocalMessage::DiskCondition { condition });
-            if full {
-                self.schedule(SPACE_RETRY, Event::CheckDiskSpace(node, incarnation));
-            }
+        if running.reported_full.unwrap_or(false) == full {
+            return;
         }
+        if running.reported_full.replace(full).is_none() {
+            self.schedule(REPEAT_INTERVAL, Event::RepeatDiskCondition(node, incarnation));
+        }
+        self.send_disk_condition(node, full);
+        if full {
+            self.schedule(SPACE_RETRY, Event::CheckDiskSpace(node, incarnation));
+        }
+    }
+
+    pub(super) fn repeat_disk_condition(
+        &mut self,
+        node: NodeId,
+        incarnation: u64,
+    ) -> Result<(), String> {
+        if self.runs(node, incarnation) {
+            self.send_disk_condition(node, self.running[&node].full);
+            self.schedule(REPEAT_INTERVAL, Event::RepeatDiskCondition(node, incarnation));
+        }
+        Ok(())
+    }
+
+    fn send_disk_condition(&mut self, node: NodeId, full: bool) {
+        let condition = if full { DiskCondition::Full } else { DiskCondition::Healthy };
+        self.send_local(node, LocalMessage::DiskCondition { condition });
     }
 
     pub(super) fn check_space(&mut self, node: NodeId, incarnation: u64) -> Result<(), String> {

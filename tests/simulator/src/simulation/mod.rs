@@ -16,6 +16,7 @@ mod lease_changes;
 mod leases;
 mod link_monitor;
 mod links;
+mod local_order;
 mod lock_clients;
 pub mod lock_requests;
 mod membership_changes;

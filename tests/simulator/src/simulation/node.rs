@@ -26,6 +26,7 @@ use super::service_timers::ServiceTimers;
 use super::services::Services;
 use super::snapshots::{DueSnapshot, EncodedState};
 use super::state_machine::{AppliedSlot, StateMachineTask};
+use crate::checkers::leader_reports::LeaderReports;
 
 /// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(7);
@@ -169,6 +170,7 @@ pub struct Running {
     /// `None` with the old release.
     pub(super) oversight: Option<Oversight>,
     pub(super) monitor: LinkMonitor,
+    pub(super) leader_reports: LeaderReports,
     /// The length in the last `StoreLease`.
     pub(super) requested_lease: Duration,
     pub(super) service_timers: ServiceTimers,
@@ -188,8 +190,8 @@ pub struct Running {
     log: Log,
     /// Whether its disk is full. The log then accepts no values.
     pub full: bool,
-    /// The last value of `full` that was reported to the election role.
-    pub reported_full: bool,
+    /// The last value of `full` that was reported to the election role, if any.
+    pub reported_full: Option<bool>,
     queue: VecDeque<Persist>,
     writing: Vec<Persist>,
     timers: [Timer; 5],
@@ -263,7 +265,7 @@ impl Running {
             restored: BTreeMap::new(),
             log,
             full: false,
-            reported_full: false,
+            reported_full: None,
             busy: false,
             queued_tasks: Vec::new(),
             applied_at_start: Vec::new(),
@@ -271,6 +273,7 @@ impl Running {
             forks: ForkCheck::new(me, &host.forks),
             oversight: None,
             monitor: LinkMonitor::new(genesis.lease),
+            leader_reports: LeaderReports::default(),
             requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),
             unproposed_keys: BTreeSet::new(),

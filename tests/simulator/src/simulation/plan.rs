@@ -40,6 +40,8 @@ pub struct Plan {
     pub duplication: u64,
     /// Messages that are delayed enough to arrive out of order, per 1,000.
     pub reordering: u64,
+    /// The same for messages between the roles of one node.
+    pub local_reordering: u64,
     /// Maximum duration of a disk sync. One in 50 syncs can take ten times as long.
     pub sync: Duration,
     /// How long a node is busy with each message and timer.
@@ -222,6 +224,7 @@ impl Plan {
             loss_to: BTreeMap::new(),
             duplication: rate(random, 150),
             reordering: rate(random, 150),
+            local_reordering: super::local_order::draw_rate(&separate),
             sync: Duration::from_micros(100 + random.below(20_000)),
             handling,
             drift,

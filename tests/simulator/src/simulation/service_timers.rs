@@ -1,16 +1,11 @@
 //! Reports the timers of the service to the proposer, and observes the leader for their checker.
 
-use std::time::Duration;
-
 use paxos_core::{
     AcceptorMessage, Envelope, LocalMessage, Message, NodeId, StateMachine, Time, Value,
 };
 
 use super::world::World;
 use crate::checkers::timers::{IdleLeader, Timers, WAIT_MAX};
-
-/// Longer than any other local message takes, so that this report overtakes no earlier one.
-const RESUME_DELAY: Duration = Duration::from_micros(50);
 
 /// What the proposer of a process was told about timers.
 #[derive(Debug, Default)]
@@ -52,10 +47,8 @@ impl World<'_> {
 
     /// Ticks continue when a full disk has space again.
     pub(super) fn resume_ticks(&mut self, node: NodeId) {
-        if self.running.get(&node).is_some_and(|it| !it.service_timers.ticks && !it.busy)
-            && let Some(due) = self.new_deadline(node)
-        {
-            self.post(RESUME_DELAY, Envelope::local(node, due));
+        if self.running.get(&node).is_some_and(|it| !it.service_timers.ticks && !it.busy) {
+            self.report_deadline(node);
         }
     }
 

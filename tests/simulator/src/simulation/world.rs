@@ -338,6 +338,7 @@ impl<'a> World<'a> {
     fn postpone_if_paused(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             Event::Deliver(envelope, _) => envelope.to,
+            Event::DeliverHeld(held) => held.node,
             Event::DeliverExtended(envelope) => envelope.to,
             Event::DeliverReport(report) => report.to,
             Event::Oversee(node, _) | Event::Announce(node) => *node,
@@ -358,6 +359,7 @@ impl<'a> World<'a> {
     fn process_event(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Deliver(envelope, incarnation) => self.deliver(*envelope, incarnation),
+            Event::DeliverHeld(held) => self.deliver_held(*held),
             Event::DeliverExtended(envelope) => {
                 self.deliver_extended(*envelope);
                 Ok(())
@@ -382,6 +384,7 @@ impl<'a> World<'a> {
             Event::Synced(node, incarnation) => self.synced(node, incarnation),
             Event::Snapshot(node, incarnation) => self.take_snapshot(node, incarnation),
             Event::CheckDiskSpace(node, incarnation) => self.check_space(node, incarnation),
+            Event::RepeatDiskCondition(node, run) => self.repeat_disk_condition(node, run),
             Event::DiskSpaceFreed(node) => self.free_disk(node),
             Event::StateMachineIdle(node, incarnation) => {
                 self.on_state_machine_idle(node, incarnation)
@@ -442,9 +445,9 @@ impl<'a> World<'a> {
         // If the disk is full, the acceptor, which is first, does not receive the message.
         let others = if full { &[] } else { others };
         for kind in others {
-            self.input(to, *kind, Input::Message(from, message.clone()))?;
+            self.deliver_to_role((from, to), *kind, message.clone())?;
         }
-        self.input(to, *last, Input::Message(from, message))?;
+        self.deliver_to_role((from, to), *last, message)?;
         self.block_roles(to, self.plan.handling);
         Ok(())
     }
@@ -579,6 +582,7 @@ impl<'a> World<'a> {
                     None => format!("no leader: {}", change.why),
                 });
                 self.leaders.extend(change.leader);
+                self.record_leader_report(node, &change);
                 self.report_leader_to_upgrader(node, &change);
                 self.report_leader_to_announcer(node, change.leader)
             }
@@ -613,6 +617,7 @@ impl<'a> World<'a> {
         }
         if envelope.from == envelope.to {
             self.check_stamp(&envelope)?;
+            self.record_local_message(&envelope);
             let delay = self.random_duration(Duration::from_micros(50));
             self.post(delay, envelope);
             return Ok(());
