@@ -1,4 +1,4 @@
-//! Deprecated names of release 24bdc03. `docs/upgrading-programs.md` lists those that need an edit.
+//! Deprecated names. `docs/upgrading-programs.md` lists those of release 24bdc03 that need an edit.
 //!
 //! The root of the crate re-exports this module, and a module `x` re-exports `in_x`.
 
@@ -14,6 +14,7 @@ use paxos_net::{ClientConfig, ClientError};
 use crate::ChatMessage;
 use crate::cursor::{Cursor, RoomUpdate};
 use crate::load::Followers;
+use crate::room::{PAGE_MESSAGES_MAX, Span};
 
 pub use crate::{ChatError as Refusal, ChatEvent as Happening};
 
@@ -31,7 +32,21 @@ pub(crate) mod in_cursor {
 }
 
 pub(crate) mod in_follower {
+    use paxos_core::ReadLevel;
+    use paxos_net::client::{Client, ClientError, Read};
+
+    use crate::cursor::Cursor;
     pub use crate::follower::FollowerEvent as Heard;
+
+    #[deprecated(note = "use `read_page`, whose page begins one message earlier")]
+    pub async fn read(
+        client: &Client,
+        room: &str,
+        cursor: &Cursor,
+    ) -> Result<Read<crate::RoomPage>, ClientError> {
+        client.read_from(cursor.next_slot());
+        crate::client::history(client, room, cursor.wants(), ReadLevel::Stale).await
+    }
 }
 
 pub(crate) mod in_load {
@@ -73,6 +88,11 @@ pub(crate) mod in_room {
 }
 
 impl Cursor {
+    #[deprecated(note = "use `next_page`, which begins one message earlier")]
+    pub fn wants(&self) -> (Span, u64) {
+        (Span::After(self.next() - 1), PAGE_MESSAGES_MAX as u64)
+    }
+
     #[deprecated(note = "use `next_slot`, which is 1 higher")]
     pub fn seen(&self) -> Slot {
         Slot(self.next_slot().0.saturating_sub(1))

@@ -163,7 +163,7 @@ impl Follower {
     async fn listen(&mut self) -> Result<Option<String>, ClientError> {
         let Some(cursor) = &mut self.cursor else { return self.begin().await.map(|()| None) };
         if !cursor.is_caught_up() {
-            let read = read(&self.client, &self.room, cursor).await?;
+            let read = read_page(&self.client, &self.room, cursor).await?;
             return self.process_page(read).map(|()| None);
         }
         match wait(&mut self.watcher, &self.client, &self.room, cursor).await? {
@@ -271,28 +271,28 @@ async fn wait(
             event = &mut event => return Ok(Waited::Event(event?)),
             () = sleep(CHECK_INTERVAL) => {}
         }
-        let read = read(client, room, cursor).await?;
+        let read = read_page(client, room, cursor).await?;
         if is_disconnected(read.source.behind_ms, client.round_trip()) {
             return Ok(Waited::Disconnected(read.source));
         }
         // The node may have too many watchers to accept another one.
-        if read.answer.last >= cursor.next() {
+        if cursor.has_updates(read.source.next, &read.answer) {
             return Ok(Waited::Found(read));
         }
     }
 }
 
-/// Reads the next page from the state of a node.
+/// Reads [`Cursor::next_page`] from the state of a node, for [`Cursor::read`].
 ///
 /// # Errors
 /// Client errors.
-pub async fn read(
+pub async fn read_page(
     client: &Client,
     room: &str,
     cursor: &Cursor,
 ) -> Result<Read<RoomPage>, ClientError> {
     client.read_from(cursor.next_slot());
-    history(client, room, cursor.wants(), ReadLevel::Stale).await
+    history(client, room, cursor.next_page(), ReadLevel::Stale).await
 }
 
 /// Watches for messages of a room that are applied from slot `next` on.

@@ -8,7 +8,7 @@ pub const NAME_MAX: usize = 64;
 pub const ROOMS_MAX: usize = 64;
 
 /// Maximum number of deleted rooms that keep their last id. Beyond it, the one with the lowest id
-/// is forgotten.
+/// is forgotten. Old slots replay with this number, so it cannot change.
 pub(crate) const DELETED_ROOMS_MAX: usize = 1_000;
 
 /// Maximum length of a name that an author has chosen, in bytes.

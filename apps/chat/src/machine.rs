@@ -250,7 +250,9 @@ impl Chat {
         {
             return Err(ChatError::TooMany);
         }
-        let room = self.rooms.entry(name.to_owned()).or_default();
+        let is_new = !self.rooms.contains_key(name);
+        let used = if is_new && context.version >= 3 { self.forgotten_id_bound() } else { 0 };
+        let room = self.rooms.entry(name.to_owned()).or_insert_with(|| Room::after(used));
         let first = (room.last() + 1).max(context.first_number());
         let topic = topic(name);
         for (id, line) in (first..).zip(lines) {
@@ -260,7 +262,7 @@ impl Chat {
         Ok(MessageIds { first, last: room.last() })
     }
 
-    /// Deletes the messages of a room. The empty room stays, so that its ids are not used again.
+    /// Deletes the messages of a room. The empty room keeps its last id until it is forgotten.
     fn delete(&mut self, name: &str) -> Result<MessageIds, ChatError> {
         check_name(name)?;
         let Some(room) = self.rooms.get_mut(name) else {
@@ -278,6 +280,19 @@ impl Chat {
             }
         }
         Ok(ids)
+    }
+
+    /// No forgotten room has had a higher id than this, whichever version has forgotten it.
+    ///
+    /// Invariant: `DELETED_ROOMS_MAX - 1` rooms have a last id at least as high as that of every
+    /// forgotten room. [`Chat::delete`] forgets only the lowest of `DELETED_ROOMS_MAX` or more, and
+    /// the last id of a room never falls. So the bound needs no state of its own.
+    fn forgotten_id_bound(&self) -> u64 {
+        if self.rooms.len() < DELETED_ROOMS_MAX {
+            return 0;
+        }
+        let mut ids: Vec<_> = self.rooms.values().map(Room::last).collect();
+        *ids.select_nth_unstable(self.rooms.len() - (DELETED_ROOMS_MAX - 1)).1
     }
 
     fn existing(&self) -> impl Iterator<Item = (&String, &Room)> {

@@ -23,8 +23,8 @@ pub const CHAIN_BEGINS: u64 = 0xcbf2_9ce4_8422_2325;
 /// A message in a room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ChatMessage {
-    /// Its number in the room: from 1, never reused. It defines the order. The only gap is before
-    /// the first message after a restore.
+    /// Its number in the room: from 1, never reused. It defines the order. The only gap between
+    /// stored messages is before the first one after a restore.
     pub id: u64,
     /// The author, named as in the client's certificate.
     pub author: String,

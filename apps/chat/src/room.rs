@@ -53,7 +53,7 @@ pub struct RoomPage {
     /// Messages below this id are deleted. It is the id of the oldest stored message, unless a
     /// restore has skipped it.
     pub first: u64,
-    /// The id of the newest message; 0 if the room does not exist.
+    /// The id of the newest message; 0 if the room never existed, or is deleted and forgotten.
     pub last: u64,
     /// The messages.
     pub messages: Vec<ChatMessage>,
@@ -86,6 +86,11 @@ impl Default for Room {
 }
 
 impl Room {
+    /// An empty room in which the ids up to `last` count as deleted.
+    pub(crate) fn after(last: u64) -> Room {
+        Room { first: last + 1, ..Room::default() }
+    }
+
     /// The id of the oldest stored message, or of the next one if there is none.
     pub fn first(&self) -> u64 {
         self.messages.front().map_or(self.first, |oldest| oldest.id)

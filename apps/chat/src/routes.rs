@@ -14,7 +14,7 @@ use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use chat::client::{digest, history, rooms};
 use chat::cursor::{Cursor, RoomUpdate};
-use chat::follower::{read, watch};
+use chat::follower::{read_page, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
 use chat::message::Line;
 use chat::room::{PAGE_MESSAGES_MAX, Span};
@@ -189,15 +189,19 @@ async fn messages(
     if query.before.or(query.limit).is_some() {
         return Err(HttpError::invalid("a stream has no `before` and no `limit`: use `after`"));
     }
-    let after = match caller.last_event_id()?.or(query.after) {
+    let last_event = caller.last_event_id()?;
+    let after = match last_event.or(query.after) {
         Some(after) => after,
         None => history(caller.client(), &room, (newest, 0), query.read).await?.answer.last,
     };
     let client = caller.client().clone();
     let watcher = watch(&client, &room, paxos_core::Slot(0));
-    let cursor = Cursor::before(after.saturating_add(1));
+    // A stream begins with the id of `after`, which may be that of a future message.
+    let received = last_event.filter(|id| Some(*id) != query.after);
+    let cursor = received.map_or(Cursor::before(after.saturating_add(1)), Cursor::after);
+    let updates = VecDeque::new();
     let stream =
-        RoomStream { client, room, cursor, watcher, updates: VecDeque::new(), start: Some(after) };
+        RoomStream { client, room, cursor, watcher, updates, received, id: after, is_new: true };
     caller.stream(stream, RoomStream::next)
 }
 
@@ -209,22 +213,28 @@ struct RoomStream {
     cursor: Cursor,
     watcher: Watcher,
     updates: VecDeque<RoomUpdate>,
-    /// The id that the client has not received yet. With it, the stream can break before its first
-    /// message.
-    start: Option<u64>,
+    /// The last message of an earlier stream, until the node is known to have applied it.
+    received: Option<u64>,
+    /// The id of the last event.
+    id: u64,
+    /// A stream begins with its id alone, so that it can break before its first message.
+    is_new: bool,
 }
 
 impl RoomStream {
     async fn next(mut self) -> Result<(ServerEvent, Self), ClientError> {
-        if let Some(id) = self.start.take() {
-            return Ok((ServerEvent::progress(id), self));
+        if std::mem::take(&mut self.is_new) {
+            return Ok((ServerEvent::progress(self.id), self));
+        }
+        if let Some(id) = self.received.take() {
+            self.await_message(id).await?;
         }
         loop {
             if let Some(update) = self.updates.pop_front() {
-                return Ok((event(&self.room, &update), self));
+                return Ok((self.event(&update), self));
             }
             if !self.cursor.is_caught_up() {
-                let page = read(&self.client, &self.room, &self.cursor).await?;
+                let page = read_page(&self.client, &self.room, &self.cursor).await?;
                 let (next, page) = (page.source.next, page.answer);
                 let invalid = |error| ClientError::Undecodable(format!("{error}"));
                 self.cursor.read(next, page, &mut self.updates).map_err(invalid)?;
@@ -240,13 +250,28 @@ impl RoomStream {
             }
         }
     }
-}
 
-fn event(room: &str, update: &RoomUpdate) -> ServerEvent {
-    match update {
-        RoomUpdate::Said(message) => ServerEvent::new(message.id, &JsonMessage::of(room, message)),
-        RoomUpdate::Gone { first, last } => {
-            ServerEvent::new(last, &Deleted::new(room, *first, *last))
+    /// Lets later reads see this message, so that a lagging node does not look like a room that has
+    /// begun again. A client never reads an older state than before.
+    async fn await_message(&self, id: u64) -> Result<(), ClientError> {
+        let newest = |level| history(&self.client, &self.room, (Span::Before(u64::MAX), 0), level);
+        if newest(ReadLevel::Stale).await?.answer.last < id {
+            newest(ReadLevel::Linearizable).await?;
+        }
+        Ok(())
+    }
+
+    fn event(&mut self, update: &RoomUpdate) -> ServerEvent {
+        match *update {
+            RoomUpdate::Said(ref message) => {
+                self.id = message.id;
+                ServerEvent::new(self.id, &JsonMessage::of(&self.room, message))
+            }
+            RoomUpdate::Gone { first, last } => {
+                // If the room begins again, the client must continue before its first message.
+                self.id = if first <= self.id { 0 } else { last };
+                ServerEvent::new(self.id, &Deleted::new(&self.room, first, last))
+            }
         }
     }
 }

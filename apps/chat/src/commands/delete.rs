@@ -36,7 +36,7 @@ pub struct DeletedRoom<'a> {
     room: &'a str,
     /// Whether the room had messages.
     existed: bool,
-    /// The number of its last message; 0 if it never had one.
+    /// The number of its last message; 0 if it never had one, or if the room is forgotten.
     last: u64,
 }
 

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Chat, ChatError, Command, MessageIds, Query};
 use crate::message::Line;
 
-/// Version 2 of the chat service. It can delete rooms.
+/// The newest version of the chat service. Version 2 can delete rooms. Since version 3, a new room
+/// begins above the ids of all forgotten rooms.
 ///
 /// [`Command`] cannot grow, because programs match on all its variants. So [`Chat`] remains
-/// version 1. Its clients and nodes work in a cluster of either version.
+/// version 1. Its clients and nodes work in a cluster of any version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChatService(Chat);
@@ -39,7 +40,7 @@ pub enum ChatCommand {
         line: Line,
     },
     /// Deletes a room with its messages. The reply has their ids; `first` exceeds `last` if there
-    /// were none. A new room of this name continues with the next id. Since version 2.
+    /// were none. A new room of this name continues with higher ids. Since version 2.
     Delete {
         /// The name of the room.
         room: String,
@@ -48,7 +49,7 @@ pub enum ChatCommand {
 
 impl StateMachine for ChatService {
     const NAME: &'static str = Chat::NAME;
-    const VERSION: u32 = 2;
+    const VERSION: u32 = 3;
     type Command = ChatCommand;
     type Reply = Result<MessageIds, ChatError>;
     type Query = Query;
@@ -79,6 +80,9 @@ impl StateMachine for ChatService {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use paxos_core::{Random, SessionId, Slot, Time};
     use paxos_testkit::Local;
 
     use super::*;
@@ -124,12 +128,65 @@ mod tests {
         assert_eq!(chat.execute(say("tea")), ids(4, 4));
     }
 
+    fn apply_in(version: u32, chat: &mut ChatService, command: ChatCommand) -> MessageIds {
+        let mut events = Vec::new();
+        let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
+        context.version = version;
+        chat.apply(&mut context, command).unwrap()
+    }
+
+    /// Sends messages to a room and deletes it. Returns their ids.
+    fn use_room(version: u32, chat: &mut ChatService, room: &str, count: u64) -> MessageIds {
+        (0..count).for_each(|_| _ = apply_in(version, chat, say(room)));
+        apply_in(version, chat, delete(room))
+    }
+
+    /// A chat that has forgotten the room `tea` with three messages, in this version.
+    fn without_tea(version: u32) -> ChatService {
+        let mut chat = ChatService::default();
+        use_room(version, &mut chat, "tea", 3);
+        (0..DELETED_ROOMS_MAX).for_each(|it| _ = use_room(version, &mut chat, &it.to_string(), 4));
+        assert!(chat.0.rooms.len() == DELETED_ROOMS_MAX && !chat.0.rooms.contains_key("tea"));
+        chat
+    }
+
     #[test]
-    fn the_names_of_deleted_rooms_are_limited() {
-        let mut chat = Local::<ChatService>::new();
-        for room in (0..=DELETED_ROOMS_MAX).map(|room| room.to_string()) {
-            assert!(chat.execute(say(&room)).is_ok() && chat.execute(delete(&room)).is_ok());
+    fn a_forgotten_room_continues_above_its_ids_since_version_3() {
+        for forgotten_in in [2, 3] {
+            let mut chat = without_tea(forgotten_in);
+            assert_eq!(apply_in(2, &mut chat.clone(), say("tea")).first, 1, "old slots replay");
+            let mut restored = ChatService::restore(&chat.snapshot(2), 2).unwrap();
+            assert_eq!(apply_in(3, &mut chat, say("tea")).first, 5);
+            assert_eq!(apply_in(3, &mut restored, say("tea")).first, 5);
         }
-        assert_eq!((chat.execute(say("0")), chat.execute(say("1"))), (ids(1, 1), ids(2, 2)));
+    }
+
+    #[test]
+    fn no_order_of_deletions_lets_an_id_return() {
+        let (mut chat, mut random) = (ChatService::default(), Random::new(1));
+        let (mut highest, mut returned) = (BTreeMap::new(), 0);
+        let names = DELETED_ROOMS_MAX + 50;
+        for step in 0..3 * names {
+            let version = if step < names + 300 { 2 } else { 3 };
+            let room = if step < names { step as u64 } else { random.below(names as u64) };
+            let is_forgotten = !chat.0.rooms.contains_key(&room.to_string());
+            let ids = use_room(version, &mut chat, &room.to_string(), 1 + random.below(4));
+            let highest = highest.entry(room).or_insert(0);
+            if version == 3 && is_forgotten {
+                assert!(ids.first > *highest, "room {room} has {ids:?} after {highest}");
+                returned += 1;
+            }
+            *highest = ids.last.max(*highest);
+        }
+        assert!(returned > 30 && chat.0.rooms.len() == DELETED_ROOMS_MAX, "{returned}");
+    }
+
+    #[test]
+    fn the_bound_covers_a_forgotten_room_beside_a_lower_one() {
+        let mut chat = ChatService::default();
+        (0..DELETED_ROOMS_MAX).for_each(|it| _ = use_room(2, &mut chat, &it.to_string(), 2));
+        // The room that is being deleted stays, although it has the lowest id.
+        use_room(2, &mut chat, "low", 1);
+        assert_eq!(apply_in(3, &mut chat, say("0")).first, 3);
     }
 }
