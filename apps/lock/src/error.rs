@@ -11,7 +11,7 @@ use crate::limits::{
 };
 
 /// Why a command was rejected. A rejected command has no effect, with one exception: an `Acquire`
-/// that exceeds a limit still renews its session.
+/// with a valid name still renews its session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[non_exhaustive]
 pub enum LockServiceError {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Parser)]
 struct Arguments {
     /// The service that the clients use
-    #[arg(long, value_enum, default_value = "counter")]
+    #[arg(long, value_enum, default_value = "sum")]
     service: Kind,
 
     /// Upgrade the framework node by node, with nodes that go back to the old release
@@ -29,7 +29,9 @@ struct Arguments {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Kind {
-    /// A counter: its history must be linearizable
+    /// One number with a timer: its history must be linearizable
+    Sum,
+    /// The counter service: its replies, events and reads must follow from the log
     Counter,
     /// A chat: watchers must receive every message exactly once and in order
     Chat,
@@ -42,9 +44,11 @@ fn main() -> ExitCode {
     match (service, seeds.seed) {
         (_, None) if mixed_frameworks => run_range::<UpgradeResults>(seeds),
         (_, Some(seed)) if mixed_frameworks => run_one(seed, Plan::with_mixed_frameworks),
+        (Kind::Sum, None) => run_range::<SumResults>(seeds),
         (Kind::Counter, None) => run_range::<CounterResults>(seeds),
         (Kind::Chat, None) => run_range::<ChatResults>(seeds),
         (Kind::Lock, None) => run_range::<LockResults>(seeds),
+        (Kind::Sum, Some(seed)) => run_one(seed, |plan| plan),
         (Kind::Counter, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Counter)),
         (Kind::Chat, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Chat)),
         (Kind::Lock, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Lock)),
@@ -195,12 +199,33 @@ fn describe_adaptation(counts: AdaptationCounts) -> String {
     )
 }
 
+/// The results of the sum.
+#[derive(Default, Serialize, Deserialize)]
+struct SumResults(Sums);
+
+impl SeedResults for SumResults {
+    const PROGRAM: &str = "simulate";
+
+    fn run(seed: u64) -> Result<Self, String> {
+        Sums::of(seed, |plan| plan).map(SumResults)
+    }
+
+    fn add(&mut self, other: Self) {
+        self.0.add(other.0);
+    }
+
+    fn summary(&self, rate: Rate) -> String {
+        self.0.summary(rate)
+    }
+}
+
 /// The results of the counter service.
 #[derive(Default, Serialize, Deserialize)]
 struct CounterResults(Sums);
 
 impl SeedResults for CounterResults {
     const PROGRAM: &str = "simulate";
+    const ARGUMENTS: &[&str] = &["--service", "counter"];
 
     fn run(seed: u64) -> Result<Self, String> {
         Sums::of(seed, |plan| plan.with_service(Service::Counter)).map(CounterResults)

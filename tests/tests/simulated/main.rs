@@ -9,6 +9,7 @@ mod linearizability;
 mod model;
 mod old_disks;
 mod scenarios;
+mod service_commands;
 mod simulation;
 mod virtual_time;
 mod wide_area;

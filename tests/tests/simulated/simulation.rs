@@ -460,7 +460,7 @@ fn d15_simulated_followers_get_every_message_once() {
         moved += report.moved;
         lagged += report.lagged;
     }
-    assert!(heard > 100_000 / 4, "too few messages: {heard}");
+    assert!(heard > 100_000 / 2, "too few messages: {heard}");
     assert!(moved > 1000 && lagged > 100, "too few events: {moved} moves, {lagged} lags");
 }
 

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use paxos_core::service::batch::Commands;
 use paxos_core::{
-    AcceptorMessage, Applied, Batch, Effect, Input, Message, NodeId, Operation, Replica, Role,
-    Slot, StateMachine, Time, Undecodable, Value,
+    AcceptorMessage, Applied, Batch, Effect, Input, Message, NodeId, Replica, Role, Slot,
+    StateMachine, Time, Undecodable, Value,
 };
 use serde_json::{Value as Json, json};
 
@@ -17,7 +15,7 @@ use super::role_bugs::{edit, effects};
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
 use crate::simulation::snapshot_fields::{State, edit_replica};
-use crate::simulation::{AnyRole, Comparison, Plan, PlantedBug, Service, Services};
+use crate::simulation::{AnyRole, Comparison, LoggedCommand, Plan, PlantedBug, Service, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -253,15 +251,8 @@ impl PlantedBug for ReversesQueues {
 
 /// Whether a value may add a session to a queue.
 fn may_enqueue(value: &Value) -> bool {
-    let Value::Commands(batch) = value else { return false };
-    let entries = Commands::<Bytes>::decode(&batch.bytes).map(|commands| commands.entries);
-    entries.into_iter().flatten().any(|entry| match entry.operation {
-        Operation::Run { command, .. } | Operation::RunOnce { command, .. } => {
-            let request = postcard::from_bytes(&command).ok().and_then(LockRequest::decode);
-            matches!(request, Some(LockRequest::Acquire { .. }))
-        }
-        _ => false,
-    })
+    let request = LoggedCommand::of(value, &[]).and_then(|it| LockRequest::decode(it.command));
+    matches!(request, Some(LockRequest::Acquire { .. }))
 }
 
 /// Sessions expire by the node's own clock, counted from the first batch that it applied.

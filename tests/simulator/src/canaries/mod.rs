@@ -18,6 +18,7 @@ mod plans;
 mod proposers;
 mod reads;
 pub(crate) mod role_bugs;
+mod rooms;
 mod services;
 mod snapshots;
 mod time;
@@ -84,6 +85,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         disks::CANARIES,
         services::CANARIES,
         locks::CANARIES,
+        rooms::CANARIES,
         snapshots::CANARIES,
         memberships::CANARIES,
         frameworks::CANARIES,

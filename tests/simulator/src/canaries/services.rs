@@ -9,8 +9,9 @@ use paxos_core::{Applied, Batch, NodeId, Operation, Replica, SessionId, Slot, Un
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, many_clients};
 use super::{Canary, Property};
+use crate::simulation::counter_requests::{Change, CounterRequest};
 use crate::simulation::snapshot_fields::{State, edit_replica};
-use crate::simulation::{Comparison, PlantedBug, Services};
+use crate::simulation::{Comparison, LoggedCommand, PlantedBug, Service, Services};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -61,7 +62,35 @@ pub(super) const CANARIES: &[Canary] = &[
         detected_by: Seeds(frequent_faults),
         bug: || Box::new(OneThread),
     },
+    Canary {
+        id: "deleted-counter-is-not-published",
+        property: Property::Safety,
+        rule: "the deletion of a counter publishes the value 0",
+        source: "the rule of `Counters`",
+        detected_by: Seeds(|plan| frequent_faults(plan).with_service(Service::Counter)),
+        bug: || Box::new(DeletesSilently),
+    },
 ];
+
+struct DeletesSilently;
+
+impl PlantedBug for DeletesSilently {
+    fn apply(
+        &mut self,
+        _: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        let mut applied = replica.apply(slot, value)?;
+        let request =
+            LoggedCommand::of(value, &[]).and_then(|it| CounterRequest::decode(it.command));
+        if request.is_some_and(|request| matches!(request.change(), Change::Delete(_))) {
+            applied.events.clear();
+        }
+        Ok(applied)
+    }
+}
 
 /// The state machine shares a thread with the roles, and each command takes 500 ms.
 struct OneThread;

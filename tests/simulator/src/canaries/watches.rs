@@ -41,7 +41,7 @@ pub(super) const CANARIES: &[Canary] = &[
 const CHANGED_EVERY: u64 = 16;
 
 /// The usual plan with a chat service and watchers.
-fn chat_service(plan: Plan) -> Plan {
+pub(super) fn chat_service(plan: Plan) -> Plan {
     frequent_faults(plan).with_service(Service::Chat)
 }
 

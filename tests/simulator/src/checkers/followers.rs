@@ -1,124 +1,134 @@
-//! Followers of a chat room receive every message of the room exactly once, in order, and the same
-//! messages as all others.
+//! Followers of a chat room receive every message of the room exactly once and in order. They miss
+//! only deleted messages, and are told about those.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
-use chat::ChatMessage;
-use chat::message::CHAIN_BEGINS;
+use chat::cursor::RoomUpdate;
 
-/// Checks the messages that followers receive.
+use super::rooms::RoomHistory;
+
+/// Checks the updates that followers receive.
 #[derive(Debug, Default)]
 pub struct Followers {
-    /// The id of the last message that each follower has received.
-    last_ids: BTreeMap<usize, u64>,
-    /// All received messages, by room and id.
-    messages: BTreeMap<(u64, u64), ChatMessage>,
+    places: BTreeMap<usize, Place>,
+    received: usize,
+}
+
+/// The place of a follower in the history of its room.
+#[derive(Debug, Default)]
+struct Place {
+    /// The index after that of its last message.
+    next: usize,
+    /// The ids that were reported as deleted since that message.
+    gone: Vec<RangeInclusive<u64>>,
 }
 
 impl Followers {
-    /// A follower receives a message of its room.
+    /// A follower receives an update of its room.
     ///
     /// # Errors
     /// A description of the violation.
     pub fn received(
         &mut self,
         follower: usize,
-        room: u64,
-        message: &ChatMessage,
+        room: &RoomHistory,
+        update: &RoomUpdate,
     ) -> Result<(), String> {
-        let last = self.last_ids.entry(follower).or_default();
-        let (id, expected) = (message.id, *last + 1);
-        if id != expected {
-            return Err(format!(
-                "followers: {follower} receives message {id} instead of {expected}"
-            ));
-        }
-        *last = id;
-        let known = self.messages.entry((room, id)).or_insert_with(|| message.clone());
-        if known != message {
-            return Err(format!(
-                "followers: {follower} receives {message:?}, and another one received {known:?}"
-            ));
-        }
-        let before = match id {
-            1 => Some(CHAIN_BEGINS),
-            id => self.messages.get(&(room, id - 1)).map(|before| before.chain),
-        };
-        if before.is_some_and(|before| message.continues(before)) {
-            return Ok(());
-        }
-        Err(format!("followers: {message:?} does not continue the chain of earlier messages"))
-    }
-
-    /// The id of the last message that a follower has received; 0 before the first one.
-    pub fn last(&self, follower: usize) -> u64 {
-        self.last_ids.get(&follower).copied().unwrap_or(0)
-    }
-
-    /// The number of different messages that were received.
-    pub fn message_count(&self) -> usize {
-        self.messages.len()
-    }
-
-    /// A client received the reply that its message has this id in a room.
-    ///
-    /// # Errors
-    /// A description of the violation.
-    pub fn acknowledged(&self, room: u64, id: u64, text: &str) -> Result<(), String> {
-        match self.messages.get(&(room, id)) {
-            Some(message) if message.text == text => Ok(()),
-            other => {
-                Err(format!("followers: {text} has the id {id}, but followers received {other:?}"))
+        let place = self.places.entry(follower).or_default();
+        let message = match update {
+            RoomUpdate::Said(message) => message,
+            RoomUpdate::Gone { first, last } => {
+                place.gone.push(*first..=*last);
+                return Ok(());
             }
+        };
+        let Some(skips) = room.messages[place.next..].iter().position(|it| it == message) else {
+            return Err(format!("followers: {follower} receives {message:?}, which is not due"));
+        };
+        let index = place.next + skips;
+        let passed = &room.messages[place.next.saturating_sub(1)..=index];
+        // Version 2 can use ids again. Deleted messages with such ids may leave no trace in a page.
+        let reuses_ids = !passed.is_sorted_by(|one, other| one.id < other.id);
+        if skips > 0 && (index > room.deleted || !(reuses_ids || place.knows_of(room, index))) {
+            let missed = &room.messages[place.next..index];
+            return Err(format!("followers: {follower} misses {missed:?}"));
         }
+        if place.next > 0 && message.id <= passed[0].id && place.gone.is_empty() {
+            return Err(format!("followers: {follower} goes back to {message:?} without a notice"));
+        }
+        *place = Place { next: index + 1, gone: Vec::new() };
+        self.received += 1;
+        Ok(())
+    }
+
+    /// Whether a follower has every stored message, and knows of the deleted ones. A room that the
+    /// chat may have forgotten reports those only with its next message.
+    pub fn is_done(&self, follower: usize, room: &RoomHistory, may_be_forgotten: bool) -> bool {
+        let start = Place::default();
+        let (place, end) = (self.places.get(&follower).unwrap_or(&start), room.messages.len());
+        place.next == end || room.deleted == end && (may_be_forgotten || place.knows_of(room, end))
+    }
+
+    /// The number of messages that all followers have received.
+    pub fn message_count(&self) -> usize {
+        self.received
+    }
+}
+
+impl Place {
+    /// Whether the follower was told that its next messages below this index are deleted.
+    fn knows_of(&self, room: &RoomHistory, end: usize) -> bool {
+        let mut missed = room.messages[self.next..end].iter();
+        missed.all(|message| self.gone.iter().any(|ids| ids.contains(&message.id)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chat::Line;
-    use chat::room::{Room, Span};
+    use chat::ChatMessage;
 
-    fn messages(texts: &[&str]) -> Vec<ChatMessage> {
-        let mut room = Room::default();
-        for text in texts {
-            room.say("ada", Line { said_at: 0, text: (*text).to_owned() });
-        }
-        room.page(Span::After(0), 9).messages
+    /// A room with these ids, of which the first `deleted` are deleted.
+    fn room(ids: &[u64], deleted: usize) -> RoomHistory {
+        let (author, text) = (String::new, String::new);
+        let message =
+            |(&id, said_at)| ChatMessage { id, author: author(), said_at, text: text(), chain: 0 };
+        RoomHistory { messages: ids.iter().zip(0..).map(message).collect(), deleted }
     }
 
-    fn receive(received: &[(usize, u64, &ChatMessage)]) -> Result<Followers, String> {
+    /// Receives the messages with these indexes. `None` reports the ids 1 and 2 as deleted. Returns
+    /// whether the follower is done.
+    fn receive(room: &RoomHistory, indexes: &[Option<usize>]) -> Result<bool, String> {
         let mut checker = Followers::default();
-        for (follower, room, message) in received {
-            checker.received(*follower, *room, message)?;
+        for index in indexes {
+            let said = index.map(|index| RoomUpdate::Said(room.messages[index].clone()));
+            checker.received(0, room, &said.unwrap_or(RoomUpdate::Gone { first: 1, last: 2 }))?;
         }
-        Ok(checker)
-    }
-
-    #[test]
-    fn every_message_once_in_order_is_accepted() {
-        let all = messages(&["a", "b"]);
-        let checker = receive(&[(0, 7, &all[0]), (1, 7, &all[0]), (1, 7, &all[1])]).unwrap();
-        assert_eq!((checker.last(0), checker.last(1), checker.last(2)), (1, 2, 0));
-        assert_eq!(checker.message_count(), 2);
-        assert!(checker.acknowledged(7, 2, "b").is_ok());
-        assert!(checker.acknowledged(7, 2, "c").is_err());
-        assert!(checker.acknowledged(7, 3, "c").is_err());
-        assert!(checker.acknowledged(8, 2, "b").is_err());
+        Ok(checker.is_done(0, room, false))
     }
 
     #[test]
     fn gaps_repeats_and_differences_are_detected() {
-        let (all, other) = (messages(&["a", "b", "c"]), messages(&["a", "x", "c"]));
-        assert!(receive(&[(0, 7, &all[0]), (0, 7, &all[2])]).is_err(), "a gap");
-        assert!(receive(&[(0, 7, &all[0]), (0, 7, &all[0])]).is_err(), "a repeat");
-        assert!(receive(&[(0, 7, &all[1])]).is_err(), "the first message is missing");
-        let one = [(0, 7, &all[0]), (0, 7, &all[1]), (1, 7, &all[0])];
-        assert!(receive(&[&one[..], &[(1, 7, &other[1])]].concat()).is_err(), "another text");
-        assert!(
-            receive(&[(0, 7, &other[0]), (0, 7, &all[1]), (0, 7, &other[2])]).is_err(),
-            "a broken chain"
-        );
+        let stored = room(&[1, 2, 3], 0);
+        assert_eq!(receive(&stored, &[Some(0), Some(1), Some(2)]), Ok(true));
+        assert_eq!(receive(&stored, &[Some(0), Some(1)]), Ok(false));
+        assert!(receive(&stored, &[Some(0), Some(2)]).is_err(), "a gap");
+        assert!(receive(&stored, &[Some(0), Some(0)]).is_err(), "a repeat");
+        assert!(receive(&stored, &[None, Some(2)]).is_err(), "the messages are not deleted");
+        let other = ChatMessage { text: "other".to_owned(), ..stored.messages[0].clone() };
+        assert!(Followers::default().received(0, &stored, &RoomUpdate::Said(other)).is_err());
+    }
+
+    #[test]
+    fn deleted_messages_and_reused_ids_need_a_notice() {
+        assert_eq!(receive(&room(&[1, 2, 3], 2), &[None, Some(2)]), Ok(true));
+        assert!(receive(&room(&[1, 2, 3], 2), &[Some(2)]).is_err());
+        assert_eq!(receive(&room(&[1, 2], 2), &[]), Ok(false));
+        assert_eq!(receive(&room(&[1, 2], 2), &[None]), Ok(true));
+        let reused = room(&[1, 1, 2], 1);
+        assert_eq!(receive(&reused, &[Some(0), None, Some(1), Some(2)]), Ok(true));
+        assert!(receive(&reused, &[Some(0), Some(1)]).is_err(), "no notice");
+        assert!(receive(&reused, &[Some(0), None, Some(2)]).is_err(), "a stored message is lost");
     }
 }

@@ -21,7 +21,8 @@ pub struct LockClaim {
 /// Checks the claims of clients.
 #[derive(Debug)]
 pub struct Holders {
-    /// Whether all clocks stay within the drift that the session terms allow.
+    /// Whether all clocks stay within the drift that the session terms allow. Otherwise the service
+    /// promises nothing about claims, and only the order of the tokens is checked.
     accurate_clocks: bool,
     claims: BTreeMap<usize, Vec<LockClaim>>,
     /// The highest token that the store of each lock has received.

@@ -1,19 +1,19 @@
 //! Checks a lock service against its log: the command and the replicated time of each slot, and the
 //! replies and events of the nodes. A lock has one holder at a time, unless all holders share it. A
 //! grant ends when the holder releases the lock or its session expires. Tokens rise. Waiting
-//! sessions get the lock in order.
+//! sessions get the lock in order. Only an admin ends the sessions of other clients. A command with
+//! a period starts once in it, unless it replaces a killed one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
-use std::time::Duration;
 
-use lock::LockMode;
 use lock::event::LockEvent;
+use lock::{IfHeld, LockMode, SessionTimes};
 use paxos_core::{Ballot, NodeId, SessionId, Slot, Time};
 use rustc_hash::FxHasher;
 use serde::{Deserialize, Serialize};
 
-use crate::simulation::lock_requests::{LockReply, LockRequest, times};
+use crate::simulation::lock_requests::{ADMIN, LockReply, LockRequest, PERIOD, times};
 
 /// The content of one slot, and the result of its execution.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +29,8 @@ pub struct SlotResult {
 /// A command in the log, and its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LockCommand {
+    /// The number of the client.
+    pub sender: u64,
     /// The session of the client in the replicated log, not its lock session.
     pub client: SessionId,
     /// The sequence number of the command in that session.
@@ -89,6 +91,8 @@ pub struct Locks {
     /// The highest session id.
     opened: u64,
     sessions: BTreeMap<u64, Session>,
+    /// The sessions that were closed by a revocation, a theft or another client.
+    revoked: BTreeSet<u64>,
     locks: BTreeMap<u64, Lock>,
     /// Grants that ended because their session expired: lock and session.
     expired_grants: Vec<(u64, u64)>,
@@ -100,8 +104,25 @@ pub struct Locks {
 /// An active session.
 #[derive(Clone, Copy, Debug)]
 struct Session {
-    timeout: Duration,
+    owner: u64,
+    times: SessionTimes,
     until: Time,
+}
+
+impl Session {
+    /// No renewal takes back time that an earlier one has granted.
+    fn renew(&mut self, now: Time) {
+        let SessionTimes { ttl, grace } = self.times;
+        self.until = self.until.max(now.after(ttl + ttl * 5 / 100 + grace));
+    }
+}
+
+/// The last start of the command of a lock.
+#[derive(Clone, Copy, Debug)]
+struct Start {
+    period_end: Time,
+    token: u64,
+    has_ended: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -111,6 +132,7 @@ struct Lock {
     mode: LockMode,
     holders: BTreeSet<u64>,
     queue: VecDeque<(u64, LockMode)>,
+    start: Option<Start>,
 }
 
 /// The final state of a lock: its holders, its last token, and the waiting sessions.
@@ -120,6 +142,21 @@ impl Lock {
     /// Whether a session can hold the lock in this mode together with the present holders.
     fn admits(&self, mode: LockMode) -> bool {
         self.holders.is_empty() || (self.mode, mode) == (LockMode::Shared, LockMode::Shared)
+    }
+
+    /// Whether the command of the lock may start for a session.
+    fn may_start(&self, now: Time, session: u64, repeats_killed: bool) -> bool {
+        let Some(Start { period_end, token, has_ended }) = self.start else { return true };
+        let runs = !has_ended && token == self.last && !self.holders.is_empty();
+        let is_due = if runs { self.holders.contains(&session) } else { now >= period_end };
+        is_due || repeats_killed && !has_ended
+    }
+
+    /// Its holder starts the command. A repeat and a replacement stay in the old period.
+    fn record_start(&mut self, now: Time) {
+        let continued = self.start.filter(|it| it.token == self.last || now < it.period_end);
+        let period_end = continued.map_or(now.after(PERIOD), |it| it.period_end);
+        self.start = Some(Start { period_end, token: self.last, has_ended: false });
     }
 }
 
@@ -161,6 +198,11 @@ impl Locks {
     pub fn is_held(&self, lock: u64, session: u64, token: u64) -> bool {
         let lock = self.locks.get(&lock).filter(|lock| lock.last == token);
         lock.is_some_and(|lock| lock.holders.contains(&session))
+    }
+
+    /// Whether a session was closed without its client asking for that.
+    pub fn is_revoked(&self, session: u64) -> bool {
+        self.revoked.contains(&session)
     }
 
     /// Returns the grants that expired since the last call: lock and session.
@@ -211,7 +253,7 @@ impl Locks {
                 // The clock of a new leader can differ, so every session gets its full time again.
                 self.leader = by;
                 let time = self.time;
-                self.sessions.values_mut().for_each(|it| it.until = time.after(it.timeout));
+                self.sessions.values_mut().for_each(|it| it.renew(time));
             }
         }
         self.expire_sessions()?;
@@ -367,7 +409,7 @@ impl Locks {
     }
 
     fn check_command(&mut self, command: LockCommand) -> CheckResult {
-        let LockCommand { client, sequence, request, reply } = command;
+        let LockCommand { sender, client, sequence, request, reply } = command;
         let before = self.last_replies.get(&client).copied();
         if let Some((last, first_reply)) = before.filter(|(last, _)| sequence <= *last) {
             return match reply {
@@ -377,9 +419,10 @@ impl Locks {
                 _ => Ok(()),
             };
         }
+        // The replica has refused the command, so the service has not seen it.
         let Some(reply) = reply else { return Ok(()) };
         self.last_replies.insert(client, (sequence, reply));
-        let expected = self.expected(request, reply)?;
+        let expected = self.expected(sender, request, reply)?;
         if reply == expected {
             return Ok(());
         }
@@ -391,68 +434,140 @@ impl Locks {
     }
 
     /// The expected reply. If several replies are correct, it is the actual one.
-    fn expected(&mut self, request: LockRequest, reply: LockReply) -> Result<LockReply, String> {
+    fn expected(
+        &mut self,
+        sender: u64,
+        request: LockRequest,
+        reply: LockReply,
+    ) -> Result<LockReply, String> {
         let session = match request {
-            LockRequest::Open { times: number } => {
-                let LockReply::Opened(id) = reply else {
-                    return Ok(LockReply::Opened(self.opened + 1));
-                };
-                if id <= self.opened {
-                    return Err(format!("session {id} is opened after {}", self.opened));
-                }
-                self.opened = id;
-                let times = times(number);
-                let timeout = times.ttl + times.ttl * 5 / 100 + times.grace;
-                let until = self.time.after(timeout);
-                self.sessions.insert(id, Session { timeout, until });
-                return Ok(reply);
+            LockRequest::Open { times: number } => return self.opened(sender, number, reply),
+            LockRequest::Revoke { lock } => return self.revoked(sender, lock),
+            LockRequest::Release { session, lock, token }
+                if !self.is_held(lock, session, token) =>
+            {
+                self.counts.late += 1;
+                return Ok(LockReply::NotHolder);
             }
-            LockRequest::Release { session, lock, token } => {
-                if !self.is_held(lock, session, token) {
-                    self.counts.late += 1;
-                    return Ok(LockReply::NotHolder);
-                }
-                session
-            }
-            LockRequest::Acquire { session, .. }
-            | LockRequest::Renew { session }
-            | LockRequest::Close { session } => session,
+            _ => request.session().unwrap_or_default(),
         };
         let Some(it) = self.sessions.get_mut(&session) else {
             self.counts.late += 1;
             return Ok(LockReply::Expired);
         };
-        it.until = self.time.after(it.timeout);
-        match request {
-            LockRequest::Acquire { lock, mode, waits, .. } => {
-                return self.acquired(session, lock, mode, waits);
+        if it.owner != sender {
+            if (sender, request) != (ADMIN, LockRequest::Close { session }) {
+                return Ok(LockReply::NotYours);
             }
-            LockRequest::Renew { .. } | LockRequest::Open { .. } => {
-                let holds = |it: &Lock| it.holders.contains(&session);
-                self.counts.renewed += u64::from(self.locks.values().any(holds));
+            self.revoked.insert(session);
+        }
+        if let LockRequest::Amend { times: number, .. } = request {
+            let ttl = times(number).ttl;
+            if ttl <= it.times.grace {
+                return Ok(LockReply::BadTimes);
+            }
+            it.times.ttl = ttl;
+        }
+        it.renew(self.time);
+        match request {
+            LockRequest::Acquire { lock, mode, if_held, start, .. } => {
+                self.requested(sender, session, lock, (mode, if_held, start))
             }
             LockRequest::Close { .. } => {
-                let mut changed = Vec::new();
-                self.end_session(session, false, &mut changed)?;
-                changed.into_iter().try_for_each(|lock| self.grant_to_next(lock))?;
-                return Ok(LockReply::Closed);
+                self.close_sessions(&[session]).map(|()| LockReply::Closed)
             }
-            LockRequest::Release { lock, token, .. } => {
-                self.locks.entry(lock).or_default().holders.remove(&session);
-                let released = |it: &LockEvent| match it {
-                    LockEvent::Released { session: by, token: of } => {
-                        (by.0, of.0) == (session, token)
-                    }
-                    _ => false,
-                };
-                if !self.take_event(&lock_topic(lock), released) {
-                    return Err(format!("lock {lock} is released without an event"));
-                }
-                self.grant_to_next(lock)?;
-                return Ok(LockReply::Released);
+            LockRequest::Release { lock, token, .. } => self.released(session, lock, token),
+            _ => {
+                let holds = |it: &Lock| it.holders.contains(&session);
+                self.counts.renewed += u64::from(self.locks.values().any(holds));
+                Ok(LockReply::Renewed)
             }
         }
-        Ok(LockReply::Renewed)
+    }
+
+    fn opened(&mut self, owner: u64, number: u64, reply: LockReply) -> Result<LockReply, String> {
+        let LockReply::Opened(id) = reply else { return Ok(LockReply::Opened(self.opened + 1)) };
+        if id <= self.opened {
+            return Err(format!("session {id} is opened after {}", self.opened));
+        }
+        self.opened = id;
+        let session = Session { owner, times: times(number), until: self.time };
+        self.sessions.entry(id).or_insert(session).renew(self.time);
+        Ok(reply)
+    }
+
+    fn released(&mut self, session: u64, lock: u64, token: u64) -> Result<LockReply, String> {
+        let it = self.locks.entry(lock).or_default();
+        it.holders.remove(&session);
+        it.start.iter_mut().for_each(|start| start.has_ended |= start.token == token);
+        let released = |it: &LockEvent| match it {
+            LockEvent::Released { session: by, token: of } => (by.0, of.0) == (session, token),
+            _ => false,
+        };
+        if !self.take_event(&lock_topic(lock), released) {
+            return Err(format!("lock {lock} is released without an event"));
+        }
+        self.grant_to_next(lock).map(|()| LockReply::Released)
+    }
+
+    fn revoked(&mut self, sender: u64, lock: u64) -> Result<LockReply, String> {
+        match self.revocable_holders(sender, lock) {
+            None => Ok(LockReply::HeldByOther),
+            Some(holders) if holders.is_empty() => Ok(LockReply::Free),
+            Some(holders) => {
+                self.revoked.extend(&holders);
+                self.close_sessions(&holders).map(|()| LockReply::Released)
+            }
+        }
+    }
+
+    /// The holders of a lock; `None` unless this client may close all their sessions.
+    fn revocable_holders(&mut self, sender: u64, lock: u64) -> Option<Vec<u64>> {
+        let holders = &self.locks.entry(lock).or_default().holders;
+        let is_own = |id| self.sessions.get(id).is_some_and(|it| it.owner == sender);
+        (sender == ADMIN || holders.iter().all(is_own)).then(|| holders.iter().copied().collect())
+    }
+
+    fn close_sessions(&mut self, sessions: &[u64]) -> CheckResult {
+        let mut changed = Vec::new();
+        sessions.iter().try_for_each(|id| self.end_session(*id, false, &mut changed))?;
+        changed.into_iter().try_for_each(|lock| self.grant_to_next(lock))
+    }
+
+    /// Checks a request for a lock, with its period and its right to steal.
+    fn requested(
+        &mut self,
+        sender: u64,
+        session: u64,
+        lock: u64,
+        (mode, if_held, start): (LockMode, IfHeld, Option<bool>),
+    ) -> Result<LockReply, String> {
+        let it = self.locks.entry(lock).or_default();
+        match start {
+            Some(_) if mode == LockMode::Shared => return Ok(LockReply::BadPeriod),
+            Some(repeats) if !it.may_start(self.time, session, repeats) => {
+                return Ok(LockReply::AlreadyStarted);
+            }
+            _ => {}
+        }
+        if if_held == IfHeld::Steal && !it.holders.is_empty() && !it.holders.contains(&session) {
+            let Some(holders) = self.revocable_holders(sender, lock) else {
+                return Ok(LockReply::HeldByOther);
+            };
+            let it = self.locks.entry(lock).or_default();
+            it.queue.retain(|(waiter, _)| *waiter != session);
+            it.queue.push_front((session, mode));
+            if !it.admits(mode) {
+                self.revoked.extend(&holders);
+                self.close_sessions(&holders)?;
+            }
+            self.grant_to_next(lock)?;
+        }
+        let reply = self.acquired(session, lock, mode, if_held != IfHeld::Return)?;
+        if start.is_some() && matches!(reply, LockReply::Held(_)) {
+            self.locks.entry(lock).or_default().record_start(self.time);
+        }
+        Ok(reply)
     }
 
     fn acquired(
@@ -465,10 +580,15 @@ impl Locks {
         let it = self.locks.entry(lock).or_default();
         if it.holders.contains(&session) {
             self.counts.renewed += 1;
-            return Ok(LockReply::Held(it.last));
+            return Ok(if it.mode == mode {
+                LockReply::Held(it.last)
+            } else {
+                LockReply::OtherMode
+            });
         }
         if let Some(index) = it.queue.iter().position(|(waiter, _)| *waiter == session) {
-            return Ok(LockReply::Waiting(index as u64 + 1));
+            let place = LockReply::Waiting(index as u64 + 1);
+            return Ok(if it.queue[index].1 == mode { place } else { LockReply::OtherMode });
         }
         if it.queue.is_empty() && it.admits(mode) {
             return self.take_grant(lock, session, mode).map(LockReply::Held);

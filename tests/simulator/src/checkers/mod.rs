@@ -3,8 +3,10 @@
 
 pub mod agreement;
 pub mod ancestry;
+pub mod command_log;
 pub mod compare_and_set;
 pub mod counter_history;
+pub mod counters;
 pub mod dates;
 pub mod durability;
 pub mod followers;
@@ -21,6 +23,7 @@ pub mod positions;
 pub mod recovery;
 pub mod registers;
 pub mod replication;
+pub mod rooms;
 pub mod snapshots;
 pub mod stale_reads;
 pub mod time;
@@ -31,11 +34,12 @@ pub mod watches;
 pub mod window;
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 25] = [
+pub const CHECKERS: [&str; 27] = [
     "agreement",
     "alarms",
     "ancestry",
     "answers",
+    "counters",
     "date",
     "durability",
     "followers",
@@ -49,6 +53,7 @@ pub const CHECKERS: [&str; 25] = [
     "progress",
     "recovery",
     "replication",
+    "rooms",
     "snapshots",
     "space",
     "stale reads",

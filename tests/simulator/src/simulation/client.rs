@@ -1,15 +1,18 @@
-//! Simulated clients of a replicated counter, chat or lock service: one operation at a time,
+//! Simulated clients of a replicated sum, counter, chat or lock service: one operation at a time,
 //! retried under its session and sequence until it is answered.
 
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{IdempotencyKey, NodeId, Operation, Origin, Random, ReadLevel, SessionId, Time};
 
+use super::chat_requests::ChatRequest;
+use super::counter_requests::CounterRequest;
 use super::lock_clients::LockClient;
-use super::lock_requests::{LockReply, LockRequest};
-use super::services::{ChatCommand, Service};
+use super::lock_requests::{ADMIN, LockReply, LockRequest};
+use super::services::Service;
+use super::workload::Workload;
+use crate::checkers::command_log;
 use crate::checkers::counter_history::{Action, Call};
-use crate::checkers::positions;
 
 // A link to the file in `paxos-core`, so that the package contains it.
 #[path = "sum.rs"]
@@ -37,6 +40,8 @@ pub struct Client {
     pub has_key: bool,
     /// The service that it uses.
     pub service: Service,
+    /// What determines its next command.
+    pub workload: Workload,
     /// Whether its reads may use leader leases.
     pub leases: bool,
     /// The number of remaining operations, including the current one.
@@ -49,10 +54,10 @@ pub struct Client {
     pub attempts_of_operation: u32,
     /// Attempts of all operations. It identifies each attempt, so that late replies are ignored.
     pub attempts: u64,
-    /// Its operations on the counter.
+    /// Its operations on the sum.
     pub history: Vec<Call>,
-    /// Its operations on the chat, with their rooms.
-    pub chat_history: Vec<(u64, positions::Call)>,
+    /// Its operations on the chat or the counter service.
+    pub logged_history: Vec<command_log::Call>,
     /// Its state as a client of the lock service.
     pub lock_client: LockClient,
 }
@@ -75,8 +80,8 @@ pub enum ClientOperation {
     Add(u64),
     /// Read the counter at this level.
     Read(ReadLevel),
-    /// Send chat messages.
-    Chat(ChatCommand),
+    /// Send this encoded request to the chat or the counter service.
+    Request(u64),
     /// Send a request to the lock service.
     Lock(LockRequest),
 }
@@ -87,6 +92,7 @@ impl Client {
         Client {
             id,
             service,
+            workload: Workload::default(),
             session: None,
             sequence: 0,
             commands: 0,
@@ -99,7 +105,7 @@ impl Client {
             attempts_of_operation: 0,
             attempts: 0,
             history: Vec::new(),
-            chat_history: Vec::new(),
+            logged_history: Vec::new(),
             lock_client: LockClient::new(id),
         }
     }
@@ -113,11 +119,8 @@ impl Client {
             None => ClientOperation::OpenSession,
             Some(_) if self.service == Service::Chat => {
                 self.begin_command();
-                ClientOperation::Chat(ChatCommand::new(
-                    self.id,
-                    self.commands,
-                    random.below(1 << 16),
-                ))
+                let request = ChatRequest::draw(self.id, self.commands, self.workload, random);
+                ClientOperation::Request(request.encode())
             }
             Some(_) if self.service == Service::Lock => {
                 self.begin_command();
@@ -125,6 +128,7 @@ impl Client {
                     random,
                     finishing,
                     self.operations_left == 1,
+                    self.workload.version,
                 ))
             }
             Some(_) if random.below(4) == 0 => match random.below(2) {
@@ -132,6 +136,12 @@ impl Client {
                 0 if self.leases => ClientOperation::Read(ReadLevel::Lease),
                 _ => ClientOperation::Read(ReadLevel::Linearizable),
             },
+            Some(_) if self.service == Service::Counter => {
+                self.begin_command();
+                let version = self.workload.version;
+                let request = CounterRequest::draw(self.id, self.commands, version, random);
+                ClientOperation::Request(request.encode())
+            }
             Some(_) => {
                 self.begin_command();
                 ClientOperation::Add(1 + random.below(9))
@@ -147,7 +157,7 @@ impl Client {
         let command = match self.pending?.operation {
             ClientOperation::OpenSession => None,
             ClientOperation::Add(by) => Some(by),
-            ClientOperation::Chat(command) => Some(command.encode()),
+            ClientOperation::Request(request) => Some(request),
             ClientOperation::Lock(request) => Some(request.encode()),
             ClientOperation::Read(_) => return None,
         };
@@ -163,9 +173,11 @@ impl Client {
                 Operation::Run { session: self.session?, sequence: self.sequence, command }
             }
         };
+        let kind =
+            if (self.service, self.id) == (Service::Lock, ADMIN) { "admin" } else { "client" };
         let commands = Commands {
             origin: Origin { node, incarnation, number: self.ticket() },
-            identities: vec![format!("client/{}", self.id)],
+            identities: vec![format!("{kind}/{}", self.id)],
             entries: vec![Entry { identity: 0, operation }],
         };
         Some(commands.encode())
@@ -187,10 +199,12 @@ impl Client {
         let action = match operation {
             ClientOperation::OpenSession => return self.session = Some(SessionId(value)),
             ClientOperation::Add(by) => Action::Increment { by, became: Some(value) },
+            ClientOperation::Read(_) if self.service == Service::Counter => {
+                return self.record_logged((invoked, now), None, value);
+            }
             ClientOperation::Read(_) => Action::Read(value),
-            ClientOperation::Chat(command) => {
-                self.operations_left -= 1;
-                return self.record_messages(now, invoked, command, value);
+            ClientOperation::Request(request) => {
+                return self.record_logged((invoked, now), Some(request), value);
             }
             ClientOperation::Lock(request) => {
                 self.lock_client.on_reply((invoked, now), request, LockReply::decode(value));
@@ -210,12 +224,9 @@ impl Client {
         self.sequence += u64::from(!self.has_key);
     }
 
-    /// Records the message ids that the chat returned.
-    fn record_messages(&mut self, now: Time, invoked: Time, command: ChatCommand, first: u64) {
-        for (value, position) in command.lines().zip(first..) {
-            let action = positions::Action::Append { value, position: Some(position) };
-            let call = positions::Call { invoked: invoked.0, answered: Some(now.0), action };
-            self.chat_history.push((command.room(), call));
-        }
+    fn record_logged(&mut self, (invoked, now): (Time, Time), command: Option<u64>, result: u64) {
+        self.operations_left -= 1;
+        let call = command_log::Call { invoked: invoked.0, answered: now.0, command, result };
+        self.logged_history.push(call);
     }
 }

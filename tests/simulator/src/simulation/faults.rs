@@ -6,7 +6,7 @@ use std::time::Duration;
 use paxos_actors::log::DiskOperation;
 use paxos_core::{
     ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, Recovered, RoleKind, Slot,
-    StateMachine, Time,
+    Time,
 };
 use paxos_machines::partitions;
 
@@ -14,7 +14,6 @@ use super::events::Event;
 use super::node::{Host, ROLE_KINDS, Running};
 use super::old_disks::point_of;
 use super::plan::FaultKind;
-use super::services::Services;
 use super::situations::Situation;
 use super::world::{FAULT_EXTENSION_MAX, PROGRESS_WITHIN, World};
 use crate::checkers::recovery;
@@ -333,8 +332,10 @@ impl World<'_> {
             return Ok(());
         }
         // With upgrades, every restart installs the new program.
-        let newest = if self.plan.upgrades { Services::VERSION } else { 1 };
-        host.service_version = (host.service_version + 1).min(newest);
+        host.service_version = match host.service_version {
+            0 => self.plan.membership.service_version,
+            _ => self.plan.last_service_version(),
+        };
         let (running, recovered) = match host.start(&self.plan, seed, now, self.bug) {
             Ok(started) => started,
             Err(message) => {

@@ -6,12 +6,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use chat::cursor::{Cursor, RoomUpdate};
+use chat::machine::topic;
+use chat::message::CHAIN_BEGINS;
 use paxos_core::{NodeId, Page, Position, TopicFilter};
 
+use super::chat_requests::{followed_rooms, room_name};
 use super::events::Event;
 use super::node::Running;
 use super::planted_bug::WatchQuery;
-use super::services::{ROOMS, Service, Services, room_topic};
+use super::services::{Service, Services};
+use super::situations::Situation;
 use super::world::World;
 
 /// Followers per room.
@@ -51,8 +55,9 @@ impl World<'_> {
         if self.plan.service != Service::Chat {
             return;
         }
-        for room in 0..ROOMS {
+        for room in 0..followed_rooms(self.plan.forgets_rooms) {
             for _ in 0..FOLLOWERS_PER_ROOM {
+                // Other starts skip messages on purpose; the tests of the cursor cover them.
                 let (cursor, node) = (Cursor::before(1), self.replica_nodes[0]);
                 let follower =
                     Follower { room, cursor, node, incarnation: 0, after: Position::default() };
@@ -85,10 +90,10 @@ impl World<'_> {
         }
         let Some(running) = self.running.get(&follower.node) else { return Ok(()) };
         follower.incarnation = running.incarnation();
-        let mut updates = VecDeque::new();
+        let (mut updates, passed) = (VecDeque::new(), follower.cursor.next() - 1);
         let next = running.replica.next();
         if follower.cursor.is_caught_up() {
-            let topic = room_topic(follower.room);
+            let topic = topic(&room_name(follower.room));
             let topics = [TopicFilter::Exact(topic.clone())];
             let (after, max) = (follower.after, EVENTS_MAX);
             let query = WatchQuery { watcher: id, topics: &topics, after, max };
@@ -108,34 +113,39 @@ impl World<'_> {
                 }
             }
         } else if next >= follower.cursor.next_slot() {
-            let page = running.replica.machine().page(follower.room, follower.cursor.wants());
+            let page = running.replica.machine().page(follower.room, follower.cursor.next_page());
             let read = follower.cursor.read(next, page, &mut updates);
             read.map_err(|error| format!("followers: {error}"))?;
             follower.after = Position::start_of(next);
             self.watches.begins(id, follower.after);
         }
         let room = follower.room;
+        self.bug.change_updates(&mut updates);
         for update in updates {
-            let RoomUpdate::Said(message) = update else {
-                return Err(format!("followers: follower {id} missed messages: {update:?}"));
-            };
-            self.follower_checker.received(id, room, &message)?;
-            self.trace(NodeId(0), || {
-                format!("follower {id} receives message {} of room {room}", message.id)
-            });
+            let history = self.service_checkers.rooms.history(&room_name(room));
+            self.follower_checker.received(id, history, &update)?;
+            match &update {
+                RoomUpdate::Gone { first, .. } if *first <= passed => {
+                    self.situations.record(Situation::FollowedRoomBeginsAgain);
+                }
+                RoomUpdate::Said(it)
+                    if 0 < passed && passed < it.id && it.continues(CHAIN_BEGINS) =>
+                {
+                    self.situations.record(Situation::ForgottenRoomContinues);
+                }
+                _ => {}
+            }
+            self.trace(NodeId(0), || format!("follower {id} of room {room} receives {update:?}"));
         }
         Ok(())
     }
 
     /// Whether every follower has received every message.
     pub(super) fn followers_are_done(&self) -> bool {
-        let newest = |room| {
-            let ids = self.running.values().map(|node| node.replica.machine().last(room));
-            ids.max().unwrap_or(0)
-        };
-        let is_done = |(id, follower): (usize, &Follower)| {
-            self.follower_checker.last(id) == newest(follower.room)
-        };
-        self.followers.iter().enumerate().all(is_done)
+        let rooms = &self.service_checkers.rooms;
+        self.followers.iter().enumerate().all(|(id, follower)| {
+            let history = rooms.history(&room_name(follower.room));
+            self.follower_checker.is_done(id, history, rooms.may_forget())
+        })
     }
 }

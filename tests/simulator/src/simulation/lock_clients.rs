@@ -1,18 +1,17 @@
 //! Simulated clients of the lock service. They acquire locks or wait for them, hold several at
 //! once, present fencing tokens to the protected resources, renew sessions and release locks. Some
 //! stop renewing until their session expires, and then continue as if they still held the lock.
+//! At times they revoke or steal locks, change their ttl, or send requests that must be rejected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use lock::LockMode;
-use paxos_core::service::batch::Commands;
-use paxos_core::{Event, NodeId, Operation, Outcome, Random, SessionId, Slot, Time, Value};
+use lock::{IfHeld, LockMode};
+use paxos_core::{Event, NodeId, Outcome, Random, Slot, Time, Value};
 
-use super::client::Client;
 use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, times};
 use super::services::Service;
+use super::workload::LoggedCommand;
 use super::world::World;
 use crate::checkers::holders::LockClaim;
 use crate::checkers::locks::{LockCommand, LockCounts, SlotResult};
@@ -23,7 +22,10 @@ use crate::checkers::tokens;
 pub struct LockClient {
     /// Its session, and the number of the session's times.
     session: Option<(u64, u64)>,
-    stage: Stage,
+    /// Until when that session is valid by its own clock.
+    valid_until: Time,
+    /// The locks that it waits for, each with the mode and the time of its first request.
+    waiting: BTreeMap<u64, (LockMode, Time)>,
     /// The locks that it holds by the last replies, the newest last.
     held: Vec<HeldLock>,
     /// All grants that it received.
@@ -44,19 +46,7 @@ pub struct HeldLock {
     mode: LockMode,
 }
 
-/// The state of a client.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
-    /// It neither holds a lock nor waits for one.
-    #[default]
-    Idle,
-    /// It waits for a lock, which it first requested at `since`.
-    Waiting { lock: u64, mode: LockMode, since: Time },
-    /// It holds one or more locks, by the last replies.
-    Holding,
-}
-
-/// How slow the clock of a client can be, in thousandths.
+/// How slow the clock of a client can be, in thousandths. The service promises nothing beyond it.
 const CLOCK_SLOWNESS_MAX: u64 = 50;
 
 /// A client normally sends this number of requests within the time to live of its session.
@@ -64,6 +54,9 @@ const REQUESTS_PER_TTL: u32 = 3;
 
 /// One in this many pauses of a client that holds or waits for a lock is longer than its session.
 const LONG_PAUSE_ONE_IN: u64 = 10;
+
+/// One in this many requests is an unusual one.
+const UNUSUAL_ONE_IN: u64 = 8;
 
 impl LockClient {
     /// The lock client with this number.
@@ -74,48 +67,59 @@ impl LockClient {
         }
     }
 
-    /// Draws the next request. At the end of a run, the client releases its locks and closes its
-    /// session.
+    /// Draws the next request for this version of the service. At the end of a run, the client
+    /// releases its locks and closes its session.
     pub fn next_request(
         &mut self,
         random: &mut Random,
         finishing: bool,
         is_last: bool,
+        version: u32,
     ) -> LockRequest {
-        let chance = random.below(12);
-        let (lock, times) = (random.below(LOCKS), random.below(SESSION_TIMES));
-        let mode = if random.below(2) == 0 { LockMode::Shared } else { LockMode::Exclusive };
-        let Some((session, _)) = self.session else { return LockRequest::Open { times } };
-        // The client releases its newest lock first.
-        let newest = self.held.last().copied().unwrap_or_default();
-        let release = LockRequest::Release { session, lock: newest.lock, token: newest.token };
-        // A session cannot change the mode of its lock.
-        let mode = self.held.iter().find(|held| held.lock == lock).map_or(mode, |held| held.mode);
-        let request = match self.stage {
-            Stage::Idle if chance == 0 || finishing && is_last => LockRequest::Close { session },
-            Stage::Idle if chance == 1 => LockRequest::Renew { session },
-            Stage::Idle => LockRequest::Acquire { session, lock, mode, waits: chance < 10 },
-            Stage::Waiting { .. } if chance == 0 && !finishing => LockRequest::Close { session },
-            Stage::Waiting { lock, mode, .. } => {
-                LockRequest::Acquire { session, lock, mode, waits: true }
-            }
-            Stage::Holding => match chance {
-                0 => LockRequest::Close { session },
-                1..4 => release,
-                _ if finishing => release,
-                // If the client already holds the lock, it gets the same reply. It never waits for
-                // a second lock, which could cause a deadlock.
-                4..7 => LockRequest::Acquire { session, lock, mode, waits: false },
-                _ => LockRequest::Renew { session },
-            },
+        let Some((session, _)) = self.session else {
+            return LockRequest::Open { times: random.below(SESSION_TIMES) };
+        };
+        // After the faults, clients only finish, so that a deadlock cannot pass for a lost grant.
+        let request = match !finishing && random.below(UNUSUAL_ONE_IN) == 0 {
+            true => unusual_request(random, session, version),
+            false => self.usual_request(random, session, finishing, is_last),
         };
         // The client stops using a lock before it sends the request to release it.
         match request {
-            LockRequest::Close { .. } => self.claims.clear(),
-            LockRequest::Release { lock, .. } => self.claims.retain(|claim| claim.lock != lock),
+            LockRequest::Close { session: closed } if closed == session => self.claims.clear(),
+            LockRequest::Release { session, lock, token } => {
+                self.claims.retain(|it| (it.session, it.lock, it.token) != (session, lock, token));
+            }
             _ => {}
         }
         request
+    }
+
+    fn usual_request(
+        &self,
+        random: &mut Random,
+        session: u64,
+        finishing: bool,
+        is_last: bool,
+    ) -> LockRequest {
+        let (chance, lock, mode) = (random.below(12), random.below(LOCKS), draw_mode(random));
+        let acquire = |lock, mode, waits| {
+            let if_held = if waits { IfHeld::Wait } else { IfHeld::Return };
+            LockRequest::acquire(session, lock, mode, if_held)
+        };
+        match (self.waiting.first_key_value(), self.held.last()) {
+            _ if chance == 0 && !finishing => LockRequest::Close { session },
+            (None, None) if finishing && is_last => LockRequest::Close { session },
+            (None, None) if chance == 1 => LockRequest::Renew { session },
+            (None, None) => acquire(lock, mode, chance < 10),
+            // The client releases its newest lock first.
+            (_, Some(&HeldLock { lock, token, .. })) if finishing || chance < 4 => {
+                LockRequest::Release { session, lock, token }
+            }
+            (Some((lock, (mode, _))), _) => acquire(*lock, *mode, true),
+            (None, Some(_)) if chance < 7 => acquire(lock, mode, chance == 4),
+            (None, Some(_)) => LockRequest::Renew { session },
+        }
     }
 
     /// Processes the reply to a request that was first sent at `invoked`.
@@ -130,49 +134,49 @@ impl LockClient {
             (LockRequest::Open { times }, LockReply::Opened(session)) => {
                 self.session = Some((session, times));
             }
+            _ if request.session() != self.session.map(|(session, _)| session) => {}
             (LockRequest::Acquire { lock, mode, .. }, LockReply::Held(token)) => {
                 let held = HeldLock { lock, token, mode };
+                let since = self.waiting.remove(&lock).map_or(invoked, |(_, since)| since);
                 if !self.held.contains(&held) {
-                    let since = match self.stage {
-                        Stage::Waiting { since, .. } => since,
-                        Stage::Idle | Stage::Holding => invoked,
-                    };
                     let action = tokens::Action::Granted(token);
                     let call = tokens::Call { invoked: since.0, answered: now.0, action };
                     self.granted.push((held, call));
                     self.held.push(held);
                 }
-                self.stage = Stage::Holding;
                 self.extend_locks(invoked);
             }
             (LockRequest::Acquire { lock, mode, .. }, LockReply::Waiting(_)) => {
-                if !matches!(self.stage, Stage::Waiting { .. }) {
-                    self.stage = Stage::Waiting { lock, mode, since: invoked };
-                }
-            }
-            (LockRequest::Renew { .. }, LockReply::Renewed)
-            | (LockRequest::Acquire { .. }, LockReply::Taken) => {
+                self.waiting.entry(lock).or_insert((mode, invoked));
                 self.extend_locks(invoked);
             }
-            (LockRequest::Release { lock, .. }, LockReply::Released | LockReply::NotHolder) => {
-                self.held.retain(|held| held.lock != lock);
-                self.stage = if self.held.is_empty() { Stage::Idle } else { Stage::Holding };
+            (LockRequest::Amend { session, times }, LockReply::Renewed) => {
+                self.session = Some((session, times));
+                self.extend_locks(invoked);
             }
-            _ => {
-                *self = LockClient { session: None, stage: Stage::Idle, ..std::mem::take(self) };
+            (_, LockReply::Renewed | LockReply::Taken) => self.extend_locks(invoked),
+            (LockRequest::Release { lock, token, .. }, _) => {
+                self.held.retain(|held| (held.lock, held.token) != (lock, token));
+            }
+            (_, LockReply::Closed | LockReply::Expired) => {
+                (self.session, self.valid_until) = (None, Time(0));
+                self.waiting.clear();
                 self.held.clear();
                 self.claims.clear();
             }
+            _ => {}
         }
     }
 
     /// Extends its locks: they are valid for the time to live after the answered request was sent.
+    /// A shorter time to live takes no time back.
     fn extend_locks(&mut self, sent: Time) {
         let (Some((session, _)), Some(ttl)) = (self.session, self.ttl()) else { return };
-        let until = sent.after(ttl + ttl * self.clock_slowness / 1000);
+        let until = self.valid_until.max(sent.after(ttl + ttl * self.clock_slowness / 1000));
         let claims =
             |held: &HeldLock| LockClaim { lock: held.lock, session, token: held.token, until };
         self.claims = self.held.iter().map(claims).collect();
+        self.valid_until = until;
     }
 
     /// The newest lock and its token, which the client presents to the protected resource.
@@ -182,16 +186,42 @@ impl LockClient {
 
     /// Whether it neither holds a lock nor waits for one.
     pub fn is_idle(&self) -> bool {
-        self.stage == Stage::Idle
+        self.held.is_empty() && self.waiting.is_empty()
     }
 
     /// Maximum time until its next request, if it holds or waits for a lock.
     fn request_interval(&self) -> Option<Duration> {
-        self.ttl().filter(|_| self.stage != Stage::Idle).map(|ttl| ttl / REQUESTS_PER_TTL)
+        self.ttl().filter(|_| !self.is_idle()).map(|ttl| ttl / REQUESTS_PER_TTL)
     }
 
     fn ttl(&self) -> Option<Duration> {
         self.session.map(|(_, number)| times(number).ttl)
+    }
+}
+
+fn draw_mode(random: &mut Random) -> LockMode {
+    if random.below(2) == 0 { LockMode::Shared } else { LockMode::Exclusive }
+}
+
+/// A request that ignores what the client holds, and may name the session of another client.
+fn unusual_request(random: &mut Random, own: u64, version: u32) -> LockRequest {
+    let session =
+        if random.below(4) == 0 { (own + random.below(7)).saturating_sub(3) } else { own };
+    let (lock, mode) = (random.below(LOCKS), draw_mode(random));
+    match random.below(12) {
+        0 => LockRequest::Revoke { lock },
+        1 | 2 => LockRequest::acquire(session, lock, mode, IfHeld::Steal),
+        3 => LockRequest::Close { session },
+        4 => LockRequest::Release { session, lock, token: random.below(20) },
+        // The gateway refuses this in version 1, before it reaches the log.
+        5 | 6 if version >= 2 => LockRequest::Amend { session, times: random.below(SESSION_TIMES) },
+        _ => {
+            let mode = if random.below(4) == 0 { mode } else { LockMode::Exclusive };
+            let if_held =
+                [IfHeld::Return, IfHeld::Wait, IfHeld::Steal][random.below(5) as usize / 2];
+            let start = Some(random.below(2) == 0);
+            LockRequest::Acquire { session, lock, mode, if_held, start }
+        }
     }
 }
 
@@ -207,7 +237,10 @@ impl World<'_> {
     /// Reports to the checker which locks a client holds by its own clock.
     pub(super) fn report_held_locks(&mut self, id: usize) -> Result<(), String> {
         let claims = &self.clients[id].lock_client.claims;
-        let is_held = |it: &LockClaim| self.locks.is_held(it.lock, it.session, it.token);
+        // A revocation does not wait for the holder, by design. Only the token protects then.
+        let is_held = |it: &LockClaim| {
+            self.locks.is_held(it.lock, it.session, it.token) || self.locks.is_revoked(it.session)
+        };
         self.holders.check_claims(self.now, id, claims, is_held)
     }
 
@@ -225,7 +258,7 @@ impl World<'_> {
         let mut result = SlotResult::default();
         if let Value::Commands(batch) = value {
             result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));
-            result.command = lock_command(&batch.bytes, outcomes);
+            result.command = lock_command(value, outcomes);
         }
         for event in events {
             let lock_event = postcard::from_bytes(&event.bytes);
@@ -245,6 +278,7 @@ impl World<'_> {
         if self.plan.service != Service::Lock {
             return Ok((LockCounts::default(), 0));
         }
+        // Without the timers of the service, only a later command ends an expired session.
         self.locks.check_end(self.plan.service_timers)?;
         for running in self.running.values().filter(|running| running.next().is_some()) {
             for lock in 0..LOCKS {
@@ -289,7 +323,10 @@ impl World<'_> {
         match lock_client.newest_lock() {
             Some(newest) if self.random.below(2) == 0 => {
                 let (lock, token) = newest;
-                let claims = |claim: &LockClaim| claim.lock == lock && claim.until > self.now;
+                // The resource rightly rejects the token of a revoked grant.
+                let claims = |it: &LockClaim| {
+                    it.lock == lock && it.until > self.now && !self.locks.is_revoked(it.session)
+                };
                 let is_claimed = lock_client.claims.iter().any(claims);
                 let accepted = self.holders.use_token(id, newest, is_claimed)?;
                 let verb = if accepted { "accepts" } else { "rejects" };
@@ -303,23 +340,10 @@ impl World<'_> {
     }
 }
 
-/// The lock request in a batch, if there is one, and the reply to it.
-fn lock_command(batch: &[u8], outcomes: &[Outcome]) -> Option<LockCommand> {
-    let commands = Commands::<Bytes>::decode(batch)?;
-    let [entry] = commands.entries.as_slice() else { return None };
-    let (client, sequence, command) = match &entry.operation {
-        Operation::Run { session, sequence, command } => (*session, *sequence, command),
-        // A key acts as a session with one command.
-        Operation::RunOnce { key, command } => {
-            let (client, _) = Client::parse_ticket(commands.origin.number);
-            (SessionId(key.text().parse::<u64>().ok()? << 32 | client as u64), 1, command)
-        }
-        Operation::Open | Operation::Close { .. } => return None,
-    };
-    let request = LockRequest::decode(postcard::from_bytes(command).ok()?)?;
-    let reply = match outcomes {
-        [Outcome::Replied(reply)] => postcard::from_bytes(reply).ok().map(LockReply::decode),
-        _ => None,
-    };
-    Some(LockCommand { client, sequence, request, reply })
+/// The lock request in a value, if there is one, and the reply to it.
+fn lock_command(value: &Value, outcomes: &[Outcome]) -> Option<LockCommand> {
+    let LoggedCommand { client: sender, session: client, sequence, command, reply } =
+        LoggedCommand::of(value, outcomes)?;
+    let (request, reply) = (LockRequest::decode(command)?, reply.map(LockReply::decode));
+    Some(LockCommand { sender, client, sequence, request, reply })
 }

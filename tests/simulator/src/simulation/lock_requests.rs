@@ -1,11 +1,13 @@
 //! Requests to the lock service and its replies, encoded as numbers: the commands and replies of
 //! [`Services`](super::services::Services).
 
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use lock::starts::StartRequest;
 use lock::{
-    ClientInfo, Command, Done, IfHeld, LockMode, LockServiceError, LockSession, LockState,
-    SessionTimes, Token,
+    ClientInfo, Done, IfHeld, LockCommand, LockMode, LockServiceError, LockSession, LockState,
+    Period, SessionTimes, Token,
 };
 
 /// Commands from this number up to [`LOCK_REQUESTS_END`] are requests to the lock service.
@@ -14,14 +16,21 @@ pub const LOCK_REQUESTS: u64 = 1 << 62;
 /// The first number after the requests to the lock service.
 pub const LOCK_REQUESTS_END: u64 = 1 << 63;
 
-/// The number of locks.
+/// The number of locks. No run fills a table of the service: that takes 16,384 sessions or 65,536
+/// locks, and megabytes in each snapshot. The unit tests of the service fill the table of locks.
 pub const LOCKS: u64 = 3;
+
+/// The client with the certificate of an admin.
+pub const ADMIN: u64 = 0;
+
+/// The period of every command that may start only once per period.
+pub const PERIOD: Duration = Duration::from_secs(5);
 
 /// The number of different session times.
 pub const SESSION_TIMES: u64 = 10;
 
 /// A request to the lock service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockRequest {
     /// Open a session.
     Open {
@@ -36,8 +45,10 @@ pub enum LockRequest {
         lock: u64,
         /// Whether others may hold the lock at the same time.
         mode: LockMode,
-        /// Whether to wait if another session holds the lock.
-        waits: bool,
+        /// What to do if another session holds the lock.
+        if_held: IfHeld,
+        /// For a command with a [`PERIOD`]: whether it may start again after it was killed.
+        start: Option<bool>,
     },
     /// Renew a session.
     Renew {
@@ -52,6 +63,18 @@ pub enum LockRequest {
         lock: u64,
         /// The fencing token of the grant.
         token: u64,
+    },
+    /// Close the sessions of all holders of a lock.
+    Revoke {
+        /// The lock.
+        lock: u64,
+    },
+    /// Renew a session with another time to live.
+    Amend {
+        /// The session.
+        session: u64,
+        /// The number of the [`times`] with that time to live.
+        times: u64,
     },
     /// Close a session.
     Close {
@@ -81,6 +104,20 @@ pub enum LockReply {
     Expired,
     /// The session does not hold the lock with this token.
     NotHolder,
+    /// The session belongs to another client.
+    NotYours,
+    /// Another client holds the lock that was to be revoked or stolen.
+    HeldByOther,
+    /// The lock that was to be revoked is free.
+    Free,
+    /// The session holds the lock or waits for it in the other mode.
+    OtherMode,
+    /// The command has started within its period.
+    AlreadyStarted,
+    /// A command with a period needs an exclusive lock.
+    BadPeriod,
+    /// The time to live does not exceed the grace period.
+    BadTimes,
     /// Any other rejection. It must not occur.
     Refused,
 }
@@ -97,17 +134,50 @@ pub fn lock_name(lock: u64) -> String {
     format!("lock-{lock}")
 }
 
+const IF_HELD: [IfHeld; 3] = [IfHeld::Return, IfHeld::Wait, IfHeld::Steal];
+
+impl Hash for LockRequest {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.encode().hash(hasher);
+    }
+}
+
 impl LockRequest {
+    /// A request for a lock, without a period.
+    pub fn acquire(session: u64, lock: u64, mode: LockMode, if_held: IfHeld) -> Self {
+        LockRequest::Acquire { session, lock, mode, if_held, start: None }
+    }
+
+    /// The session that the request names.
+    pub fn session(self) -> Option<u64> {
+        match self {
+            LockRequest::Open { .. } | LockRequest::Revoke { .. } => None,
+            LockRequest::Acquire { session, .. }
+            | LockRequest::Renew { session }
+            | LockRequest::Release { session, .. }
+            | LockRequest::Amend { session, .. }
+            | LockRequest::Close { session } => Some(session),
+        }
+    }
+
     /// Encodes the request: its kind, lock, session and a further argument.
     pub fn encode(self) -> u64 {
         let (kind, lock, session, argument) = match self {
             LockRequest::Open { times } => (0, 0, 0, times),
-            LockRequest::Acquire { session, lock, mode, waits } => {
-                (1, lock, session, u64::from(waits) | u64::from(mode == LockMode::Shared) << 1)
+            LockRequest::Acquire { session, lock, mode, if_held, start } => {
+                let start = start.map_or(0, |repeats| 2 | u64::from(repeats));
+                (
+                    1,
+                    lock,
+                    session,
+                    if_held as u64 | u64::from(mode == LockMode::Shared) << 2 | start << 3,
+                )
             }
             LockRequest::Renew { session } => (2, 0, session, 0),
             LockRequest::Release { session, lock, token } => (3, lock, session, token),
             LockRequest::Close { session } => (4, 0, session, 0),
+            LockRequest::Revoke { lock } => (5, lock, 0, 0),
+            LockRequest::Amend { session, times } => (6, 0, session, times),
         };
         LOCK_REQUESTS
             | kind << 56
@@ -126,38 +196,67 @@ impl LockRequest {
         Some(match encoded >> 56 & 0x3f {
             0 => LockRequest::Open { times: argument },
             1 => {
-                let mode = if argument & 2 > 0 { LockMode::Shared } else { LockMode::Exclusive };
-                LockRequest::Acquire { session, lock, mode, waits: argument & 1 > 0 }
+                let mode = if argument & 4 > 0 { LockMode::Shared } else { LockMode::Exclusive };
+                let if_held = *IF_HELD.get(argument as usize & 3)?;
+                let start = (argument & 16 > 0).then_some(argument & 8 > 0);
+                LockRequest::Acquire { session, lock, mode, if_held, start }
             }
             2 => LockRequest::Renew { session },
             3 => LockRequest::Release { session, lock, token: argument },
             4 => LockRequest::Close { session },
+            5 => LockRequest::Revoke { lock },
+            6 => LockRequest::Amend { session, times: argument },
             _ => return None,
         })
     }
 
     /// Converts to a command of the lock service.
-    pub fn to_command(self) -> Command {
+    pub fn to_command(self) -> LockCommand {
+        let session = LockSession(self.session().unwrap_or_default());
         match self {
             LockRequest::Open { times: number } => {
-                let client = ClientInfo::default();
-                Command::Open { times: times(number), client }
+                LockCommand::Open { times: times(number), client: ClientInfo::default() }
             }
-            LockRequest::Acquire { session, lock, mode, waits } => {
-                let if_held = if waits { IfHeld::Wait } else { IfHeld::Return };
-                let (session, name) = (LockSession(session), lock_name(lock));
-                Command::Acquire { session, name, mode, if_held, start: None }
+            LockRequest::Acquire { lock, mode, if_held, start, .. } => {
+                let period = |repeats_killed| Period { length: PERIOD, repeats_killed };
+                // The clocks of hosts may end a period early by design, so they stand still here.
+                let start = start.map(|it| StartRequest { at_ms: 0, period: period(it) });
+                LockCommand::Acquire { session, name: lock_name(lock), mode, if_held, start }
             }
-            LockRequest::Renew { session } => Command::Renew { session: LockSession(session) },
-            LockRequest::Release { session, lock, token } => Command::Release {
-                session: LockSession(session),
-                name: lock_name(lock),
-                token: Token(token),
-            },
-            LockRequest::Close { session } => Command::Close { session: LockSession(session) },
+            LockRequest::Renew { .. } => LockCommand::Renew { session },
+            LockRequest::Release { lock, token, .. } => {
+                LockCommand::Release { session, name: lock_name(lock), token: Token(token) }
+            }
+            LockRequest::Revoke { lock } => LockCommand::Revoke { name: lock_name(lock) },
+            LockRequest::Amend { times: number, .. } => {
+                let command = Some(number.to_string());
+                LockCommand::Amend { session, ttl: Some(times(number).ttl), command }
+            }
+            LockRequest::Close { .. } => LockCommand::Close { session },
         }
     }
 }
+
+/// The replies without an argument, in the order of their codes.
+const PLAIN_REPLIES: [LockReply; 14] = {
+    use LockReply::*;
+    [
+        Taken,
+        Renewed,
+        Released,
+        Closed,
+        Expired,
+        NotHolder,
+        NotYours,
+        HeldByOther,
+        Free,
+        OtherMode,
+        AlreadyStarted,
+        BadPeriod,
+        BadTimes,
+        Refused,
+    ]
+};
 
 impl LockReply {
     /// Converts a reply of the lock service.
@@ -172,6 +271,13 @@ impl LockReply {
             Ok(Done::Closed) => LockReply::Closed,
             Err(LockServiceError::SessionExpired { .. }) => LockReply::Expired,
             Err(LockServiceError::NotHolder { .. }) => LockReply::NotHolder,
+            Err(LockServiceError::NotYours { .. }) => LockReply::NotYours,
+            Err(LockServiceError::HeldByOther { .. }) => LockReply::HeldByOther,
+            Err(LockServiceError::Free { .. }) => LockReply::Free,
+            Err(LockServiceError::OtherMode { .. }) => LockReply::OtherMode,
+            Err(LockServiceError::AlreadyStarted { .. }) => LockReply::AlreadyStarted,
+            Err(LockServiceError::BadPeriod) => LockReply::BadPeriod,
+            Err(LockServiceError::BadTimes) => LockReply::BadTimes,
             Err(_) => LockReply::Refused,
         }
     }
@@ -182,13 +288,7 @@ impl LockReply {
             LockReply::Opened(session) => (0, session),
             LockReply::Held(token) => (1, token),
             LockReply::Waiting(ahead) => (2, ahead),
-            LockReply::Taken => (3, 0),
-            LockReply::Renewed => (4, 0),
-            LockReply::Released => (5, 0),
-            LockReply::Closed => (6, 0),
-            LockReply::Expired => (7, 0),
-            LockReply::NotHolder => (8, 0),
-            LockReply::Refused => (9, 0),
+            _ => (3, PLAIN_REPLIES.iter().take_while(|reply| **reply != self).count() as u64),
         };
         argument << 8 | kind
     }
@@ -200,13 +300,7 @@ impl LockReply {
             0 => LockReply::Opened(argument),
             1 => LockReply::Held(argument),
             2 => LockReply::Waiting(argument),
-            3 => LockReply::Taken,
-            4 => LockReply::Renewed,
-            5 => LockReply::Released,
-            6 => LockReply::Closed,
-            7 => LockReply::Expired,
-            8 => LockReply::NotHolder,
-            _ => LockReply::Refused,
+            _ => PLAIN_REPLIES.get(argument as usize).copied().unwrap_or(LockReply::Refused),
         }
     }
 }
@@ -218,11 +312,15 @@ mod tests {
     #[test]
     fn requests_and_replies_are_decoded_as_they_were_encoded() {
         let (session, lock, token) = (70_000, 2, 90_000);
+        let (mode, if_held) = (LockMode::Shared, IfHeld::Steal);
         for request in [
             LockRequest::Open { times: SESSION_TIMES - 1 },
-            LockRequest::Acquire { session, lock, mode: LockMode::Exclusive, waits: true },
-            LockRequest::Acquire { session, lock, mode: LockMode::Shared, waits: true },
-            LockRequest::Acquire { session, lock, mode: LockMode::Shared, waits: false },
+            LockRequest::acquire(session, lock, LockMode::Exclusive, IfHeld::Wait),
+            LockRequest::acquire(session, lock, LockMode::Shared, IfHeld::Return),
+            LockRequest::Acquire { session, lock, mode, if_held, start: Some(true) },
+            LockRequest::Acquire { session, lock, mode, if_held, start: Some(false) },
+            LockRequest::Revoke { lock },
+            LockRequest::Amend { session, times: 3 },
             LockRequest::Renew { session },
             LockRequest::Release { session, lock, token },
             LockRequest::Close { session },
@@ -231,18 +329,8 @@ mod tests {
         }
         assert_eq!(LockRequest::decode(7), None);
         assert_eq!(LockRequest::decode(LOCK_REQUESTS_END), None);
-        for reply in [
-            LockReply::Opened(session),
-            LockReply::Held(token),
-            LockReply::Waiting(3),
-            LockReply::Taken,
-            LockReply::Renewed,
-            LockReply::Released,
-            LockReply::Closed,
-            LockReply::Expired,
-            LockReply::NotHolder,
-            LockReply::Refused,
-        ] {
+        let replies = [LockReply::Opened(session), LockReply::Held(token), LockReply::Waiting(3)];
+        for reply in replies.into_iter().chain(PLAIN_REPLIES) {
             assert_eq!(LockReply::decode(reply.encode()), reply);
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_core::membership::MembershipError;
 use paxos_core::{
     Configurations, Envelope, LocalMessage, MemberRole, Membership, MembershipStatus, Message,
-    NodeId, Origin, Proposal, Reconfigure, Slot, StateMachine,
+    NodeId, Origin, Proposal, Reconfigure, Slot,
 };
 
 use super::clock::Clock;
@@ -13,7 +13,6 @@ use super::events::Event;
 use super::faults::StopKind;
 use super::node::Host;
 use super::plan::FaultKind;
-use super::services::Services;
 use super::situations::Situation;
 use super::world::World;
 
@@ -210,7 +209,7 @@ impl World<'_> {
 
     /// The operator restarts every node that still runs the old program.
     pub(super) fn finish_upgrades(&mut self) {
-        let newest = if self.plan.upgrades { Services::VERSION } else { 1 };
+        let newest = self.plan.last_service_version();
         let old = self.hosts.values().filter(|host| host.service_version < newest);
         let old: Vec<_> = old.map(|host| host.me).collect();
         old.into_iter().for_each(|node| self.stop(node, StopKind::Shutdown));

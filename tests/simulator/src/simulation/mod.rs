@@ -3,9 +3,11 @@
 //! The same seed always produces the same run and the same trace hash.
 
 mod adaptation;
+pub mod chat_requests;
 mod client;
 mod clock;
 pub mod cluster;
+pub mod counter_requests;
 mod events;
 mod faults;
 mod followers;
@@ -35,6 +37,7 @@ pub(crate) mod snapshot_fields;
 mod snapshots;
 mod state_machine;
 mod stranded_batches;
+mod workload;
 mod world;
 
 pub use crate::checkers::leases::held_duration;
@@ -48,4 +51,5 @@ pub use planted_bug::{AnyRole, Comparison, NoPlantedBug, PlantedBug, WatchQuery}
 pub use report::{Counts, Report};
 pub use services::{Service, Services};
 pub use situations::Situation;
+pub use workload::{LoggedCommand, Workload};
 pub use world::{PROGRESS_WITHIN, run, run_traced, run_with, run_with_bug};

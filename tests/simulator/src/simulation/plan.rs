@@ -22,8 +22,10 @@ use super::services::{Service, Services};
 pub struct Plan {
     /// The initial members, quorums and window.
     pub membership: Membership,
-    /// The service that the clients use; by default the counter.
+    /// The service that the clients use; by default the sum.
     pub service: Service,
+    /// Whether the clients of the chat delete so many rooms that it forgets some.
+    pub forgets_rooms: bool,
     /// The number of clients. Each one runs one operation at a time.
     pub clients: u64,
     /// Operations per client.
@@ -216,6 +218,7 @@ impl Plan {
         }
         Plan {
             service: Service::default(),
+            forgets_rooms: false,
             clients: 3 + random.below(6),
             operations,
             think_time,
@@ -260,17 +263,6 @@ impl Plan {
         let at_least_30 = |rate: u64| rate.max(30);
         let (loss, duplication) = (at_least_30(plan.loss), at_least_30(plan.duplication));
         Plan { loss, duplication, reordering: at_least_30(plan.reordering), ..plan }
-    }
-
-    /// The same plan with clients of this service. A chat has a larger state, so its snapshots are
-    /// fetched in larger chunks.
-    pub fn with_service(mut self, service: Service) -> Self {
-        if service == Service::Chat {
-            let snapshot_sync = &mut self.settings.snapshot_sync;
-            snapshot_sync.chunk_bytes *= 16;
-            snapshot_sync.bytes_per_second *= 16;
-        }
-        Plan { service, ..self }
     }
 
     /// The same plan with the [`Adaptation`] that its seed determines.
@@ -329,11 +321,11 @@ impl Plan {
     /// The same plan with `count` voters and majority quorums.
     pub fn of_voters(self, count: u64) -> Self {
         let addresses = (1..=count).map(|id| (NodeId(id), format!("n{id}:1")));
-        let Membership { alpha, lease, drift_ppm, .. } = self.membership;
+        let Membership { alpha, lease, drift_ppm, service_version, .. } = self.membership;
         let membership =
             Membership::of_voters(addresses).and_then(|membership| membership.with_alpha(alpha));
         let membership = membership.expect("a cluster has nodes");
-        let membership = Membership { lease, drift_ppm, ..membership };
+        let membership = Membership { lease, drift_ppm, service_version, ..membership };
         Plan { membership, ..self }
     }
 

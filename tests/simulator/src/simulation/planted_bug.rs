@@ -1,9 +1,11 @@
 //! Hooks for planted bugs, between the roles of a node and the simulated world.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
@@ -91,6 +93,9 @@ pub trait PlantedBug {
     fn blocks_roles_for(&mut self, _: Slot) -> Duration {
         Duration::ZERO
     }
+
+    /// Can change the updates that the cursor of a chat follower has produced.
+    fn change_updates(&mut self, _: &mut VecDeque<RoomUpdate>) {}
 
     /// Answers a watcher.
     fn answer_watcher(

@@ -1,6 +1,6 @@
 //! The report of a run: checks memory limits, detects the end of the run, and checks its results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use super::world::World;
 use crate::checkers::counter_history;
 use crate::checkers::locks::LockCounts;
 use crate::checkers::memory::{self, Limits};
-use crate::checkers::positions;
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,20 +168,6 @@ impl World<'_> {
         format!("{left} operations left; {}", nodes.join(", "))
     }
 
-    /// Compares the acknowledged messages of all clients with each other and with those that the
-    /// followers received. Returns the number of messages.
-    fn check_chat(&self) -> Result<usize, String> {
-        let mut rooms: BTreeMap<u64, Vec<positions::Call>> = BTreeMap::new();
-        for (room, call) in self.clients.iter().flat_map(|client| &client.chat_history) {
-            rooms.entry(*room).or_default().push(*call);
-            if let positions::Action::Append { value, position: Some(position) } = call.action {
-                self.follower_checker.acknowledged(*room, position, &value.to_string())?;
-            }
-        }
-        rooms.values().try_for_each(|calls| positions::check(calls))?;
-        Ok(rooms.values().map(Vec::len).sum())
-    }
-
     pub(super) fn finish(&mut self) -> Result<Report, String> {
         self.check_memory()?;
         let SnapshotSettings { every_bytes, keep } = self.plan.settings.snapshots;
@@ -202,7 +187,7 @@ impl World<'_> {
         let history: Vec<_> =
             self.clients.iter().flat_map(|client| client.history.iter().copied()).collect();
         counter_history::check(&history)?;
-        let chat_calls = self.check_chat()?;
+        let logged_calls = self.check_service_history()?;
         let (locks, lock_replies) = self.check_locks()?;
         let missing = self.faults.missing(&self.plan);
         if !missing.is_empty() {
@@ -216,7 +201,7 @@ impl World<'_> {
             hash: self.hash.finish(),
             nodes: self.plan.membership.members.len(),
             slots: self.agreement.chosen(),
-            answered: history.len() + chat_calls + lock_replies,
+            answered: history.len() + logged_calls + lock_replies,
             received_messages: self.follower_checker.message_count(),
             rollbacks: self.frameworks.rollbacks,
             switched: self.frameworks.switched,

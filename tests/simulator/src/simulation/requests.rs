@@ -22,6 +22,7 @@ impl World<'_> {
         }
         self.trace(NodeId(0), || format!("client {id} starts an operation"));
         self.use_lock(id)?;
+        self.clients[id].workload = self.workload();
         if self.plan.idempotency_keys && self.random.below(KEY_ONE_IN) == 0 {
             self.clients[id].wants_key = true;
         }

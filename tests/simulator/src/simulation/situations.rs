@@ -13,6 +13,10 @@ use super::services::Services;
 /// A rare situation that has revealed a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Situation {
+    /// A follower is told that its room, which version 2 of the chat has forgotten, begins again.
+    FollowedRoomBeginsAgain,
+    /// A follower receives the first message of a forgotten room that continues with higher ids.
+    ForgottenRoomContinues,
     /// When the faults end, the planned pauses of a client exceed the time that the run has left.
     LongPausesRemain,
     /// The only replica with the newest snapshot loses its disk, after a witness has trimmed slots.

@@ -110,6 +110,7 @@ impl World<'_> {
             self.watches.applied(*slot, events)?;
             self.compare_time(node, applied)?;
         }
+        self.check_service_slot(*slot, value, (outcomes, events))?;
         self.check_lock_events(node, *slot, value, (outcomes, events))
     }
 

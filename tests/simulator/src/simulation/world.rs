@@ -29,6 +29,7 @@ use super::quiet_hours::QuietHours;
 use super::report::{Counts, Report};
 use super::situations::{Situation, Situations};
 use super::state_machine::StateMachineTask;
+use super::workload::ServiceCheckers;
 use crate::checkers::agreement::Agreement;
 use crate::checkers::ancestry::Ancestry;
 use crate::checkers::followers::Followers;
@@ -136,6 +137,7 @@ pub(super) struct World<'a> {
     pub(super) followers: Vec<Follower>,
     /// Checks the messages that followers received.
     pub(super) follower_checker: Followers,
+    pub(super) service_checkers: ServiceCheckers,
     /// Checks the events that watchers received.
     pub(super) watches: Watches,
     /// How often a follower moved to another node, and how often one missed events.
@@ -212,6 +214,7 @@ impl<'a> World<'a> {
             snapshots: Snapshots::new(plan.membership.clone()),
             followers: Vec::new(),
             follower_checker: Followers::default(),
+            service_checkers: ServiceCheckers::default(),
             watches: Watches::default(),
             moved: 0,
             lagged: 0,

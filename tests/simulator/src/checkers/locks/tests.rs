@@ -11,7 +11,8 @@ struct TestSlot(u64, u64, Option<(LockRequest, LockReply)>, Vec<(String, LockEve
 const OPEN: LockRequest = LockRequest::Open { times: 3 };
 
 fn acquire(session: u64, waits: bool) -> LockRequest {
-    LockRequest::Acquire { session, lock: 0, mode: LockMode::Exclusive, waits }
+    let if_held = if waits { IfHeld::Wait } else { IfHeld::Return };
+    LockRequest::acquire(session, 0, LockMode::Exclusive, if_held)
 }
 
 fn on_lock(event: LockEvent) -> (String, LockEvent) {
@@ -67,7 +68,7 @@ fn apply_slots(slots: impl IntoIterator<Item = TestSlot>) -> Result<Locks, Strin
     for (index, TestSlot(millis, round, command, events)) in slots.into_iter().enumerate() {
         let command = command.map(|(request, reply)| {
             let (client, sequence, reply) = (SessionId(1), index as u64 + 1, Some(reply));
-            LockCommand { client, sequence, request, reply }
+            LockCommand { sender: 1, client, sequence, request, reply }
         });
         let leader = Ballot { round, node: NodeId(1), incarnation: 1 };
         let stamp = Some((Time(millis * 1000), leader));
@@ -174,7 +175,7 @@ fn wrong_replies_are_detected() {
     let mut locks = after_queue([]).unwrap();
     let result = |reply| {
         let (request, reply) = (acquire(3, true), Some(reply));
-        let command = LockCommand { client: SessionId(1), sequence: 6, request, reply };
+        let command = LockCommand { sender: 1, client: SessionId(1), sequence: 6, request, reply };
         SlotResult { command: Some(command), ..SlotResult::default() }
     };
     assert!(locks.applied(NodeId(1), Slot(7), result(LockReply::Waiting(2))).is_ok());
@@ -191,8 +192,7 @@ fn wrong_replies_are_detected() {
 #[test]
 fn shared_locks_have_one_token_and_no_exclusive_holder() {
     let share = |session, reply, token| {
-        let request =
-            LockRequest::Acquire { session, lock: 0, mode: LockMode::Shared, waits: true };
+        let request = LockRequest::acquire(session, 0, LockMode::Shared, IfHeld::Wait);
         let (id, token, identity) = (LockSession(session), Token(token), String::new());
         let granted = LockEvent::Granted { session: id, token, mode: LockMode::Shared, identity };
         TestSlot(0, 1, Some((request, LockReply::Held(reply))), vec![on_lock(granted)])
