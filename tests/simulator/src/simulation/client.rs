@@ -173,14 +173,18 @@ impl Client {
                 Operation::Run { session: self.session?, sequence: self.sequence, command }
             }
         };
-        let kind =
-            if (self.service, self.id) == (Service::Lock, ADMIN) { "admin" } else { "client" };
         let commands = Commands {
             origin: Origin { node, incarnation, number: self.ticket() },
-            identities: vec![format!("{kind}/{}", self.id)],
+            identities: vec![self.identity()],
             entries: vec![Entry { identity: 0, operation }],
         };
         Some(commands.encode())
+    }
+
+    /// The name in its certificate.
+    pub fn identity(&self) -> String {
+        let is_admin = (self.service, self.id) == (Service::Lock, ADMIN);
+        format!("{}/{}", if is_admin { "admin" } else { "client" }, self.id)
     }
 
     /// Identifies the current attempt.

@@ -11,7 +11,7 @@ use paxos_core::{Event, NodeId, Outcome, Random, Slot, Time, Value};
 
 use super::lock_requests::{LOCKS, LockReply, LockRequest, SESSION_TIMES, times};
 use super::services::Service;
-use super::workload::LoggedCommand;
+use super::workload::{LoggedCommand, is_of_sum};
 use super::world::World;
 use crate::checkers::holders::LockClaim;
 use crate::checkers::locks::{LockCommand, LockCounts, SlotResult};
@@ -260,7 +260,7 @@ impl World<'_> {
             result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));
             result.command = lock_command(value, outcomes);
         }
-        for event in events {
+        for event in events.iter().filter(|event| !is_of_sum(event)) {
             let lock_event = postcard::from_bytes(&event.bytes);
             let lock_event =
                 lock_event.map_err(|error| format!("locks: invalid event: {error}"))?;

@@ -18,7 +18,7 @@ const IDENTITY: &str = "client/stranded";
 /// No step waits longer. The next one then follows anyway.
 const STEP_MAX: Duration = Duration::from_secs(15);
 
-/// An addition to the counter.
+/// An addition to the sum.
 fn command() -> Bytes {
     postcard::to_stdvec(&1u64).expect("plain data always encodes").into()
 }
@@ -57,7 +57,7 @@ impl World<'_> {
     fn next_command_in_a_session(&mut self) -> Option<(String, Operation)> {
         let client = self.clients.first()?;
         let (session, sequence) = (client.session?, client.sequence + 1);
-        let identity = format!("client/{}", client.id);
+        let identity = client.identity();
         self.keys.follow(session, sequence);
         Some((identity, Operation::Run { session, sequence, command: command() }))
     }

@@ -7,7 +7,7 @@ use paxos_core::{Event, Operation, Outcome, Random, SessionId, Slot, StateMachin
 
 use super::chat_requests::ChatRequest;
 use super::client::Client;
-use super::counter_requests::CounterRequest;
+use super::counter_requests::{COUNTER_REQUESTS, CounterRequest};
 use super::plan::Plan;
 use super::services::{Service, Services};
 use super::world::World;
@@ -102,8 +102,11 @@ impl World<'_> {
             return Ok(());
         }
         *slots += 1;
+        let events: Vec<Event> = events.iter().filter(|it| !is_of_sum(it)).cloned().collect();
+        let events = events.as_slice();
         let executed =
             LoggedCommand::of(value, outcomes).and_then(|it| Some((it.command, it.reply?)));
+        let executed = executed.filter(|(command, _)| *command >= COUNTER_REQUESTS);
         let is_new = executed.map_or(Ok(false), |(command, reply)| commands.add(command, reply))?;
         let Some((command, reply)) = executed.filter(|_| is_new) else {
             return match events {
@@ -135,6 +138,12 @@ impl World<'_> {
         let calls: Vec<_> = calls.collect();
         commands.check(&calls).map(|()| calls.len())
     }
+}
+
+/// Stranded batches add to the sum in runs of every service. The checker of keys judges those
+/// commands, so the checkers of the example services skip them and their events.
+pub(super) fn is_of_sum(event: &Event) -> bool {
+    matches!(event.topic.as_str(), "sum" | "alarm")
 }
 
 impl LoggedCommand {
