@@ -41,7 +41,8 @@
 //! A [`Network`] provides the sockets and the randomness below QUIC. With a simulated network, a
 //! seeded [`Entropy`] and the virtual clock of a single-threaded runtime, everything except key
 //! material is reproducible. Invariant: the order of events never depends on chance. Every
-//! `select!` is `biased`, and no unordered map is iterated.
+//! `select!` is `biased`, and no unordered map is iterated. No two tasks wait for a change of the
+//! same `watch` channel of tokio, which would wake them in a random order.
 //!
 //! # Making a certificate
 //!

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::external_detector::ExternalDetector;
+use super::ordered_watch::{self, ValueWriter, WatchedValue};
 use super::running::RunningNode;
 use crate::runtime::failure::Failure;
 use crate::runtime::leadership::Leadership;
@@ -29,12 +30,12 @@ struct HandleState {
     id: NodeId,
     address: SocketAddr,
     http_address: Option<SocketAddr>,
-    graph: watch::Receiver<String>,
+    graph: WatchedValue<String>,
     client: Client,
     detector: ExternalDetector,
     order: watch::Sender<Order>,
-    leadership: watch::Receiver<Leadership>,
-    failure: watch::Receiver<Option<Arc<Failure>>>,
+    leadership: WatchedValue<Leadership>,
+    failure: WatchedValue<Option<Arc<Failure>>>,
 }
 
 /// What the application asks of a node. A later variant overrides an earlier one.
@@ -49,34 +50,37 @@ pub(super) enum Order {
 pub(super) struct HandleEnds {
     pub(super) client: Client,
     pub(super) detector: ExternalDetector,
-    pub(super) graph: watch::Sender<String>,
+    pub(super) graph: ValueWriter<String>,
     pub(super) order: watch::Receiver<Order>,
-    pub(super) leadership: watch::Sender<Leadership>,
-    /// Invariant: every sender lives until the node has released its ports and files.
-    pub(super) failure: watch::Sender<Option<Arc<Failure>>>,
+    pub(super) leadership: ValueWriter<Leadership>,
+    /// Invariant: every clone lives until the node has released its ports and files.
+    pub(super) failure: ValueWriter<Option<Arc<Failure>>>,
 }
 
 impl NodeHandle {
     pub(super) fn of(node: &RunningNode) -> (Self, HandleEnds) {
         let (order, ordered) = watch::channel(Order::Run);
+        let (graph_writer, graph) = ordered_watch::new(node.graph.description.clone());
+        let (leadership_writer, leadership) = ordered_watch::new(Leadership::default());
+        let (failure_writer, failure) = ordered_watch::new(None);
         let ends = HandleEnds {
             client: node.graph.listener.client.clone(),
             detector: node.external_detector(),
-            graph: watch::Sender::new(node.graph.description.clone()),
+            graph: graph_writer,
             order: ordered,
-            leadership: watch::Sender::default(),
-            failure: watch::Sender::default(),
+            leadership: leadership_writer,
+            failure: failure_writer,
         };
         let state = HandleState {
             id: node.graph.actors.router.me,
             address: node.graph.listener.address,
             http_address: node.http_address(),
-            graph: ends.graph.subscribe(),
+            graph,
             client: ends.client.clone(),
             detector: ends.detector.clone(),
             order,
-            leadership: ends.leadership.subscribe(),
-            failure: ends.failure.subscribe(),
+            leadership,
+            failure,
         };
         (NodeHandle(Arc::new(state)), ends)
     }
@@ -99,9 +103,7 @@ impl NodeHandle {
     /// A readable description of the actors and the configuration of the node. It changes when the
     /// node has restarted.
     pub fn graph(&self) -> watch::Receiver<String> {
-        let mut graph = self.0.graph.clone();
-        graph.mark_unchanged();
-        graph
+        self.0.graph.subscribe()
     }
 
     /// The client of this node: see [`Node::client`](crate::Node::client).
@@ -117,9 +119,7 @@ impl NodeHandle {
     /// The current leader and its changes. A slow reader sees only the newest value. The channel
     /// closes when the node has stopped.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        let mut leadership = self.0.leadership.clone();
-        leadership.mark_unchanged();
-        leadership
+        self.0.leadership.subscribe()
     }
 
     /// Starts `task` each time that this node becomes the leader, and cancels it when that
@@ -158,7 +158,7 @@ impl NodeHandle {
     /// Waits until the node does no more work, and returns the reason. That is
     /// [`Failure::Stopped`] if the application has stopped it.
     pub async fn failed(&self) -> Arc<Failure> {
-        let mut failure = self.0.failure.clone();
+        let mut failure = self.0.failure.subscribe();
         let reported = failure.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
         reported.unwrap_or_else(|| Arc::new(Failure::Actor("node")))
     }
@@ -167,7 +167,7 @@ impl NodeHandle {
     /// ports and its data directory are free, also if it has failed before.
     pub async fn stop(&self) {
         self.order(Order::Stop);
-        let mut failure = self.0.failure.clone();
+        let mut failure = self.0.failure.subscribe();
         while failure.changed().await.is_ok() {}
     }
 

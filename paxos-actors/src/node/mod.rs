@@ -7,6 +7,7 @@ mod config;
 mod external_detector;
 mod handle;
 pub(crate) mod legacy;
+mod ordered_watch;
 mod renewal;
 mod running;
 mod subscriptions;

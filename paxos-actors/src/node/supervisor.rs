@@ -9,7 +9,7 @@ use actix_rt::System;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use paxos_core::{LocalMessage, Proposal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::handle::{HandleEnds, NodeHandle, Order};
@@ -127,7 +127,7 @@ impl Supervisor {
                 _ = order.wait_for(|order| *order != Order::Run) => return Failure::Stopped,
                 _ = reports.changed() => {}
                 () = sleep(FIRST_BATCH_TIMEOUT), if lacks_number => {
-                    if has_readers(&self.ends.leadership) {
+                    if self.ends.leadership.has_subscribers() {
                         let proposal = Proposal::Commands(Bytes::new());
                         // No gateway waits for the result, and no ticket of a gateway is 0.
                         router.send_local(LocalMessage::Propose { ticket: 0, proposal });
@@ -149,26 +149,19 @@ impl Supervisor {
         let launch = launch.at_addresses_of(&node);
         timeout(RELEASE_TIMEOUT, node.release(None)).await.map_err(|_| promoted)?;
         let node = RunningNode::start(launch).await.map_err(|why| Failure::Restart(why.into()))?;
-        self.ends.graph.send_replace(node.graph.description.clone());
+        self.ends.graph.set_if(node.graph.description.clone(), |_| true);
         self.ends.client.attach(&node.graph.listener.endpoint);
         *self.ends.detector.router.lock() = node.graph.actors.router.clone();
         Ok(node)
     }
 
     fn publish(&self, leadership: Leadership) {
-        self.ends.leadership.send_if_modified(|it| std::mem::replace(it, leadership) != leadership);
+        self.ends.leadership.set_if(leadership, |present| *present != leadership);
     }
 
     /// Only the first reason counts.
     fn report(&self, failure: Failure) {
         self.publish(Leadership::default());
-        self.ends.failure.send_modify(|first| {
-            first.get_or_insert_with(|| Arc::new(failure));
-        });
+        self.ends.failure.set_if(Some(Arc::new(failure)), Option::is_none);
     }
-}
-
-/// Whether there is a receiver beside the one that the handle keeps for its subscribers.
-fn has_readers(leadership: &watch::Sender<Leadership>) -> bool {
-    leadership.receiver_count() > 1
 }

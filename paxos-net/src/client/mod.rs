@@ -44,6 +44,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
 use crate::pki::credentials::Credentials;
+use crate::transport::connection_ids::seed_endpoint;
 use crate::transport::limits::Limits;
 use crate::transport::network::Network;
 use crate::transport::packets::DialConfig;
@@ -519,7 +520,8 @@ fn bind(network: &Network) -> std::io::Result<quinn::Endpoint> {
     let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let socket = network.sockets.open(both).or_else(|_| network.sockets.open(ipv4))?;
     let mut config = quinn::EndpointConfig::default();
-    config.rng_seed(network.entropy.quic_seed());
+    // A client has no earlier connections, so any mark will do.
+    seed_endpoint(&mut config, &network.entropy, 0);
     quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 

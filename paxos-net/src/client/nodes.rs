@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{NodeId, SessionId, Slot};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -30,7 +30,9 @@ pub(crate) struct Nodes {
     known: Mutex<BTreeMap<NodeId, String>>,
     /// The newest addresses that a node has sent, and the first slot of their membership. They
     /// differ from the known ones if a node has moved.
-    received: watch::Sender<(Slot, BTreeMap<NodeId, String>)>,
+    received: Mutex<(Slot, BTreeMap<NodeId, String>)>,
+    /// Wakes the dials in progress, in a fixed order, when `received` changes.
+    on_received: Notify,
     pool: Mutex<Pool>,
     /// Distributes clients over the nodes. Without it, all would begin with the first node.
     rotation: usize,
@@ -48,7 +50,8 @@ impl Nodes {
             rotation: dialer.random() as usize,
             dialer,
             known: Mutex::new(addresses),
-            received: watch::Sender::default(),
+            received: Mutex::default(),
+            on_received: Notify::new(),
             pool: Mutex::new(Pool::new(connections)),
             via,
         });
@@ -143,14 +146,9 @@ impl Nodes {
         };
         let latest = Instant::now() + DIAL_TIMEOUT.max(6 * self.round_trip());
         let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
-        let mut received = self.received.subscribe();
         let mut addresses = vec![address];
         loop {
-            let new = self.new_address(node, &received.borrow().1, &addresses);
-            addresses.extend(new);
-            let is_new = |(_, received): &(Slot, BTreeMap<NodeId, String>)| {
-                self.new_address(node, received, &addresses).is_some()
-            };
+            addresses.extend(self.new_address(node, &addresses));
             // If the node has moved, another one may send its new address meanwhile.
             tokio::select! {
                 biased;
@@ -159,20 +157,26 @@ impl Nodes {
                     self.add_addresses(wire.welcome().from, &wire.welcome().addresses);
                     return Ok(wire);
                 }
-                Ok(_) = received.wait_for(is_new) => {}
+                () = self.wait_for_new_address(node, &addresses) => {}
             }
         }
     }
 
     /// The address that a node has sent for another one, unless it is known. A client that is
     /// pinned to a node uses only the given address.
-    fn new_address(
-        &self,
-        node: NodeId,
-        received: &BTreeMap<NodeId, String>,
-        known: &[String],
-    ) -> Option<String> {
+    fn new_address(&self, node: NodeId, known: &[String]) -> Option<String> {
+        let (_, received) = &*self.received.lock();
         received.get(&node).filter(|new| !self.is_pinned() && !known.contains(new)).cloned()
+    }
+
+    async fn wait_for_new_address(&self, node: NodeId, known: &[String]) {
+        loop {
+            let changed = self.on_received.notified();
+            if self.new_address(node, known).is_some() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Adds addresses that a node has sent.
@@ -181,13 +185,11 @@ impl Nodes {
         for (node, address) in received {
             known.entry(*node).or_insert_with(|| address.clone());
         }
-        self.received.send_if_modified(|(last_from, last)| {
-            let is_new = from >= *last_from && last != received;
-            if is_new {
-                (*last_from, *last) = (from, received.clone());
-            }
-            is_new
-        });
+        let (last_from, last) = &mut *self.received.lock();
+        if from >= *last_from && last != received {
+            (*last_from, *last) = (from, received.clone());
+            self.on_received.notify_waiters();
+        }
     }
 
     /// Stores the current leader.

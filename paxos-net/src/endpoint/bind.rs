@@ -24,8 +24,9 @@ use crate::endpoint::state::service::Service;
 use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
 use crate::transport::congestion::CongestionControl;
+use crate::transport::connection_ids::seed_endpoint;
 use crate::transport::limits::Limits;
-use crate::transport::network::{Network, SOCKET_BUFFER_BYTES};
+use crate::transport::network::{Entropy, Network, SOCKET_BUFFER_BYTES};
 use crate::transport::packets::LARGE_PACKET_BYTES;
 use crate::transport::tls::TlsError;
 use crate::wire::codec::Codec;
@@ -174,10 +175,8 @@ impl Endpoint {
         let (server, dialing) =
             tls_configs(&config.credentials, &config.limits, config.codec, congestion)?;
         let weak_socket = Arc::downgrade(&socket);
-        let mut endpoint_config = endpoint_config(config.credentials.key().secret_der());
-        endpoint_config.rng_seed(network.entropy.quic_seed());
         let quic = quinn::Endpoint::new_with_abstract_socket(
-            endpoint_config,
+            endpoint_config(config.credentials.key().secret_der(), &network.entropy),
             Some(server),
             socket,
             Arc::new(TokioRuntime),
@@ -218,7 +217,7 @@ impl Endpoint {
 /// The QUIC configuration, with keys derived from the node's private key. After a restart, the node
 /// recognises connections of its previous run and resets them immediately, so that the other ends
 /// need not wait for their idle timeout.
-fn endpoint_config(secret: &[u8]) -> quinn::EndpointConfig {
+fn endpoint_config(secret: &[u8], entropy: &Entropy) -> quinn::EndpointConfig {
     let root = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let derive = |label: &[u8]| hmac::sign(&root, label);
     let reset = hmac::Key::new(hmac::HMAC_SHA256, derive(b"paxos stateless reset").as_ref());
@@ -228,5 +227,6 @@ fn endpoint_config(secret: &[u8]) -> quinn::EndpointConfig {
     config.max_udp_payload_size(LARGE_PACKET_BYTES).expect("QUIC allows this size");
     config.min_reset_interval(RESET_INTERVAL);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    seed_endpoint(&mut config, entropy, id_key as u32);
     config
 }

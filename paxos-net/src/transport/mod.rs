@@ -2,6 +2,7 @@
 //! the QUIC handshake with a `host:port`.
 
 pub(crate) mod congestion;
+pub(crate) mod connection_ids;
 pub mod dial;
 pub mod https;
 pub mod limits;

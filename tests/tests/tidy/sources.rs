@@ -48,14 +48,41 @@ fn no_two_types_share_a_name() {
 /// Without `biased`, tokio chooses a branch at random, and a seed would not repeat its trace.
 #[test]
 fn code_that_runs_in_virtual_time_selects_in_a_fixed_order() {
-    for folder in ["paxos-net", "paxos-actors", "tests/machines", "tests/testkit", "tests/virtual"]
-    {
-        for path in rust_files(&root().join(folder).join("src")) {
-            let text = fs::read_to_string(&path).unwrap();
-            let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");
-            assert!(text.split("select! {").skip(1).all(is_biased), "{}", path.display());
-        }
+    for path in virtual_time_files() {
+        let text = fs::read_to_string(&path).unwrap();
+        let is_biased = |branches: &str| branches.trim_start().starts_with("biased;");
+        assert!(text.split("select! {").skip(1).all(is_biased), "{}", path.display());
     }
+}
+
+/// A `watch` channel of tokio wakes its receivers in a random order. So in virtual time, only one
+/// task may wait for a change. `Notify` and `ordered_watch.rs` keep the order.
+#[test]
+fn code_that_runs_in_virtual_time_wakes_tasks_in_a_fixed_order() {
+    let channels_of_files = [
+        // One task waits for each channel.
+        ("endpoint/dial/link.rs", 1),
+        ("node/handle.rs", 1),
+        ("node/ordered_watch.rs", 2),
+        // In virtual time, certificates are not replaced, and no node restarts behind its handle.
+        ("endpoint/state/certificate.rs", 1),
+        ("client/local.rs", 1),
+        // Nodes in virtual time serve no HTTP.
+        ("transport/https.rs", 1),
+        ("http/mod.rs", 2),
+    ];
+    for path in virtual_time_files() {
+        let text = fs::read_to_string(&path).unwrap();
+        let found = ["watch::channel", "watch::Sender::"].map(|it| text.matches(it).count());
+        let known = channels_of_files.iter().find(|(file, _)| path.ends_with(file));
+        let known = known.map_or(0, |(_, channels)| *channels);
+        assert_eq!(found[0] + found[1], known, "watch channels in {}", path.display());
+    }
+}
+
+fn virtual_time_files() -> Vec<PathBuf> {
+    let folders = ["paxos-net", "paxos-actors", "tests/machines", "tests/testkit", "tests/virtual"];
+    folders.iter().flat_map(|folder| rust_files(&root().join(folder).join("src"))).collect()
 }
 
 #[test]
