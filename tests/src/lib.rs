@@ -3,6 +3,7 @@
 pub mod disk_counters;
 pub mod in_memory;
 pub mod processes;
+pub mod searched_history;
 pub mod seeds;
 
 /// The allocator of the apps, so that measurements apply to them.

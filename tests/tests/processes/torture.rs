@@ -85,14 +85,14 @@ fn check_damaged_histories(folder: &Path, good: &str) {
         check_history(&[&path])
     };
     let stale = damage(find("ok", "get", middle), 1);
-    stale.assert_error(1, &["not linearizable", "stale"]);
+    stale.assert_error(1, &["not linearizable", "stale", "no valid order"]);
     let value = events[find("ok", "incr", 0)]["value"].as_u64().unwrap();
     let doubled = damage(find("ok", "incr", middle), value);
-    doubled.assert_error(1, &["not linearizable", "doubled"]);
+    doubled.assert_error(1, &["not linearizable", "doubled", "no valid order"]);
     let invented = damage(events.len() - 1, 601);
-    invented.assert_error(1, &["not linearizable", "ever added"]);
+    invented.assert_error(1, &["not linearizable", "ever added", "no valid order"]);
     let lost = damage(events.len() - 1, 599);
-    lost.assert_error(1, &["not linearizable", "stale"]);
+    lost.assert_error(1, &["not linearizable", "stale", "no valid order"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use paxos_core::Random;
 use paxos_simulator::checkers::{compare_and_set, counter_history, positions, registers, tokens};
+use paxos_tests::searched_history::{SearchFailure, SearchLimits, search};
 
 /// The invocation and answer times of one operation.
 #[derive(Clone, Copy)]
@@ -206,6 +207,80 @@ fn three_register_checkers_agree_on_damaged_histories() {
         *(if expected { &mut good } else { &mut bad }) += 1;
     }
     assert!(good > 2000 && bad > 2000, "{good} good and {bad} bad");
+}
+
+/// Tries every order of the calls to a counter. An unknown increment may also have had no effect.
+fn has_order(calls: &[counter_history::Call], value: u64) -> bool {
+    use counter_history::Action;
+    let Some(first_answer) = calls.iter().filter_map(|call| call.answered).min() else {
+        return true;
+    };
+    (0..calls.len()).filter(|number| calls[*number].invoked <= first_answer).any(|number| {
+        let mut rest = calls.to_vec();
+        match rest.remove(number).action {
+            Action::Read(read) => read == value && has_order(&rest, value),
+            Action::Increment { by, became } => {
+                became.is_none_or(|became| became == value + by) && has_order(&rest, value + by)
+            }
+        }
+    })
+}
+
+/// Calls to a counter with increments from 1 to `by_max`. One increment in `unknown` has an unknown
+/// outcome, and half of these have no effect.
+fn uncertain_counter(
+    random: &mut Random,
+    steps: Vec<Step>,
+    by_max: u64,
+    unknown: u64,
+) -> Vec<counter_history::Call> {
+    use counter_history::{Action, Call};
+    let mut value = 0;
+    let call = |Step { invoked, answered }| {
+        if random.below(3) == 0 {
+            return Call { invoked, answered: Some(answered), action: Action::Read(value) };
+        }
+        let by = 1 + random.below(by_max);
+        let answered = (random.below(unknown) > 0).then_some(answered);
+        value += if answered.is_some() || random.below(2) == 0 { by } else { 0 };
+        let action = Action::Increment { by, became: answered.map(|_| value) };
+        Call { invoked, answered, action }
+    };
+    steps.into_iter().map(call).collect()
+}
+
+#[test]
+fn the_search_in_parts_agrees_with_the_definition_wherever_it_cuts() {
+    use counter_history::Action;
+    let (mut good, mut bad) = (0, 0);
+    for seed in 0..4000 {
+        let (random, by_max) = (&mut Random::new(seed), 1 + seed % 2);
+        let steps = steps(random, 3, 8);
+        let mut calls = uncertain_counter(random, steps, by_max, 4);
+        if let Action::Read(value) | Action::Increment { became: Some(value), .. } =
+            &mut calls[random.below(8) as usize].action
+        {
+            *value = (*value + random.below(3)).saturating_sub(1);
+        }
+        let expected = has_order(&calls, 0);
+        let limits = SearchLimits { part: 1 + random.below(8) as usize, ..SearchLimits::default() };
+        let found = search(&calls, limits);
+        // Unknown increments with different amounts can cause a false alarm.
+        let may_fail = !expected || by_max > 1;
+        assert!(if found.is_ok() { expected } else { may_fail }, "seed {seed}: {calls:#?}");
+        *(if found.is_ok() { &mut good } else { &mut bad }) += 1;
+    }
+    assert!(good > 1000 && bad > 1000, "{good} good and {bad} bad");
+}
+
+#[test]
+fn the_search_in_parts_decides_a_long_history_or_says_that_it_is_unfinished() {
+    let random = &mut Random::new(1);
+    let steps = steps(random, 8, 5000);
+    let calls = uncertain_counter(random, steps, 1, 50);
+    assert_eq!(search(&calls, SearchLimits::default()), Ok(()));
+    let few = SearchLimits { steps: 10, ..SearchLimits::default() };
+    assert_eq!(search(&calls, few), Err(SearchFailure::Unfinished(0)));
 }
 
 /// Asserts that `check` rejects histories with one damaged answer.

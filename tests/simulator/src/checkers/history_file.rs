@@ -107,13 +107,28 @@ struct History {
 /// # Errors
 /// See [`HistoryError`].
 pub fn check_history(text: &str) -> Result<Summary, HistoryError> {
+    read(text)?.finish()
+}
+
+/// The operations of a history that may have had an effect or have an answer.
+///
+/// # Errors
+/// [`HistoryError::Invalid`].
+pub fn read_calls(text: &str) -> Result<Vec<Call>, HistoryError> {
+    Ok(read(text)?.calls)
+}
+
+fn read(text: &str) -> Result<History, HistoryError> {
     let mut history = History::default();
     for (index, line) in text.lines().enumerate() {
         let read = serde_json::from_str(line).map_err(|error| error.to_string());
         read.and_then(|line| history.take(line))
             .map_err(|what| HistoryError::Invalid { line: index + 1, what })?;
     }
-    history.finish()
+    for open in std::mem::take(&mut history.open).into_values() {
+        history.unknown(&open);
+    }
+    Ok(history)
 }
 
 impl History {
@@ -162,10 +177,7 @@ impl History {
         }
     }
 
-    fn finish(mut self) -> Result<Summary, HistoryError> {
-        for open in std::mem::take(&mut self.open).into_values() {
-            self.unknown(&open);
-        }
+    fn finish(self) -> Result<Summary, HistoryError> {
         if self.ended.is_empty() {
             return Err(HistoryError::NotLinearizable("the history is empty".to_owned()));
         }
