@@ -1,8 +1,7 @@
 //! Functions that plant a bug in one kind of role.
 
 use paxos_core::{Acceptor, Effect, Input, Learner, Membership, NodeId, Proposer, Role, Time};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+pub(super) use paxos_model::role_state::edit;
 
 use crate::simulation::{AnyRole, PlantedBug};
 
@@ -87,26 +86,4 @@ pub(super) fn effects(
         role.handle(context.now, input, &mut effects);
         out.extend(effects.into_iter().flat_map(|effect| change(context, effect)));
     })
-}
-
-/// Changes the state of a role in its serialized form.
-///
-/// # Panics
-/// If the change sets a field that the role does not have: the planted bug would have no effect.
-pub(crate) fn edit<T>(role: &mut T, change: impl FnOnce(&mut serde_json::Value))
-where
-    T: Serialize + DeserializeOwned,
-{
-    let mut state = serde_json::to_value(&*role).expect("a role is plain data");
-    change(&mut state);
-    *role = T::deserialize(&state).expect("a bug changes values, not types");
-    let changed = serde_json::to_value(&*role).expect("a role is plain data");
-    assert!(has_fields_of(&changed, &state), "unknown field in {state}");
-}
-
-/// Whether `value` has every field of `other`, in all nested objects.
-fn has_fields_of(value: &serde_json::Value, other: &serde_json::Value) -> bool {
-    let Some(fields) = other.as_object() else { return true };
-    let has = |(name, field)| value.get(name).is_some_and(|value| has_fields_of(value, field));
-    fields.iter().all(has)
 }

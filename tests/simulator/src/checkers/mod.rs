@@ -8,7 +8,6 @@ pub mod compare_and_set;
 pub mod counter_history;
 pub mod counters;
 pub mod dates;
-pub mod durability;
 pub mod followers;
 pub mod history_file;
 pub mod holders;
@@ -32,6 +31,8 @@ mod timing;
 pub mod tokens;
 pub mod watches;
 pub mod window;
+
+pub use paxos_model::durability;
 
 /// The names with which the error messages of the checkers begin.
 pub const CHECKERS: [&str; 27] = [

@@ -9,6 +9,7 @@
 pub mod bug;
 pub mod change;
 pub mod configuration;
+pub mod durability;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;
@@ -16,6 +17,7 @@ pub mod node;
 pub mod planted;
 mod planted_changes;
 pub mod properties;
+pub mod role_state;
 pub mod system;
 pub mod verdict;
 

@@ -16,9 +16,9 @@ use stateright::Property;
 
 use super::change::Chain;
 use super::configuration::Configuration;
+use super::durability;
 use super::node::{CommandState, NodeFacts};
 use super::system::{State, System};
-use crate::checkers::durability;
 
 /// A rule that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,8 +17,8 @@ use super::planted_changes::{
     TakesEffectAtOnce,
 };
 use super::properties::Rule;
+use super::role_state::edit;
 use super::verdict::{Verdict, check};
-use crate::canaries::role_bugs::edit;
 
 /// A planted bug.
 pub struct BugSearch {

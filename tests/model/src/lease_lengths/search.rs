@@ -12,8 +12,8 @@ use stateright::{Checker, Model, Property};
 
 use super::nodes::{AcceptorNode, ProposerNode, StepContext, Store, time};
 use super::{LeaseLengths, LengthBug, LengthGoal};
-use crate::model::interner::Interner;
-use crate::model::verdict::{Verdict, Violation};
+use crate::interner::Interner;
+use crate::verdict::{Verdict, Violation};
 
 /// This excludes two leases at once, and also covers a successor that asks for no lease.
 const RULE: &str = "no leader reads by its lease once a higher ballot is elected";
