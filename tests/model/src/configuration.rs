@@ -54,6 +54,8 @@ pub struct Configuration {
     pub change: Option<Change>,
     /// Whether a client sends a linearizable read to a leader.
     pub reads: bool,
+    /// A search fails unless it finds more states than this.
+    pub too_few_states: usize,
 }
 
 /// Which roles share a node.
@@ -87,6 +89,7 @@ impl Configuration {
         immediate: false,
         change: None,
         reads: false,
+        too_few_states: 0,
     };
 
     /// Three acceptors. A phase 1 quorum is all of them, a phase 2 quorum is one. There are few
@@ -109,8 +112,13 @@ impl Configuration {
     pub const RIVALS: Configuration = Self::with_change("rivals", &[1], [&[2], &[1, 2]], 1);
 
     /// Like `ahead`, with a read and one request for each proposer.
-    pub const READS: Configuration =
-        Configuration { name: "reads", commands: 1, reads: true, ..Self::AHEAD };
+    pub const READS: Configuration = Configuration {
+        name: "reads",
+        commands: 1,
+        reads: true,
+        too_few_states: 100_000,
+        ..Self::AHEAD
+    };
 
     /// The configurations that `cargo run --release -p paxos-tests --bin model` searches.
     pub fn standard() -> Vec<Configuration> {
@@ -172,6 +180,7 @@ impl Configuration {
             learners: true,
             immediate: true,
             change: Some(change),
+            too_few_states: 5_000,
             ..Self::SMALL
         }
     }

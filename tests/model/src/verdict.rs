@@ -78,6 +78,9 @@ pub fn check(
             _ => {}
         }
     }
+    if verdict.states <= configuration.too_few_states {
+        verdict.unreached.push("the minimum number of states");
+    }
     verdict
 }
 

@@ -24,21 +24,18 @@ fn the_roles_keep_all_rules_in_all_small_histories() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
-fn r2_each_slot_is_chosen_by_its_own_membership_in_all_small_histories() {
-    for configuration in [Configuration::REPLACED, Configuration::JOINED, Configuration::RIVALS] {
-        let verdict = check(configuration, Arc::new(NoBug), &Rule::ALL, 1);
-        assert!(verdict.passed(), "{}: {verdict:#?}", configuration.name);
-        assert!(verdict.states > 5_000, "{} states are too few", verdict.states);
-    }
-}
-
-#[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
-fn c12_reads_are_linearizable_during_membership_changes_in_all_small_histories() {
-    let verdict = check(Configuration::READS, Arc::new(NoBug), &Rule::ALL, 2);
-    assert!(verdict.passed(), "{verdict:#?}");
-    assert!(verdict.states > 100_000, "{} states are too few", verdict.states);
+fn a_search_fails_if_it_finds_too_few_states() {
+    let search = |too_few_states| {
+        check(
+            Configuration { too_few_states, ..Configuration::PAIR },
+            Arc::new(NoBug),
+            &Rule::ALL,
+            1,
+        )
+    };
+    let states = search(0).states;
+    assert!(search(states - 1).passed());
+    assert_eq!(search(states).unreached, ["the minimum number of states"]);
 }
 
 #[test]
