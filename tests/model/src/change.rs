@@ -88,6 +88,11 @@ impl<'a> Chain<'a> {
         governing.unwrap_or(&self.links[0]).1
     }
 
+    /// Whether this value is chosen for the slot.
+    pub(super) fn has_chosen(&self, slot: Slot, value: &Value) -> bool {
+        self.chosen.iter().any(|vote| vote.slot == slot && vote.value == *value)
+    }
+
     /// The newest membership, in effect or not, and the first slot that it governs.
     pub(super) fn newest(&self) -> (Slot, &'a Membership) {
         self.links[self.links.len() - 1]

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::{
-    AcceptorMessage, Configurations, Envelope, Member, MemberRole, Membership, Message, NodeId,
-    Origin, Proposal, ProposerMessage, Quorums, Reconfigure, RoleKind, SessionLimits, Slot,
-    receivers,
+    AcceptorMessage, Configurations, Envelope, LearnerMessage, Member, MemberRole, Membership,
+    Message, NodeId, Origin, Proposal, ProposerMessage, Quorums, Reconfigure, RoleKind,
+    SessionLimits, Slot, receivers,
 };
 
 use super::change::Change;
+use super::compaction::Compaction;
 
-/// Two competing proposers, some acceptors, and the bounds of the search.
+/// The proposers, the acceptors, and the bounds of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Configuration {
     /// The name in the table of results.
@@ -54,6 +55,8 @@ pub struct Configuration {
     pub change: Option<Change>,
     /// Whether a client sends a linearizable read to a leader.
     pub reads: bool,
+    /// The members and bounds of a search with snapshots. It replaces `placement` and `change`.
+    pub compaction: Option<Compaction>,
     /// A search fails unless it finds more states than this.
     pub too_few_states: usize,
 }
@@ -89,6 +92,7 @@ impl Configuration {
         immediate: false,
         change: None,
         reads: false,
+        compaction: None,
         too_few_states: 0,
     };
 
@@ -124,7 +128,7 @@ impl Configuration {
     pub fn standard() -> Vec<Configuration> {
         let (majority, flexible, pair) = (Self::SMALL, Self::FLEXIBLE, Self::PAIR);
         let pages = Configuration { commands: 2, ..pair.with_two_slots() };
-        vec![
+        let without_snapshots = [
             majority.with_nacks().named("nacks"),
             majority.with_crashes(1).named("crashes"),
             pair.with_crashes(2).named("tail"),
@@ -143,7 +147,8 @@ impl Configuration {
             Self::RIVALS.with_nacks().named("refused"),
             Self::RIVALS.with_restarts().named("resumed"),
             Self::RIVALS.with_crashes(1).named("unsynced"),
-        ]
+        ];
+        [&without_snapshots[..], &Self::standard_with_snapshots()].concat()
     }
 
     /// Configurations that take too long for every commit.
@@ -231,9 +236,11 @@ impl Configuration {
     pub fn features(&self) -> String {
         let features = [
             (self.change.is_some(), "change"),
+            (self.removed().is_some(), "removal"),
             (self.placement == Placement::Collapsed, "shared"),
             (self.nacks, "nacks"),
-            (self.learners, "learners"),
+            (self.learners && self.compaction.is_none(), "learners"),
+            (self.compaction.is_some(), "snapshots"),
             (self.reads, "reads"),
         ];
         let words: Vec<_> = features.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
@@ -246,7 +253,28 @@ impl Configuration {
             Placement::Separate => 2,
             Placement::Collapsed => 0,
         };
-        (1..=self.acceptors + proposer_nodes).map(NodeId)
+        let members = self.compaction.map(|compaction| compaction.members.len() as u64);
+        (1..=members.unwrap_or(self.acceptors + proposer_nodes)).map(NodeId)
+    }
+
+    /// The nodes that host a role.
+    pub fn hosts_of(&self, kind: RoleKind) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(move |node| self.hosts(*node, kind))
+    }
+
+    /// The nodes except `me` that host a role.
+    pub fn peers(&self, me: NodeId, kind: RoleKind) -> impl Iterator<Item = NodeId> {
+        self.hosts_of(kind).filter(move |node| *node != me)
+    }
+
+    /// The member that a client asks to remove.
+    pub fn removed(&self) -> Option<NodeId> {
+        self.compaction?.removes.map(NodeId)
+    }
+
+    /// Whether clients request a membership change.
+    pub fn has_change(&self) -> bool {
+        self.change.is_some() || self.removed().is_some()
     }
 
     /// Whether the node hosts the role.
@@ -256,11 +284,15 @@ impl Configuration {
             Placement::Separate => !accepts,
             Placement::Collapsed => node.0 <= 2,
         };
-        match kind {
-            RoleKind::Acceptor => accepts,
-            RoleKind::Proposer => proposes,
-            RoleKind::Learner => proposes && self.learners,
-            RoleKind::Election | RoleKind::SnapshotSync => false,
+        match (kind, &self.compaction) {
+            (RoleKind::Acceptor, _) => accepts,
+            (RoleKind::Proposer, None) => proposes,
+            (RoleKind::Proposer, Some(compaction)) => compaction.proposers.contains(&node.0),
+            (RoleKind::Learner, None) => proposes && self.learners,
+            (RoleKind::Learner | RoleKind::SnapshotSync, Some(compaction)) => {
+                compaction.role(node).learns()
+            }
+            (RoleKind::Election, _) | (RoleKind::SnapshotSync, None) => false,
         }
     }
 
@@ -274,7 +306,7 @@ impl Configuration {
 
     /// Whether the node can ever read the records that it writes.
     pub fn has_disk(&self, node: NodeId) -> bool {
-        self.hosts(node, RoleKind::Acceptor) || self.restarts > 0
+        self.hosts(node, RoleKind::Acceptor) || self.restarts > 0 || self.compaction.is_some()
     }
 
     /// Whether the destination hosts a role for the message and the message is within the bounds.
@@ -282,6 +314,9 @@ impl Configuration {
         let within = match &envelope.message {
             Message::Acceptor(AcceptorMessage::Accept { slot, .. }) => *slot <= Slot(self.slots),
             Message::Proposer(ProposerMessage::Nack { .. }) => self.nacks,
+            Message::Learner(LearnerMessage::Fill { chosen, snapshot, .. }) => {
+                !chosen.is_empty() || snapshot.is_some()
+            }
             _ => true,
         };
         within && receivers(&envelope.message).iter().any(|kind| self.hosts(envelope.to, *kind))
@@ -314,20 +349,23 @@ impl Configuration {
     /// # Panics
     /// If the quorums of the new membership do not intersect.
     pub fn request(&self, node: NodeId, ticket: usize) -> Proposal {
-        let proposers = self.nodes().filter(|node| self.hosts(*node, RoleKind::Proposer));
-        let into = self.change.and_then(|change| {
-            let index = proposers.take_while(|proposer| *proposer != node).count();
-            change.into.get(index).copied().filter(|into| ticket == 0 && !into.is_empty())
-        });
-        let Some(into) = into else {
+        let index = self.hosts_of(RoleKind::Proposer).take_while(|other| *other != node).count();
+        let Some(membership) = self.requested_membership(index).filter(|_| ticket == 0) else {
             return Proposal::Commands(Bytes::from(format!("{node}/{ticket}")));
         };
-        let quorums = self.quorums().of(into.iter().copied().map(NodeId));
-        let membership =
-            self.membership_of(quorums.expect("the new quorums intersect like the old ones"));
         let origin = Origin { node, incarnation: 1, number: 1 };
         let (base, by) = (Slot::FIRST, String::new());
         Proposal::Reconfigure(Box::new(Reconfigure { base, membership, origin, by }))
+    }
+
+    /// The membership that a client requests from the proposer with this index.
+    fn requested_membership(&self, proposer: usize) -> Option<Membership> {
+        if let Some(removed) = self.removed().filter(|_| proposer == 0) {
+            return Some(self.membership().without(removed).expect("other acceptors remain"));
+        }
+        let into = self.change?.into.get(proposer).copied().filter(|into| !into.is_empty())?;
+        let quorums = self.quorums().of(into.iter().copied().map(NodeId));
+        Some(self.membership_of(quorums.expect("the new quorums intersect like the old ones")))
     }
 
     fn membership_of(&self, quorums: Quorums) -> Membership {
@@ -342,13 +380,14 @@ impl Configuration {
             (node, Member { role, address: String::new() })
         };
         let members: BTreeMap<_, _> = self.nodes().map(member).collect();
+        let window = if self.removed().is_some() { 1 } else { self.slots };
         Membership {
             service: String::new(),
             service_version: 1,
             next_id: NodeId(members.len() as u64 + 1),
             members,
             quorums,
-            alpha: self.change.map_or(self.slots, |change| change.alpha),
+            alpha: self.change.map_or(window, |change| change.alpha),
             lease: Duration::ZERO,
             drift_ppm: 0,
             sessions: SessionLimits::default(),

@@ -4,10 +4,12 @@
 //!
 //! `docs/model-check.md` describes what the search covers and what it does not. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
-//! Leader leases have separate searches, [`leases`] and [`lease_lengths`].
+//! [`compaction`] adds snapshots, trims and removals. Leader leases have separate
+//! searches, [`leases`] and [`lease_lengths`].
 
 pub mod bug;
 pub mod change;
+pub mod compaction;
 pub mod configuration;
 pub mod durability;
 mod interner;
@@ -23,11 +25,12 @@ pub mod verdict;
 
 pub use bug::{Bug, NoBug};
 pub use change::Change;
+pub use compaction::Compaction;
 pub use configuration::{Configuration, Placement};
 pub use lease_lengths::{LeaseLengths, LengthBug};
 pub use leases::{LeaseBug, Leases};
 pub use node::{CommandState, Node};
 pub use planted::BugSearch;
-pub use properties::Rule;
+pub use properties::{Goal, Rule};
 pub use system::{Action, Event, State, System};
 pub use verdict::{Verdict, Violation, check};

@@ -5,16 +5,17 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use paxos_core::{
-    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerOptions,
-    LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel, Record,
-    Recovered, Restored, Role, RoleKind, Slot, Time, Value, receivers,
+    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerMessage,
+    LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel,
+    Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync, Time, Value, receivers,
 };
 
 use super::bug::Bug;
+use super::compaction::store::Store;
 use super::configuration::Configuration;
 
 /// The clock does not advance, since no role depends on it for safety.
-const NOW: Time = Time(0);
+pub(super) const NOW: Time = Time(0);
 
 /// The complete state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,7 +30,13 @@ pub struct Node {
     pub proposer: Option<Proposer>,
     /// Its learner, if it hosts one.
     pub learner: Option<Learner>,
-    /// The synced records on its disk, oldest first.
+    /// Its snapshot sync role, if it hosts one.
+    pub snapshot_sync: Option<SnapshotSync>,
+    /// Its state and its snapshots, if it hosts a snapshot sync role.
+    pub store: Option<Store>,
+    /// Whether an operator has wiped its disk. It then has no roles.
+    pub is_wiped: bool,
+    /// The synced records on its disk, including those of trimmed slots.
     pub synced: Vec<Record>,
     /// The records that wait to be written and synced, and the messages that depend on them.
     pub unsynced: VecDeque<Persist>,
@@ -76,33 +83,53 @@ pub enum CommandState {
 impl Node {
     /// A node that starts for the first time.
     pub fn new(me: NodeId, configuration: &Configuration) -> Self {
-        Self::start(me, 1, Vec::new(), configuration)
+        Self::start(me, 1, Vec::new(), Store::default(), configuration)
     }
 
-    fn start(me: NodeId, incarnation: u64, synced: Vec<Record>, of: &Configuration) -> Self {
+    fn start(
+        me: NodeId,
+        incarnation: u64,
+        synced: Vec<Record>,
+        mut store: Store,
+        of: &Configuration,
+    ) -> Self {
         let recovered = recover(&synced);
         let hosts = |kind| of.hosts(me, kind).then_some(());
         let proposer = ProposerOptions::default();
         let beside_acceptor = of.hosts(me, RoleKind::Acceptor);
         let learner = LearnerOptions { beside_acceptor, ..LearnerOptions::default() };
-        let acceptor =
-            AcceptorOptions { page_values: of.page_values, ..AcceptorOptions::default() };
-        Node {
+        let (page_values, beside_replica) = (of.page_values, of.hosts(me, RoleKind::Learner));
+        let acceptor = AcceptorOptions { page_values, beside_replica, ..Default::default() };
+        let restored = match store.snapshots.last() {
+            Some(newest) => newest.restored(of.genesis()),
+            None => Restored::nothing(of.genesis()),
+        };
+        let learner =
+            hosts(RoleKind::Learner).map(|()| Learner::recover(me, learner, restored, &recovered));
+        let end = store.snapshot_end();
+        store.restore(end);
+        let chosen = learner.iter().flat_map(|learner| learner.chosen(end));
+        store.applied.extend(chosen.map(|(slot, value)| (slot, value.clone())));
+        let compaction = of.compaction.filter(|_| beside_replica);
+        let mut node = Node {
             me,
             incarnation,
             acceptor: hosts(RoleKind::Acceptor)
                 .map(|()| Acceptor::recover(me, acceptor, &recovered, Time(0))),
             proposer: hosts(RoleKind::Proposer)
                 .map(|()| Proposer::new(me, incarnation, proposer, of.genesis())),
-            learner: hosts(RoleKind::Learner).map(|()| {
-                Learner::recover(me, learner, Restored::nothing(of.genesis()), &recovered)
-            }),
+            learner,
+            snapshot_sync: compaction.map(|it| SnapshotSync::new(me, it.sync_options())),
+            store: compaction.map(|_| store),
+            is_wiped: false,
             synced,
             unsynced: VecDeque::new(),
             campaigns: 0,
             commands: Vec::new(),
             read: None,
-        }
+        };
+        node.meet_peers(of.peers(me, RoleKind::SnapshotSync));
+        node
     }
 
     /// The ballot with which its proposer campaigns or leads.
@@ -125,7 +152,7 @@ impl Node {
 pub(super) struct Step<'a> {
     pub(super) node: Node,
     pub(super) sent: Vec<Envelope>,
-    configuration: &'a Configuration,
+    pub(super) configuration: &'a Configuration,
     bug: &'a dyn Bug,
 }
 
@@ -183,6 +210,7 @@ impl<'a> Step<'a> {
     pub(super) fn sync(&mut self) {
         let Some(persist) = self.node.unsynced.pop_front() else { return };
         append(&mut self.node.synced, persist.records);
+        self.normalize_log();
         persist.then.into_iter().for_each(|envelope| self.send(envelope));
     }
 
@@ -194,9 +222,10 @@ impl<'a> Step<'a> {
         append(&mut records, unsynced.take(kept));
         let Node { me, incarnation, campaigns, .. } = self.node;
         // The incarnation matters only in ballots, so it changes only on nodes with a proposer.
-        let counted = incarnation + u64::from(self.node.proposer.is_some());
+        let counted = incarnation + u64::from(self.configuration.hosts(me, RoleKind::Proposer));
         let (run, found) = self.bug.restarts(counted, records.clone());
-        let mut node = Node::start(me, run, found, self.configuration);
+        let store = self.node.store.take().unwrap_or_default();
+        let mut node = Node::start(me, run, found, store, self.configuration);
         (node.synced, node.campaigns) = (records, campaigns);
         node.commands = std::mem::take(&mut self.node.commands);
         for state in &mut node.commands {
@@ -207,6 +236,28 @@ impl<'a> Step<'a> {
             let message = Message::Local(learner.advanced());
             self.send(Envelope { from: me, to: me, message });
         }
+        self.normalize_log();
+        self.report_store();
+    }
+
+    /// In searches with snapshots: merges logs that differ only in what no recovery can notice.
+    fn normalize_log(&mut self) {
+        if self.configuration.compaction.is_none() {
+            return;
+        }
+        let Node { me, incarnation, synced, .. } = &mut self.node;
+        if !self.configuration.crashes(*me, *incarnation) {
+            synced.retain(|record| !matches!(record, Record::Chosen { .. }));
+        }
+        let promised = recover(synced).promised;
+        synced.retain(|record| !matches!(record, Record::Promised(_)));
+        synced.extend((promised > Ballot::ZERO).then_some(Record::Promised(promised)));
+        synced.sort_by_key(|record| match record {
+            Record::Accepted { slot, .. } => (1, *slot),
+            Record::Chosen { slot, .. } => (2, *slot),
+            Record::Trimmed(below) => (3, *below),
+            _ => (0, Slot(0)),
+        });
     }
 
     fn send_to_proposer(&mut self, message: LocalMessage) {
@@ -218,7 +269,7 @@ impl<'a> Step<'a> {
         self.handle_at(NOW, kind, input);
     }
 
-    fn handle_at(&mut self, now: Time, kind: RoleKind, input: Input) {
+    pub(super) fn handle_at(&mut self, now: Time, kind: RoleKind, input: Input) {
         for input in self.bug.inputs(kind, input) {
             let before = self.node.clone();
             let mut effects = Vec::new();
@@ -226,12 +277,17 @@ impl<'a> Step<'a> {
                 RoleKind::Acceptor => self.node.acceptor.as_mut().map(|role| role as _),
                 RoleKind::Proposer => self.node.proposer.as_mut().map(|role| role as _),
                 RoleKind::Learner => self.node.learner.as_mut().map(|role| role as _),
-                RoleKind::Election | RoleKind::SnapshotSync => None,
+                RoleKind::SnapshotSync => self.node.snapshot_sync.as_mut().map(|role| role as _),
+                RoleKind::Election => None,
             };
             let Some(role) = role else { return };
             role.handle(now, input, &mut effects);
             self.bug.handled(kind, &before, &mut self.node);
             let effects = self.bug.effects(kind, &before, effects);
+            // A message that arrives immediately can cause later slots to be applied.
+            if let Some(store) = &mut self.node.store {
+                effects.iter().for_each(|effect| store.apply(effect));
+            }
             effects.into_iter().for_each(|effect| self.perform(effect));
         }
         while self.configuration.unsynced == 0 && !self.node.unsynced.is_empty() {
@@ -254,13 +310,15 @@ impl<'a> Step<'a> {
                     read.ready = Some(next);
                 }
             }
-            // Applied values are not recorded: the properties examine the values that the learner
-            // knows to be chosen.
+            Effect::ReadChunk { to, snapshot, offset, bytes } => {
+                self.read_chunk(to, snapshot, offset, bytes)
+            }
+            Effect::WriteChunk { snapshot, offset, bytes } => {
+                self.write_chunk(&snapshot, offset, &bytes)
+            }
             Effect::Persist(_)
             | Effect::Apply { .. }
             | Effect::Restore { .. }
-            | Effect::ReadChunk { .. }
-            | Effect::WriteChunk { .. }
             | Effect::LeaderChanged(_)
             | Effect::MembershipChanged(_)
             | Effect::Alarm(_) => {}
@@ -273,7 +331,11 @@ impl<'a> Step<'a> {
         }
     }
 
-    fn send(&mut self, envelope: Envelope) {
+    pub(super) fn send(&mut self, mut envelope: Envelope) {
+        // The progress of a peer only decides whom a learner asks, and here it asks all of them.
+        if let Message::Learner(LearnerMessage::Fill { end, .. }) = &mut envelope.message {
+            *end = Slot(0);
+        }
         if !self.configuration.delivers(&envelope) {
             return;
         }

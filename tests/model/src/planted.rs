@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use paxos_core::{
     AcceptorMessage, Batch, Effect, Input, LearnerMessage, Message, NodeId, Persist, Promise,
-    ProposerMessage, Record, Refusal, RoleKind, Value,
+    ProposerMessage, Record, Refusal, RoleKind, Slot, Value,
 };
 use serde_json::json;
 
 use super::bug::Bug;
+use super::compaction::planted::{
+    AddsLocal, FillsWithLaterValues, KeepsMemberships, RestoresEarly, SettlesAlone,
+};
 use super::configuration::Configuration;
 use super::node::Node;
 use super::planted_changes::{
@@ -120,6 +123,7 @@ impl BugSearch {
         ]
         .into_iter()
         .chain(Self::of_changes())
+        .chain(Self::of_snapshots())
         .collect()
     }
 
@@ -161,6 +165,58 @@ impl BugSearch {
                 Arc::new(ReadsUseTheirOwnRound),
             ),
         ]
+    }
+
+    fn of_snapshots() -> Vec<BugSearch> {
+        let mut searches = Vec::new();
+        let mut add = |name, configurations: &[Configuration], rule, bug: Arc<dyn Bug>| {
+            for &configuration in configurations {
+                searches.push(BugSearch { name, configuration, rule, bug: Arc::clone(&bug) });
+            }
+        };
+        add(
+            "a proposer ignores the trim point of a promise",
+            &[Configuration::TRIMMED, Configuration::BEHIND, Configuration::RECOVERED],
+            Rule::Agreement,
+            Arc::new(EditsPromises(|page| page.trimmed = Slot(0))),
+        );
+        add(
+            "a replica trims applied slots before its snapshot is stored",
+            &[Configuration::TORN],
+            Rule::Restartable,
+            Arc::new(AddsLocal::TRIMS_APPLIED),
+        );
+        add(
+            "a witness trims as soon as the leader has a snapshot",
+            &[Configuration::WITNESS, Configuration::WITNESSES],
+            Rule::Survival,
+            Arc::new(AddsLocal::ONE_SNAPSHOT_IS_ENOUGH),
+        );
+        add(
+            "a learner continues after the first chunk of a snapshot",
+            &[Configuration::INTERRUPTED, Configuration::REORDERED],
+            Rule::States,
+            Arc::new(RestoresEarly),
+        );
+        add(
+            "a learner sends later values in place of trimmed ones",
+            &[Configuration::SUPERSEDED],
+            Rule::States,
+            Arc::new(FillsWithLaterValues),
+        );
+        add(
+            "a learner ignores the memberships in a fetched snapshot",
+            &[Configuration::REMOVED],
+            Rule::States,
+            Arc::new(KeepsMemberships),
+        );
+        add(
+            "a removal completes as soon as one node has a snapshot",
+            &[Configuration::REMOVED, Configuration::SHRUNK],
+            Rule::Survival,
+            Arc::new(SettlesAlone),
+        );
+        searches
     }
 
     /// Searches until the bug is found.

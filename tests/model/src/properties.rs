@@ -15,6 +15,9 @@ use paxos_core::{
 use stateright::Property;
 
 use super::change::Chain;
+use super::compaction::properties::{
+    has_fetched, has_resumed, has_trimmed, leads_behind_trim, restartable, states, survival,
+};
 use super::configuration::Configuration;
 use super::durability;
 use super::node::{CommandState, NodeFacts};
@@ -46,11 +49,19 @@ pub enum Rule {
     /// The state that answers a read contains everything that was answered to clients before the
     /// read was sent.
     Reads,
+    /// The state and the snapshots of a replica consist of the chosen values, without a gap, and
+    /// its learner uses the membership that follows from them.
+    States,
+    /// A replica trims only slots that a snapshot of its own covers.
+    Restartable,
+    /// A chosen value remains in votes or snapshots after every loss of disks that the cluster
+    /// tolerates, in addition to the wiped disk of a removed member.
+    Survival,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Rule; 9] = [
+    pub const ALL: [Rule; 12] = [
         Rule::Agreement,
         Rule::Learned,
         Rule::Validity,
@@ -60,6 +71,9 @@ impl Rule {
         Rule::Window,
         Rule::Memberships,
         Rule::Reads,
+        Rule::States,
+        Rule::Restartable,
+        Rule::Survival,
     ];
 
     /// The name of the rule in reports.
@@ -74,13 +88,17 @@ impl Rule {
             Rule::Window => "within the window",
             Rule::Memberships => "memberships form one chain",
             Rule::Reads => "reads are linearizable",
+            Rule::States => "states consist of chosen values",
+            Rule::Restartable => "stored before it is trimmed",
+            Rule::Survival => "chosen values survive",
         }
     }
 
     /// Whether the rule can find errors within these bounds that the other rules do not find.
     fn applies_to(self, bounds: &Configuration) -> bool {
         match self {
-            Rule::Promised | Rule::Window | Rule::Memberships => bounds.change.is_some(),
+            Rule::Promised | Rule::Window | Rule::Memberships => bounds.has_change(),
+            Rule::States | Rule::Restartable | Rule::Survival => bounds.compaction.is_some(),
             Rule::Reads => bounds.reads,
             _ => true,
         }
@@ -95,38 +113,73 @@ impl Rule {
             Rule::Validity => validity(&system.configuration, &nodes),
             Rule::OneValue => one_value(system, state),
             Rule::Durability => durability(system, state, &nodes),
-            Rule::Promised => promised(system, state, &chain(system, &nodes)),
+            Rule::Promised => promised(system, state, &nodes),
             Rule::Window => window(system, state, &chain(system, &nodes)),
             Rule::Memberships => memberships(&chain(system, &nodes), &nodes),
             Rule::Reads => nodes
                 .iter()
                 .filter_map(|known| known.node.read)
                 .all(|read| read.ready.is_none_or(|next| next >= read.known)),
+            Rule::States => states(&chain(system, &nodes), &nodes),
+            Rule::Restartable => restartable(&nodes),
+            Rule::Survival => survival(&chain(system, &nodes), &nodes),
         }
     }
 }
 
 /// A goal that must be reached in some state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Goal {
+pub enum Goal {
+    /// A command is chosen.
     Chosen,
+    /// Two ballots compete for a slot.
     Competition,
+    /// A proposer proposes a command of the other proposer.
     Adopted,
+    /// All learners know every slot.
     AllLearned,
+    /// Rejections end a leadership.
     Rejected,
+    /// A crash loses unsynced records.
     TailLost,
+    /// A proposer campaigns after a restart.
     LaterRun,
+    /// A promise has two pages.
     Paged,
+    /// A leader fills a gap with a no-op.
     GapFilled,
+    /// A command is chosen under a new membership.
     ChosenUnderNew,
+    /// Two changes are chosen, and one of them is void.
     Voided,
+    /// A leader does not know of a chosen change.
     Unaware,
+    /// A new acceptor has promised a higher ballot than that of an old leader.
     RejectedByNew,
+    /// A read is sent before a change and confirmed after it.
     ReadAcross,
+    /// A replica trims its log.
+    ReplicaTrims,
+    /// A witness trims its log.
+    WitnessTrims,
+    /// A node leads although it lacks trimmed slots.
+    BehindTrim,
+    /// A node restarts with a trimmed log.
+    RestartAfterTrim,
+    /// A replica installs a fetched snapshot.
+    Fetched,
+    /// A replica applies a slot after a fetched snapshot.
+    AppliesAfterFetch,
+    /// A transfer continues from another peer.
+    Resumed,
+    /// A replica learns a removal from a fetched snapshot.
+    ChangeFetched,
+    /// The disk of a removed member is wiped.
+    Wiped,
 }
 
 impl Goal {
-    const ALL: [Goal; 14] = [
+    const ALL: [Goal; 23] = [
         Goal::Chosen,
         Goal::Competition,
         Goal::Adopted,
@@ -141,6 +194,15 @@ impl Goal {
         Goal::Unaware,
         Goal::RejectedByNew,
         Goal::ReadAcross,
+        Goal::ReplicaTrims,
+        Goal::WitnessTrims,
+        Goal::BehindTrim,
+        Goal::RestartAfterTrim,
+        Goal::Fetched,
+        Goal::AppliesAfterFetch,
+        Goal::Resumed,
+        Goal::ChangeFetched,
+        Goal::Wiped,
     ];
 
     fn name(self) -> &'static str {
@@ -161,11 +223,23 @@ impl Goal {
                 "a new acceptor has promised a higher ballot than that of an old leader"
             }
             Goal::ReadAcross => "a read is sent before a change and confirmed after it",
+            Goal::ReplicaTrims => "a replica trims its log",
+            Goal::WitnessTrims => "a witness trims its log",
+            Goal::BehindTrim => "a node leads although it lacks trimmed slots",
+            Goal::RestartAfterTrim => "a node restarts with a trimmed log",
+            Goal::Fetched => "a replica installs a fetched snapshot",
+            Goal::AppliesAfterFetch => "a replica applies a slot after a fetched snapshot",
+            Goal::Resumed => "a transfer continues from another peer",
+            Goal::ChangeFetched => "a replica learns a removal from a fetched snapshot",
+            Goal::Wiped => "the disk of a removed member is wiped",
         }
     }
 
     /// Whether the goal can be reached within the bounds.
     fn is_within(self, bounds: &Configuration) -> bool {
+        if let Some(compaction) = bounds.compaction {
+            return compaction.goals.contains(&self);
+        }
         match self {
             Goal::Chosen | Goal::Competition | Goal::Adopted => true,
             Goal::AllLearned => bounds.learners,
@@ -183,6 +257,7 @@ impl Goal {
                 !bounds.reads && change.acceptors() > change.before.len() as u64
             }),
             Goal::ReadAcross => bounds.reads && bounds.change.is_some(),
+            _ => false,
         }
     }
 
@@ -222,6 +297,23 @@ impl Goal {
             Goal::LaterRun => {
                 nodes.any(|known| known.node.ballot().is_some_and(|ballot| ballot.incarnation > 1))
             }
+            Goal::ReplicaTrims => nodes.any(|it| has_trimmed(it) && it.node.store.is_some()),
+            Goal::WitnessTrims => nodes.any(|it| has_trimmed(it) && it.node.store.is_none()),
+            Goal::BehindTrim => nodes.any(|known| leads_behind_trim(system, state, known)),
+            Goal::RestartAfterTrim => system.restarted_after_trim.load(Ordering::Relaxed),
+            Goal::Fetched => {
+                nodes.any(|known| has_fetched(known, |store, it| store.next() == it.manifest.end))
+            }
+            Goal::AppliesAfterFetch => {
+                nodes.any(|known| has_fetched(known, |store, it| store.next() > it.manifest.end))
+            }
+            Goal::Resumed => nodes.any(|known| has_resumed(system, state, known)),
+            Goal::ChangeFetched => nodes.any(|known| {
+                has_fetched(known, |_, snapshot| {
+                    snapshot.values.iter().any(|(_, value)| matches!(value, Value::Reconfigure(_)))
+                })
+            }),
+            Goal::Wiped => nodes.any(|known| known.node.is_wiped),
             Goal::ChosenUnderNew
             | Goal::Voided
             | Goal::Unaware
@@ -266,91 +358,38 @@ impl Goal {
 
 /// The properties of a configuration: the given rules, and the goals that it must reach.
 pub(super) fn of(configuration: &Configuration, rules: &[Rule]) -> Vec<Property<System>> {
-    let goals = Goal::ALL.into_iter().filter(|goal| goal.is_within(configuration));
-    let rules = rules.iter().filter(|rule| rule.applies_to(configuration));
-    rules.map(|rule| always(*rule)).chain(goals.map(sometimes)).collect()
+    let applies = |rule: &Rule| rules.contains(rule) && rule.applies_to(configuration);
+    let rules = Rule::ALL.into_iter().zip(RULES).filter(|(rule, _)| applies(rule));
+    let goals = Goal::ALL.into_iter().zip(GOALS).filter(|(goal, _)| goal.is_within(configuration));
+    let always = rules.map(|(rule, holds)| Property::always(rule.name(), holds));
+    always.chain(goals.map(|(goal, reached)| Property::sometimes(goal.name(), reached))).collect()
 }
 
-// The checker accepts only function pointers, which cannot capture the rule or the goal.
+/// The checker accepts only function pointers, which cannot capture the rule or the goal.
+type Condition = fn(&System, &State) -> bool;
 
-fn always(rule: Rule) -> Property<System> {
-    let condition = match rule {
-        Rule::Agreement => {
-            |system: &System, state: &State| check_rule(system, state, Rule::Agreement)
-        }
-        Rule::Learned => |system: &System, state: &State| check_rule(system, state, Rule::Learned),
-        Rule::Validity => {
-            |system: &System, state: &State| check_rule(system, state, Rule::Validity)
-        }
-        Rule::OneValue => {
-            |system: &System, state: &State| check_rule(system, state, Rule::OneValue)
-        }
-        Rule::Durability => {
-            |system: &System, state: &State| check_rule(system, state, Rule::Durability)
-        }
-        Rule::Promised => {
-            |system: &System, state: &State| check_rule(system, state, Rule::Promised)
-        }
-        Rule::Window => |system: &System, state: &State| check_rule(system, state, Rule::Window),
-        Rule::Memberships => {
-            |system: &System, state: &State| check_rule(system, state, Rule::Memberships)
-        }
-        Rule::Reads => |system: &System, state: &State| check_rule(system, state, Rule::Reads),
-    };
-    Property::always(rule.name(), condition)
+macro_rules! conditions {
+    ($check:ident: $($index:literal)*) => { [$($check::<$index>),*] };
 }
 
-fn sometimes(goal: Goal) -> Property<System> {
-    let condition = match goal {
-        Goal::Chosen => |system: &System, state: &State| check_goal(system, state, Goal::Chosen),
-        Goal::Competition => {
-            |system: &System, state: &State| check_goal(system, state, Goal::Competition)
-        }
-        Goal::Adopted => |system: &System, state: &State| check_goal(system, state, Goal::Adopted),
-        Goal::AllLearned => {
-            |system: &System, state: &State| check_goal(system, state, Goal::AllLearned)
-        }
-        Goal::Rejected => {
-            |system: &System, state: &State| check_goal(system, state, Goal::Rejected)
-        }
-        Goal::TailLost => {
-            |system: &System, state: &State| check_goal(system, state, Goal::TailLost)
-        }
-        Goal::Paged => |system: &System, state: &State| check_goal(system, state, Goal::Paged),
-        Goal::GapFilled => {
-            |system: &System, state: &State| check_goal(system, state, Goal::GapFilled)
-        }
-        Goal::LaterRun => {
-            |system: &System, state: &State| check_goal(system, state, Goal::LaterRun)
-        }
-        Goal::ChosenUnderNew => {
-            |system: &System, state: &State| check_goal(system, state, Goal::ChosenUnderNew)
-        }
-        Goal::Voided => |system: &System, state: &State| check_goal(system, state, Goal::Voided),
-        Goal::Unaware => |system: &System, state: &State| check_goal(system, state, Goal::Unaware),
-        Goal::RejectedByNew => {
-            |system: &System, state: &State| check_goal(system, state, Goal::RejectedByNew)
-        }
-        Goal::ReadAcross => {
-            |system: &System, state: &State| check_goal(system, state, Goal::ReadAcross)
-        }
-    };
-    Property::sometimes(goal.name(), condition)
+const RULES: [Condition; Rule::ALL.len()] = conditions!(check_rule: 0 1 2 3 4 5 6 7 8 9 10 11);
+
+const GOALS: [Condition; Goal::ALL.len()] =
+    conditions!(check_goal: 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22);
+
+fn check_goal<const INDEX: usize>(system: &System, state: &State) -> bool {
+    first(system, RULES.len() + INDEX, || Goal::ALL[INDEX].is_reached(system, state))
 }
 
-fn check_goal(system: &System, state: &State, goal: Goal) -> bool {
-    first(system, Rule::ALL.len() as u32 + goal as u32, || goal.is_reached(system, state))
-}
-
-fn check_rule(system: &System, state: &State, rule: Rule) -> bool {
-    let broken = first(system, rule as u32, || !rule.holds(system, state));
+fn check_rule<const INDEX: usize>(system: &System, state: &State) -> bool {
+    let broken = first(system, INDEX, || !Rule::ALL[INDEX].holds(system, state));
     system.broken.fetch_or(broken, Ordering::Relaxed);
     !broken
 }
 
 /// Whether a condition is true for the first time. The checker keeps the last trace to a discovery,
 /// but in a breadth-first search the first one is the shortest.
-fn first(system: &System, bit: u32, condition: impl FnOnce() -> bool) -> bool {
+fn first(system: &System, bit: usize, condition: impl FnOnce() -> bool) -> bool {
     let mark = 1 << bit;
     system.found.load(Ordering::Relaxed) & mark == 0
         && condition()
@@ -373,10 +412,9 @@ fn agreement(system: &System, nodes: &[&NodeFacts]) -> bool {
 }
 
 fn learned(system: &System, nodes: &[&NodeFacts]) -> bool {
-    let chosen = chain(system, nodes).chosen;
+    let chain = chain(system, nodes);
     let mut learned = nodes.iter().flat_map(|known| &known.learned);
-    learned
-        .all(|(slot, value)| chosen.iter().any(|vote| vote.slot == *slot && vote.value == *value))
+    learned.all(|(slot, value)| chain.has_chosen(*slot, value))
 }
 
 fn validity(configuration: &Configuration, nodes: &[&NodeFacts]) -> bool {
@@ -402,9 +440,10 @@ fn matches_request(value: &Value, request: &Proposal) -> bool {
     }
 }
 
-fn promised(system: &System, state: &State, chain: &Chain<'_>) -> bool {
+fn promised(system: &System, state: &State, nodes: &[&NodeFacts]) -> bool {
+    let chain = chain(system, nodes);
     let envelopes = system.envelopes.all();
-    let sent = || state.sent.iter().map(|id| &*envelopes[*id as usize]);
+    let sent = || state.messages().map(|id| &*envelopes[*id as usize]);
     let promise = |envelope: &Envelope| match &envelope.message {
         Message::Proposer(ProposerMessage::Promise(page)) => Some((page.ballot, envelope.from)),
         _ => None,
@@ -412,7 +451,12 @@ fn promised(system: &System, state: &State, chain: &Chain<'_>) -> bool {
     let promises: BTreeSet<(Ballot, NodeId)> = sent().filter_map(promise).collect();
     sent().filter_map(|envelope| proposed(&envelope.message)).all(|proposed| {
         let of = promises.iter().filter(|(ballot, _)| *ballot == proposed.ballot);
-        chain.at(proposed.slot).quorums.is_phase1(of.map(|(_, from)| from))
+        // The promise of the proposer's own node does not pass the network.
+        let leader = &proposed.ballot.node;
+        let own =
+            nodes.iter().filter(|known| system.configuration.immediate && known.node.me == *leader);
+        let own = own.filter(|known| known.durable.promised >= proposed.ballot).map(|_| leader);
+        chain.at(proposed.slot).quorums.is_phase1(of.map(|(_, from)| from).chain(own))
     })
 }
 
@@ -439,7 +483,7 @@ fn one_value(system: &System, state: &State) -> bool {
 
 fn durability(system: &System, state: &State, nodes: &[&NodeFacts]) -> bool {
     let envelopes = system.envelopes.all();
-    state.sent.iter().all(|id| {
+    state.messages().all(|id| {
         let envelope = &envelopes[*id as usize];
         let sender = nodes.iter().find(|known| known.node.me == envelope.from);
         sender.is_some_and(|known| durability::check(&envelope.message, &known.durable).is_ok())
@@ -447,9 +491,13 @@ fn durability(system: &System, state: &State, nodes: &[&NodeFacts]) -> bool {
 }
 
 /// Whether a message that satisfies the condition was sent.
-fn is_sent(system: &System, state: &State, condition: impl Fn(&Envelope) -> bool) -> bool {
+pub(super) fn is_sent(
+    system: &System,
+    state: &State,
+    condition: impl Fn(&Envelope) -> bool,
+) -> bool {
     let envelopes = system.envelopes.all();
-    state.sent.iter().any(|id| condition(&envelopes[*id as usize]))
+    state.messages().any(|id| condition(&envelopes[*id as usize]))
 }
 
 /// A proposal in a message.
@@ -466,7 +514,7 @@ fn any_two_proposals(
     condition: impl Fn(&Proposed<'_>, &Proposed<'_>) -> bool,
 ) -> bool {
     let envelopes = system.envelopes.all();
-    let sent = state.sent.iter().map(|id| &envelopes[*id as usize].message);
+    let sent = state.messages().map(|id| &envelopes[*id as usize].message);
     let accepts: Vec<_> = sent.filter_map(proposed).collect();
     let mut pairs = accepts.iter().flat_map(|one| accepts.iter().map(move |other| (one, other)));
     pairs.any(|(one, other)| one.slot == other.slot && condition(one, other))

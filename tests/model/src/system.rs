@@ -1,14 +1,19 @@
 //! The cluster as a state machine: the state of every node, and the set of all messages ever sent.
 
-use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use paxos_core::{Envelope, Membership, Message, NodeId, Proposer, RoleKind, Slot, receivers};
+use paxos_core::{
+    AcceptorMessage, Envelope, Learner, LearnerMessage, Membership, Message, NodeId, Proposer,
+    Role, RoleKind, Slot, SnapshotMessage, receivers,
+};
+use rustc_hash::FxHashMap;
 use stateright::{Model, Property};
 
 use super::bug::Bug;
+use super::compaction::obsolete::is_obsolete;
 use super::configuration::Configuration;
 use super::interner::Interner;
 use super::node::{Node, NodeFacts, Read, Step};
@@ -20,11 +25,14 @@ use super::properties::{self, Rule};
 /// The network is the set of all messages ever sent, and no message is ever removed from it. Each
 /// message can therefore arrive late, out of order, many times or never. Loss, duplication and
 /// reordering are unbounded and need no actions.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct State {
     pub(super) nodes: Vec<u32>,
     /// In ascending order.
-    pub(super) sent: Vec<u32>,
+    sent: Vec<u32>,
+    /// The messages that a search with snapshots has lost as obsolete. The rules still see them,
+    /// but they do not distinguish states.
+    obsolete: Vec<u32>,
 }
 
 /// A step: an event at one node.
@@ -64,6 +72,15 @@ pub enum Event {
         /// The number of unsynced records that survive on the disk.
         kept: usize,
     },
+    /// The replica takes and syncs a snapshot.
+    Snapshot {
+        /// The first slot that the snapshot does not cover.
+        end: Slot,
+    },
+    /// The fetch of a snapshot makes no progress for a long time.
+    Stall,
+    /// An operator wipes the disk of the removed node.
+    Wipe,
 }
 
 /// The result of an event at a node.
@@ -79,14 +96,15 @@ pub struct System {
     pub(super) genesis: Membership,
     pub(super) nodes: Interner<NodeFacts>,
     pub(super) envelopes: Interner<Envelope>,
-    pub(super) found: AtomicU32,
+    pub(super) found: AtomicU64,
     pub(super) broken: AtomicBool,
     pub(super) tail_lost: AtomicBool,
+    pub(super) restarted_after_trim: AtomicBool,
     bug: Arc<dyn Bug>,
     rules: Vec<Rule>,
     /// The results of events. The behaviour of a node depends only on its own state, so each event
     /// is executed once for each state of a node, not for each state of the cluster.
-    outcomes: RwLock<HashMap<(u32, Event), Outcome>>,
+    outcomes: RwLock<FxHashMap<(u32, Event), Outcome>>,
 }
 
 impl System {
@@ -98,12 +116,13 @@ impl System {
             configuration,
             nodes: Interner::new(),
             envelopes: Interner::new(),
-            found: AtomicU32::new(0),
+            found: AtomicU64::new(0),
             broken: AtomicBool::new(false),
             tail_lost: AtomicBool::new(false),
+            restarted_after_trim: AtomicBool::new(false),
             bug,
             rules,
-            outcomes: RwLock::new(HashMap::new()),
+            outcomes: RwLock::default(),
         }
     }
 
@@ -121,6 +140,9 @@ impl System {
             Event::Read { known } => format!("receives a read that needs every slot below {known}"),
             Event::ConfirmAgain => "starts another confirmation round".to_owned(),
             Event::Sync => "syncs".to_owned(),
+            Event::Snapshot { end } => format!("stores a snapshot of every slot below {end}"),
+            Event::Stall => "gives up the fetch of a snapshot".to_owned(),
+            Event::Wipe => "is removed, and its disk is wiped".to_owned(),
             Event::Crash { kept } => {
                 format!(
                     "crashes with {kept} of {} unsynced records kept",
@@ -129,13 +151,15 @@ impl System {
             }
         };
         let mut line = format!("{} {what}", before.node.me);
-        for record in step.node.synced.iter().skip(before.node.synced.len()) {
+        for record in step.node.synced.iter().filter(|it| !before.node.synced.contains(it)) {
             line += &format!("; on disk: {record}");
         }
         for persist in step.node.unsynced.iter().skip(before.node.unsynced.len()) {
             line += &format!("; {persist}");
         }
-        for Envelope { to, message, .. } in &step.sent {
+        // Periodic messages would fill every line.
+        let is_new = |envelope: &&Envelope| !properties::is_sent(self, state, |it| it == *envelope);
+        for Envelope { to, message, .. } in step.sent.iter().filter(is_new) {
             line += &format!("; to {to}: {message}");
         }
         line
@@ -151,23 +175,46 @@ impl System {
             Event::ConfirmAgain => step.confirm_again(),
             Event::Sync => step.sync(),
             Event::Crash { kept } => step.crash(kept),
+            Event::Snapshot { end } => step.take_snapshot(end),
+            Event::Stall => step.stall(),
+            Event::Wipe => step.wipe(),
         }
+        step.finish();
         step
+    }
+
+    /// Passes the result of an event at a node to `read`.
+    fn with_outcome<T>(&self, node: u32, event: Event, read: impl FnOnce(&Outcome) -> T) -> T {
+        loop {
+            let outcomes = self.outcomes.read();
+            if let Some(outcome) = outcomes.get(&(node, event)) {
+                return read(outcome);
+            }
+            drop(outcomes);
+            self.execute(node, event);
+        }
     }
 
     /// Executes an event at a node and stores the result.
     fn execute(&self, node: u32, event: Event) {
-        let Step { node: after, sent, .. } = self.step(&self.nodes.at(node).node, event);
+        let outcome = self.outcome(self.step(&self.nodes.at(node).node, event));
+        self.outcomes.write().insert((node, event), outcome);
+    }
+
+    fn outcome(&self, Step { node, sent, .. }: Step<'_>) -> Outcome {
         let sent = sent.into_iter().map(|envelope| self.envelopes.id(envelope)).collect();
-        let outcome = Outcome { node: self.nodes.id(NodeFacts::new(after)), sent };
-        let mut known = self.outcomes.write();
-        known.insert((node, event), outcome);
+        Outcome { node: self.nodes.id(NodeFacts::new(node)), sent }
     }
 
     /// The state of the cluster after an event at a node; `None` if it does not change.
     fn next(&self, state: &State, action: Action, outcome: &Outcome) -> Option<State> {
         let index = action.index;
-        let known = |id: &u32| state.sent.binary_search(id).is_ok();
+        // A restart can leave the node unchanged, so no state shows it.
+        if let Event::Crash { .. } = action.event {
+            let has_trimmed = self.nodes.at(state.nodes[index]).durable.trimmed > Slot::FIRST;
+            self.restarted_after_trim.fetch_or(has_trimmed, Ordering::Relaxed);
+        }
+        let known = |id: &u32| state.sent.binary_search(id).is_ok() || state.obsolete.contains(id);
         if outcome.node == state.nodes[index] && outcome.sent.iter().all(known) {
             return None;
         }
@@ -178,12 +225,45 @@ impl System {
             self.tail_lost.fetch_or(kept < before.node.unsynced_records(), Ordering::Relaxed);
             self.drop_local_messages(&mut next.sent, before.node.me);
         }
-        for id in &outcome.sent {
-            if let Err(at) = next.sent.binary_search(id) {
-                next.sent.insert(at, *id);
-            }
-        }
+        next.add_sent(&outcome.sent);
         Some(next)
+    }
+
+    /// Answers every request that leaves its receiver unchanged. This loses no history, because the
+    /// network can delay or lose the answers. It saves a state for each subset of them.
+    fn answer_requests(&self, before: &State, next: &mut State) {
+        let envelopes = self.envelopes.all();
+        let requests = next.sent.iter().filter_map(|id| {
+            let Envelope { to, message, .. } = &*envelopes[*id as usize];
+            let index = to.0 as usize - 1;
+            let to = match message {
+                Message::Acceptor(AcceptorMessage::Prepare { .. }) => RoleKind::Acceptor,
+                Message::Learner(LearnerMessage::Fetch { .. }) => RoleKind::Learner,
+                Message::Snapshot(SnapshotMessage::FetchChunk { .. }) => RoleKind::SnapshotSync,
+                _ => return None,
+            };
+            let is_answered =
+                before.nodes[index] == next.nodes[index] && before.sent.binary_search(id).is_ok();
+            (!is_answered).then_some((next.nodes[index], Event::Deliver { envelope: *id, to }))
+        });
+        let requests: Vec<_> = requests.collect();
+        drop(envelopes);
+        for (node, event) in requests {
+            self.with_outcome(node, event, |outcome| {
+                if outcome.node == node {
+                    next.add_sent(&outcome.sent);
+                }
+            });
+        }
+    }
+
+    fn lose_obsolete(&self, State { nodes, sent, obsolete }: &mut State) {
+        let (facts, envelopes) = (self.nodes.all(), self.envelopes.all());
+        let node = |id: &NodeId| &*facts[nodes[id.0 as usize - 1] as usize];
+        obsolete.extend(sent.extract_if(.., |id| {
+            let Envelope { from, to, message } = &*envelopes[*id as usize];
+            is_obsolete(message, &node(from).node, node(to), &self.configuration)
+        }));
     }
 
     /// Lists the events at a node that need no message.
@@ -203,8 +283,18 @@ impl System {
         if node.read.is_some_and(waits) && node.ballot().is_some() {
             add(Event::ConfirmAgain);
         }
-        if bounds.crashes(node.me, node.incarnation) {
+        if bounds.crashes(node.me, node.incarnation) && !node.is_wiped {
             (0..=node.unsynced_records()).for_each(|kept| add(Event::Crash { kept }));
+        }
+        let (Some(compaction), Some(store)) = (&bounds.compaction, &node.store) else { return };
+        for &(replica, end) in compaction.snapshots {
+            if replica == node.me.0 && store.snapshot_end().0 < end && end <= store.next().0 {
+                add(Event::Snapshot { end: Slot(end) });
+            }
+        }
+        if compaction.stalls && node.snapshot_sync.as_ref().and_then(Role::next_deadline).is_some()
+        {
+            add(Event::Stall);
         }
     }
 
@@ -230,13 +320,56 @@ impl System {
     }
 }
 
+impl PartialEq for State {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.nodes, &self.sent) == (&other.nodes, &other.sent)
+    }
+}
+
+impl Hash for State {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (&self.nodes, &self.sent).hash(hasher);
+    }
+}
+
+impl State {
+    /// All messages that were sent.
+    pub(super) fn messages(&self) -> impl Iterator<Item = &u32> {
+        self.sent.iter().chain(&self.obsolete)
+    }
+
+    fn add_sent(&mut self, envelopes: &[u32]) {
+        for id in envelopes {
+            if let Err(at) = self.sent.binary_search(id)
+                && !self.obsolete.contains(id)
+            {
+                self.sent.insert(at, *id);
+            }
+        }
+    }
+}
+
+/// Whether `members list` at the node of this learner shows that a node is no longer needed.
+fn has_released(learner: &Learner, node: NodeId) -> bool {
+    let status = learner.membership_status();
+    status.settled && status.configurations.newest().1.has_removed(node)
+}
+
 impl Model for System {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let node = |id| self.nodes.id(NodeFacts::new(Node::new(id, &self.configuration)));
-        vec![State { nodes: self.configuration.nodes().map(node).collect(), sent: Vec::new() }]
+        let mut state = State::default();
+        for id in self.configuration.nodes() {
+            let node = Node::new(id, &self.configuration);
+            let mut step = Step::new(&node, &self.configuration, &*self.bug);
+            step.finish();
+            let outcome = self.outcome(step);
+            state.nodes.push(outcome.node);
+            state.add_sent(&outcome.sent);
+        }
+        vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -260,6 +393,12 @@ impl Model for System {
         if self.configuration.reads && reader.is_none() {
             self.reads(state, &nodes, actions);
         }
+        if let Some(removed) = self.configuration.removed() {
+            let mut learners = (0..state.nodes.len()).flat_map(|index| &node(index).learner);
+            if learners.any(|learner| has_released(learner, removed)) {
+                actions.push(Action { index: removed.0 as usize - 1, event: Event::Wipe });
+            }
+        }
         for id in &state.sent {
             let envelope = &envelopes[*id as usize];
             let index = envelope.to.0 as usize - 1;
@@ -273,15 +412,15 @@ impl Model for System {
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        let key = (state.nodes[action.index], action.event);
-        loop {
-            let outcomes = self.outcomes.read();
-            if let Some(outcome) = outcomes.get(&key) {
-                return self.next(state, action, outcome);
+        let node = state.nodes[action.index];
+        let mut next = self.with_outcome(node, action.event, |it| self.next(state, action, it))?;
+        if let Some(compaction) = &self.configuration.compaction {
+            self.answer_requests(state, &mut next);
+            if !compaction.delivers_obsolete {
+                self.lose_obsolete(&mut next);
             }
-            drop(outcomes);
-            self.execute(key.0, key.1);
         }
+        Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

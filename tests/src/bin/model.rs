@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
+use paxos_core::RoleKind;
 use paxos_simulator::model::{
     BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, Rule, Verdict, Violation, check,
 };
@@ -31,7 +32,7 @@ const COLUMNS: [(&str, Width); 14] = [
     ("commands", Width::Right(8)),
     ("crashes", Width::Left(7)),
     ("tail", Width::Right(4)),
-    ("also", Width::Left(16)),
+    ("also", Width::Left(18)),
     ("states", Width::Right(9)),
     ("depth", Width::Right(5)),
     ("seconds", Width::Right(7)),
@@ -51,7 +52,8 @@ crashes    crashes of each acceptor's node, and of each proposer's node
 tail       unsynced groups of log records, which a crash can lose, keep or tear
 also       change: the membership changes through the log; shared: proposers and acceptors run on
            the same nodes; nacks: rejections are delivered; learners: learners count votes and
-           announce chosen values
+           announce chosen values; snapshots: replicas take, fetch and install snapshots, and logs
+           are trimmed; removal: a member is removed, and its disk is wiped
 
 The configurations lease-* change the length of leases. There, rounds are the lease requests of each
 proposer, and crashes are those of all acceptors together.
@@ -186,7 +188,7 @@ fn lease_cells(bounds: &LeaseLengths) -> [String; 10] {
 fn log_cells(configuration: &Configuration) -> [String; 10] {
     [
         configuration.name.to_owned(),
-        "2".to_owned(),
+        configuration.hosts_of(RoleKind::Proposer).count().to_string(),
         configuration.campaigns.to_string(),
         configuration.acceptors.to_string(),
         format!("{} + {}", configuration.phase1, configuration.phase2),
@@ -233,7 +235,8 @@ fn print_trace(violation: Option<&Violation>) {
 
 fn planted() -> bool {
     let bugs = BugSearch::every();
-    let log = bugs.iter().map(|bug| (bug.name.to_owned(), bug.search()));
+    let log =
+        bugs.iter().map(|bug| (format!("{} ({})", bug.name, bug.configuration.name), bug.search()));
     let leases =
         LengthBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
     let mut failed = 0;

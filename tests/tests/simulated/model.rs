@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use paxos_simulator::model::leases::LeaseVerdict;
 use paxos_simulator::model::{
-    BugSearch, Configuration, LeaseBug, LeaseLengths, Leases, LengthBug, NoBug, Rule, check,
+    BugSearch, Compaction, Configuration, Goal, LeaseBug, LeaseLengths, Leases, LengthBug, NoBug,
+    Rule, check,
 };
 
 const TINY: Configuration = Configuration::FLEXIBLE;
@@ -66,9 +67,31 @@ fn every_planted_bug_is_found() {
         let violation = verdict.violation.unwrap_or_else(|| panic!("missed: {}", planted.name));
         println!("{}: {} states\n{}", planted.name, verdict.states, violation.trace.join("\n"));
         assert_eq!(violation.rule, planted.rule.name());
-        let least = if planted.rule == Rule::Agreement { 8 } else { 3 };
+        // In searches with snapshots, one step can include a proposer and its own acceptor.
+        let is_long = planted.rule == Rule::Agreement && planted.configuration.compaction.is_none();
+        let least = if is_long { 8 } else { 3 };
         assert!(violation.trace.len() >= least, "{}: {:#?}", planted.name, violation.trace);
     }
+}
+
+#[test]
+fn every_search_with_snapshots_has_a_planted_bug() {
+    let bugs = BugSearch::every();
+    for search in Configuration::standard().iter().filter(|it| it.compaction.is_some()) {
+        assert!(bugs.iter().any(|bug| bug.configuration == *search), "{}", search.name);
+    }
+}
+
+#[test]
+fn a_search_without_snapshots_misses_the_trim_the_transfer_and_the_removal() {
+    let goals = &[Goal::ReplicaTrims, Goal::Fetched, Goal::Wiped];
+    let search = |snapshots: &'static [(u64, u64)]| {
+        let shrunk = Configuration::SHRUNK;
+        let compaction = shrunk.compaction.map(|it| Compaction { snapshots, goals, ..it });
+        check(Configuration { compaction, ..shrunk }, Arc::new(NoBug), &Rule::ALL, 1)
+    };
+    assert_eq!(search(&[]).unreached.len(), goals.len());
+    assert!(search(&[(1, 2)]).passed());
 }
 
 /// Searches for overlapping leases.
