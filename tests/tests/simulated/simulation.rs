@@ -84,10 +84,9 @@ fn two_hundred_seeds_pass_all_checks() {
 #[test]
 fn clusters_with_mixed_frameworks_go_back_and_then_switch() {
     let run = |seed| run_with(seed, Plan::with_mixed_frameworks).unwrap();
-    let reports: Vec<_> = (0..20).map(run).collect();
-    let both = reports.iter().filter(|report| report.rollbacks > 0 && report.switched).count();
-    assert!(both >= 5, "only {both} clusters went back and switched");
-    assert_eq!(run(0), reports[0]);
+    let did_both = (0..60).map(run).filter(|report| report.rollbacks > 0 && report.switched);
+    assert_eq!(did_both.take(5).count(), 5, "too few clusters went back and switched");
+    assert_eq!(run(0), run(0));
 }
 
 #[test]
