@@ -139,7 +139,7 @@ impl LogActor {
         match &mut self.writer {
             // The thread ends early only after an error, which it has reported.
             Writer::Thread { jobs, .. } => {
-                jobs.as_ref().map(|jobs| jobs.send(job));
+                jobs.as_ref().and_then(|jobs| jobs.send(job).ok());
             }
             Writer::Delayed(delayed) => {
                 delayed.queue.add(job);

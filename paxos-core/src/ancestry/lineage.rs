@@ -135,7 +135,10 @@ impl Lineage {
     /// A node on an old disk can use a ballot again. So each extended entry begins an epoch: every
     /// leadership announces the date before its commands.
     fn is_continued_by(&self, value: &Value) -> bool {
-        let is_entry = matches!(value, Value::Commands(batch) if VersionEnvelope::split(&batch.bytes).is_some());
+        let is_entry = match value {
+            Value::Commands(batch) => VersionEnvelope::split(&batch.bytes).is_some(),
+            Value::Noop | Value::Reconfigure(_) => false,
+        };
         self.series.is_some() && self.series == Series::of(value) && !is_entry
     }
 }
