@@ -38,7 +38,7 @@ pub(crate) mod in_follower {
     use crate::cursor::Cursor;
     pub use crate::follower::FollowerEvent as Heard;
 
-    #[deprecated(note = "use `read_page`, whose page begins one message earlier")]
+    #[deprecated(note = "use `read_page`; its page begins one message earlier")]
     pub async fn read(
         client: &Client,
         room: &str,

@@ -92,8 +92,8 @@ impl Cursor {
         self.caught_up
     }
 
-    /// The page to read next, and its limit. It repeats the previous message, whose hash shows
-    /// whether the room has begun again.
+    /// The page to read next, and its limit. It repeats the previous message. That message's
+    /// hash shows whether the room has begun again.
     pub fn next_page(&self) -> (Span, u64) {
         (Span::After(self.next.saturating_sub(2)), PAGE_MESSAGES_MAX as u64 + 1)
     }
@@ -273,7 +273,7 @@ mod tests {
         assert!(cursor.is_caught_up());
     }
 
-    /// A newer room of the same name, whose ids continue after `last`.
+    /// A newer room of the same name. Its ids continue after `last`.
     fn new_room(last: u64, count: u64) -> Room {
         let mut room = Room::after(last);
         (0..count).for_each(|_| _ = room.say("bob", Line { said_at: 0, text: "new".to_owned() }));

@@ -428,7 +428,7 @@ impl Election {
         self.stage = Stage::Following;
         self.transfer = None;
         self.failures += 1;
-        // It may still lead under an earlier ballot, whose `Resigned` was overtaken.
+        // It may still lead under an earlier ballot, if that `Resigned` was overtaken.
         if self.leader.is_some_and(|leader| leader.node == self.me) {
             let pause = match why {
                 Resignation::Transferred(_) => self.lease + self.campaign_time(),

@@ -77,7 +77,7 @@ impl KeyTable {
         self.bytes += bytes;
     }
 
-    /// Deletes the replies whose lifetime has ended. Returns whether there was one.
+    /// Deletes the expired replies. Returns whether there were any.
     pub(crate) fn expire(&mut self, now: Time) -> bool {
         let before = self.index.len();
         while let Some(oldest) = self.queue.oldest()

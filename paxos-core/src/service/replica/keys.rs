@@ -22,7 +22,7 @@ impl<S: StateMachine> Replica<S> {
         self.keys.usage()
     }
 
-    /// Deletes the keys whose lifetime has ended with this batch.
+    /// Deletes the keys that expire with this batch.
     pub(super) fn expire_keys(&mut self, slot: Slot, batch: &Batch) {
         let (now, lifetime) = (self.time(), self.keys.limits().lifetime);
         let has_expired = self.keyed_replies.expire_after(lifetime, now) | self.keys.expire(now);

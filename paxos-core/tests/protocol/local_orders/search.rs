@@ -19,7 +19,7 @@ pub struct Situation<'a> {
     pub start: Node,
     /// They happen in this order, between any two deliveries.
     pub steps: &'a [Step<'a>],
-    /// The kinds of messages whose orders are all tried, while the others arrive at once.
+    /// The search tries every order of these kinds of messages. The others arrive at once.
     pub reordered: &'a [&'a str],
     /// Checks the node after all steps, when no message is in transit.
     pub outcome: &'a dyn Fn(Node),

@@ -24,7 +24,7 @@ pub struct Plan {
     pub membership: Membership,
     /// The service that the clients use; by default the sum.
     pub service: Service,
-    /// Whether the clients of the chat delete so many rooms that it forgets some.
+    /// Whether the clients delete enough rooms for the chat to forget some.
     pub forgets_rooms: bool,
     /// The number of clients. Each one runs one operation at a time.
     pub clients: u64,
