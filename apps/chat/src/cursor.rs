@@ -191,7 +191,7 @@ impl Cursor {
         }
     }
 
-    /// Whether the hash of a message shows that the previous message is another one.
+    /// Whether the hash of a message conflicts with the previous message of this cursor.
     fn contradicts(&self, message: &ChatMessage) -> bool {
         match self.previous {
             Previous::Hash(chain) if message.id == self.next - 1 => message.chain != chain,

@@ -361,8 +361,8 @@ struct Queue {
 
 impl Queue {
     fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
-        let (jobs, held, lease, forks) = Default::default();
-        Queue { log, router, jobs, held, lease, forks, retry: false, done }
+        let jobs = VecDeque::new();
+        Queue { log, router, jobs, held: None, lease: None, forks: None, retry: false, done }
     }
 
     fn add(&mut self, mut job: Job) {

@@ -61,7 +61,7 @@ impl Oversight {
             return;
         }
         self.report_at = now.after(REPORT_INTERVAL);
-        // Also a healthy one, in case an earlier report has arrived after it.
+        // A healthy condition is repeated too, because an older report may have arrived last.
         router.report_condition();
         let (links, linked) = (&peers.links, peers.links.peers());
         self.announcer.retain(&linked);

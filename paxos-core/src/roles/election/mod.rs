@@ -69,7 +69,7 @@ pub struct Election {
     /// The last ballot that this node gave up. Local messages can overtake each other, so the
     /// message that it was elected may arrive later.
     given_up: Ballot,
-    /// The last ballot of this node whose first slot is chosen. The same applies to it.
+    /// The last ballot for which the proposer has sent `Ready`. That can also overtake `Elected`.
     #[serde(default)]
     ready: Ballot,
     campaign_at: Time,

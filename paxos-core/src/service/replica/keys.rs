@@ -25,7 +25,9 @@ impl<S: StateMachine> Replica<S> {
     /// Deletes the keys that expire with this batch.
     pub(super) fn expire_keys(&mut self, slot: Slot, batch: &Batch) {
         let (now, lifetime) = (self.time(), self.keys.limits().lifetime);
-        let has_expired = self.keyed_replies.expire_after(lifetime, now) | self.keys.expire(now);
+        let old_table_expired = self.keyed_replies.expire_after(lifetime, now);
+        let new_table_expired = self.keys.expire(now);
+        let has_expired = old_table_expired || new_table_expired;
         if self.framework >= FrameworkVersion::V3 {
             self.recent.add(slot, batch, has_expired, self.configurations.alpha());
         }
