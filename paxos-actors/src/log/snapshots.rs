@@ -5,7 +5,7 @@ mod streams;
 use std::io;
 use std::path::PathBuf;
 
-use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
+use paxos_core::{ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -15,8 +15,8 @@ use super::partial::{self, MARKS, Partial};
 use super::read_times::{ReadTimes, timed};
 use super::snapshot_content::SnapshotContent;
 use super::snapshot_file::{
-    self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, check, check_version, crc_of, end_of,
-    header, manifest_of, name_of, other_release,
+    self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, START, check, check_version, crc_of, end_of,
+    header, manifest_of, name_of, other_release, relabel,
 };
 
 /// The name of the snapshot directory in a data directory.
@@ -354,6 +354,23 @@ impl Snapshots {
         }
         self.read = Some(snapshot.end);
         Ok(Some(self.disk.read_at(&name_of(snapshot.end), offset, bytes as usize)?))
+    }
+
+    /// Like [`Snapshots::read_chunk`], for the backup of a program with the version `reader`. Also
+    /// returns the manifest of that copy.
+    pub(crate) fn read_for_backup(
+        &mut self,
+        snapshot: &Manifest,
+        offset: u64,
+        bytes: u64,
+        reader: FrameworkVersion,
+    ) -> Result<Option<(Manifest, Vec<u8>)>, SnapshotError> {
+        let Some(mut chunk) = self.read_chunk(snapshot, offset, bytes)? else { return Ok(None) };
+        let mut start = self.disk.read_at(&name_of(snapshot.end), 0, START)?;
+        let manifest = relabel(&mut start, snapshot, reader);
+        let overlap = start.get(offset as usize..).unwrap_or_default();
+        chunk.iter_mut().zip(overlap).for_each(|(byte, relabelled)| *byte = *relabelled);
+        Ok(Some((manifest, chunk)))
     }
 
     /// Appends a chunk to the partly received snapshot, which may come from an earlier run. A chunk

@@ -9,7 +9,7 @@ mod snapshot;
 mod types;
 mod verification;
 
-pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
+pub use snapshot::{relabel_snapshot, service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
 use std::any::Any;

@@ -62,10 +62,20 @@ impl RawClient {
     /// # Panics
     /// If the node does not answer.
     pub async fn connect(cluster: &Cluster, node: u64) -> RawClient {
-        let raw = RawConnection::open(cluster, "client", node, "paxos-client/1").await;
+        RawClient::connect_as(cluster, "client", node, VERSION).await
+    }
+
+    /// Like [`RawClient::connect`], with another certificate or the protocol of another release.
+    pub async fn connect_as(
+        cluster: &Cluster,
+        identity: &str,
+        node: u64,
+        protocol: u32,
+    ) -> RawClient {
+        let raw = RawConnection::open(cluster, identity, node, "paxos-client/1").await;
         let (mut send, mut receive) = raw.connection.open_bi().await.expect("one stream is free");
         let mut bytes = Vec::new();
-        let hello = ClientHello { version: VERSION };
+        let hello = ClientHello { version: protocol };
         append(&mut bytes, Codec::Binary, &hello, CLIENT_FRAME_MAX)
             .expect("the message is below the limit");
         send.write_all(&bytes).await.expect("the connection is open");

@@ -91,7 +91,9 @@ impl ChunkSender {
         let mut response = Response::Refused(Refused::NoSnapshot);
         if let Some(snapshot) = found.cloned() {
             let bytes = snapshot.bytes.saturating_sub(offset).min(CHUNK_BYTES);
-            if let Some(chunk) = snapshots.read_chunk(&snapshot, offset, bytes)? {
+            let read =
+                snapshots.read_for_backup(&snapshot, offset, bytes, caller.replies.version());
+            if let Some((snapshot, chunk)) = read? {
                 response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };
             }
         }

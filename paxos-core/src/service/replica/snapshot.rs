@@ -49,6 +49,20 @@ pub fn snapshot_for_new_cluster(
     Ok((snapshot.next, snapshot.encode()))
 }
 
+/// Makes a snapshot readable for the `backup` of a program that supports only the version `reader`.
+/// `start` is the beginning of the snapshot, at least 16 bytes. Only the version in it changes.
+///
+/// Invariant: version 3 only appends to the layout of version 2, whose readers ignore the rest. A
+/// restored cluster needs none of that rest. A peer does, and must get the snapshot unchanged.
+pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
+    let Some(VersionEnvelope { version, body }) = VersionEnvelope::split(start) else { return };
+    // The `backup` of version 1 does not decode its copy.
+    if (version, reader) == (FrameworkVersion::V3, FrameworkVersion::V2) {
+        let relabelled = VersionEnvelope::new(reader, body).join();
+        start.copy_from_slice(&relabelled);
+    }
+}
+
 /// The encoded form of a replica. It borrows the state of the state machine, which may be large.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Snapshot<'a> {

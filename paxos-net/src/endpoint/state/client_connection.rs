@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use paxos_core::{FrameworkVersion, NodeId, Slot};
@@ -20,8 +20,6 @@ pub(crate) struct ClientConnection {
     pub(crate) codec: Codec,
     pub(crate) outbox: Outbox,
     in_flight: AtomicUsize,
-    /// Whether the client is a program of release 056cc99.
-    is_v1: AtomicBool,
     overflow: Notify,
     /// The addresses that were last sent to the client.
     sent_addresses: Mutex<BTreeMap<NodeId, String>>,
@@ -33,7 +31,6 @@ impl ClientConnection {
             codec,
             outbox,
             in_flight: AtomicUsize::new(0),
-            is_v1: AtomicBool::new(false),
             overflow: Notify::new(),
             sent_addresses: Mutex::default(),
         }
@@ -56,7 +53,6 @@ impl ClientConnection {
 
     /// Sends the first message.
     pub(crate) fn send_welcome(&self, welcome: ClientWelcome) -> Result<(), NotQueued> {
-        self.is_v1.store(welcome.version == FrameworkVersion::V1.protocol(), Ordering::Relaxed);
         self.sent_addresses.lock().clone_from(&welcome.addresses);
         self.outbox.push(self.codec, &[welcome], CLIENT_FRAME_MAX)
     }
@@ -81,18 +77,23 @@ impl ClientConnection {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The handle through which the service answers.
-    pub(crate) fn replies(self: &Arc<Self>, counts: Arc<Counts>) -> Replies {
+    /// The handle through which the service answers a client of this version.
+    pub(crate) fn replies(
+        self: &Arc<Self>,
+        version: FrameworkVersion,
+        counts: Arc<Counts>,
+    ) -> Replies {
         let client = self.clone();
-        Replies::to(move |mut responses| {
+        let replies = Replies::to(move |mut responses| {
             responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
-            if client.is_v1.load(Ordering::Relaxed) {
+            if version == FrameworkVersion::V1 {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v1);
             }
             counts.add_busy(&responses);
             client.requests_done(responses.len());
             client.respond(&responses);
-        })
+        });
+        replies.with_version(version)
     }
 
     /// Sends responses. If the queue is full, the connection is closed.
