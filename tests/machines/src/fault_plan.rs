@@ -17,6 +17,8 @@ pub struct FaultPlan {
     pub slow_syncs: bool,
     /// Whether every other fault selects the leader.
     pub aims_at_leader: bool,
+    /// Partitions also cut links of the clients with numbers below this.
+    pub clients: u64,
     /// The longest time between two faults.
     pub interval: Duration,
     /// The longest duration of a fault.

@@ -34,6 +34,8 @@ enum Undo {
     Start(NodeId),
     /// Reconnects links.
     Reconnect(CutLinks),
+    /// Reconnects a node and a client.
+    ReconnectClient(NodeId, u64),
     /// Frees the space of a full disk.
     FreeSpace(NodeId),
 }
@@ -79,6 +81,9 @@ impl<'a> FaultInjector<'a> {
             if let changed @ 1.. = self.cluster.membership_changes() {
                 self.faults.counts.insert(FaultKind::MembershipChange, changed as u64);
             }
+            if let backups @ 1.. = self.cluster.backups() {
+                self.faults.counts.insert(FaultKind::Backup, backups);
+            }
             let is_over = first >= end;
             if is_over && (first >= last || self.faults.missing(self.plan).is_empty()) {
                 break;
@@ -109,9 +114,11 @@ impl<'a> FaultInjector<'a> {
         let is_aimed = self.plan.aims_at_leader && self.random.below(2) == 0;
         let target = self.cluster.leader().filter(|_| is_aimed).map_or(any, |ballot| ballot.node);
         let injected = match fault {
-            FaultKind::Crash => self.crash(target),
+            FaultKind::Crash => self.stop(target, VirtualCluster::crash),
+            FaultKind::Kill => self.stop(target, VirtualCluster::kill),
             FaultKind::CrashAll => {
-                let crashed: Vec<_> = nodes.into_iter().map(|node| self.crash(node)).collect();
+                let crash = |node| self.stop(node, VirtualCluster::crash);
+                let crashed: Vec<_> = nodes.into_iter().map(crash).collect();
                 crashed.contains(&true)
             }
             FaultKind::Pause => {
@@ -124,6 +131,7 @@ impl<'a> FaultInjector<'a> {
                 let (_, links) = partitions::draw(self.random, &nodes);
                 let duration =
                     Duration::from_millis(100) + self.random_duration(self.plan.duration);
+                self.cut_clients(target, duration);
                 self.cut(links, duration)
             }
             FaultKind::LinkFlap => {
@@ -153,11 +161,12 @@ impl<'a> FaultInjector<'a> {
                 self.cluster.change_role(target)?;
                 false
             }
-            FaultKind::Kill
-            | FaultKind::Freeze
-            | FaultKind::SlowStateMachine
-            | FaultKind::Backup
-            | FaultKind::QuietHours => {
+            FaultKind::Backup => {
+                // Counted when the administrator receives the answer.
+                self.cluster.back_up(target)?;
+                false
+            }
+            FaultKind::Freeze | FaultKind::SlowStateMachine | FaultKind::QuietHours => {
                 unreachable!("no plan contains this kind")
             }
             FaultKind::ClockJump => {
@@ -182,10 +191,10 @@ impl<'a> FaultInjector<'a> {
         *self.faults.counts.entry(fault).or_default() += 1;
     }
 
-    fn crash(&mut self, node: NodeId) -> bool {
+    fn stop(&mut self, node: NodeId, how: fn(&mut VirtualCluster, NodeId)) -> bool {
         let runs = self.cluster.runs(node);
         if runs {
-            self.cluster.crash(node);
+            how(self.cluster, node);
             self.schedule_start(node);
         }
         runs
@@ -198,7 +207,21 @@ impl<'a> FaultInjector<'a> {
         injected
     }
 
-    /// Damages the disk of a node permanently, if the cluster can make progress without this node.
+    /// One client in four loses its link to a node, and another one only the replies.
+    fn cut_clients(&mut self, node: NodeId, duration: Duration) {
+        for client in 0..self.plan.clients {
+            match self.random.below(4) {
+                0 => self.cluster.cut_client(node, client),
+                1 => self.cluster.lose_replies(node, client),
+                _ => continue,
+            }
+            self.schedule(duration, Undo::ReconnectClient(node, client));
+        }
+    }
+
+    /// Damages the disk of a node permanently, if the cluster can make progress without this node:
+    /// nothing replaces it, and the run must end with progress. The node must be running, because
+    /// after a crash, damage at the end of its log looks like a torn write.
     async fn damage_disk(&mut self, node: NodeId, fault: FaultKind) -> bool {
         let intact = self.cluster.intact();
         let remaining: Vec<_> = intact.iter().copied().filter(|other| *other != node).collect();
@@ -229,6 +252,7 @@ impl<'a> FaultInjector<'a> {
         match undo {
             Undo::Start(node) if self.cluster.runs(node) => {}
             Undo::Start(node) => self.cluster.start(node)?,
+            Undo::ReconnectClient(node, client) => self.cluster.reconnect_client(node, client),
             Undo::FreeSpace(node) => {
                 self.cluster.fill_disk(node, false);
             }

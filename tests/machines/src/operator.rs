@@ -28,7 +28,19 @@ pub fn transfer_leadership(
     });
 }
 
-/// Makes a voter a learner, or a learner a voter. At least three voters remain.
+/// Requests a snapshot from a node. Counts those that begin in `begun`.
+pub fn take_snapshot(admin: Client, trace: &Trace, begun: &Arc<AtomicU64>, node: NodeId) {
+    let (begun, trace) = (begun.clone(), trace.clone());
+    trace.event("admin", &node, || format!("requests a snapshot from {node}"));
+    tokio::spawn(async move {
+        let answer = admin.take_snapshot(node).await;
+        begun.fetch_add(u64::from(answer.is_ok()), Ordering::Relaxed);
+        let answer = answer.map_or_else(|error| error.to_string(), |end| format!("ends at {end}"));
+        trace.event("admin", &answer, || format!("receives: {answer}"));
+    });
+}
+
+/// Makes a voter a learner, or any other member a voter. The cluster may refuse that.
 pub fn change_role(admin: Client, trace: &Trace, node: NodeId) {
     let trace = trace.clone();
     tokio::spawn(async move {
@@ -38,8 +50,8 @@ pub fn change_role(admin: Client, trace: &Trace, node: NodeId) {
             MemberRole::Voter => MemberRole::Learner,
             _ => MemberRole::Voter,
         };
-        let next = report.membership.with_role(node, role).ok();
-        let Some(next) = next.filter(|next| next.quorums.acceptors().count() > 2) else { return };
+        // Such a membership has no valid quorums, so no request can contain it.
+        let Ok(next) = report.membership.with_role(node, role) else { return };
         trace.event("admin", &(node, role), || format!("requests the role {role} for {node}"));
         let answer = admin.reconfigure(report.from, next).await;
         let answer =

@@ -318,6 +318,8 @@ impl fmt::Debug for Host {
     }
 }
 
+/// No host reports a closed port, so nodes notice every failure by its silence. The simulator and
+/// the tests with real processes have these reports.
 impl Sockets for Host {
     fn open(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let mut state = self.switch.state();

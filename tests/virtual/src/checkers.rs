@@ -133,6 +133,7 @@ impl RunCheckers {
             NodeStep::Sent(envelope) => {
                 durability::check(&envelope.message, &state.synced)
                     .map_err(|message| format!("{node}: {message}"))?;
+                // After a start, the window is unknown until the learner has reported it.
                 if let Some(next_unknown) = state.next_unknown {
                     window::check(envelope, next_unknown, self.alpha)?;
                 }

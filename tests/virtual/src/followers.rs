@@ -119,7 +119,13 @@ impl Received {
             Action::Increment { became, .. } => became,
             Action::Read(_) => None,
         });
-        for sum in answered.filter(|_| self.gaps.is_empty()) {
+        // Sums rise, so a gap can hide only those between the received ones around it.
+        let hides = |sum: u64, (from, to): &(Position, Position)| {
+            let before = self.sums.range(..=from).next_back().map_or(0, |(_, sum)| *sum);
+            let after = self.sums.iter().find(|(position, _)| *position > to);
+            before < sum && after.is_none_or(|(_, after)| sum < *after)
+        };
+        for sum in answered.filter(|sum| !self.gaps.iter().any(|gap| hides(*sum, gap))) {
             if !self.sums.values().any(|received| *received == sum) {
                 return Err(format!("watches: {sum} was answered but never published"));
             }

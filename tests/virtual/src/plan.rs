@@ -49,6 +49,8 @@ pub struct Plan {
     pub conditions: Conditions,
     /// The kinds of faults in nodes, links, disks and clocks.
     pub faults: BTreeSet<FaultKind>,
+    /// Whether every other fault selects the leader.
+    pub aims_at_leader: bool,
     /// The longest time between two faults.
     pub fault_interval: Duration,
     /// The longest duration of a fault.
@@ -68,6 +70,8 @@ pub struct Setup {
     pub learners: u64,
     /// Whether the last learner is a read replica, which never leads.
     pub read_replica: bool,
+    /// See [`ClusterSpec::upgrades`].
+    pub upgrades: bool,
     /// The encoding of messages.
     pub codec: Codec,
     /// The longest duration of a normal sync.
@@ -105,6 +109,7 @@ impl Setup {
             witnesses: false,
             learners: 0,
             read_replica: false,
+            upgrades: true,
             codec: Codec::Binary,
             sync,
             slow_syncs: false,
@@ -131,9 +136,9 @@ impl Setup {
         spec.file.snapshots.every_bytes = self.snapshot_bytes;
         spec.file.codec = self.codec;
         spec.file.election = self.election.clone();
-        let Setup { sync, slow_syncs, drift, patience, .. } = *self;
+        let Setup { sync, slow_syncs, drift, patience, upgrades, .. } = *self;
         let settings = self.settings.clone();
-        Ok(ClusterSpec { settings, sync, slow_syncs, drift, patience, upgrades: true, ..spec })
+        Ok(ClusterSpec { settings, sync, slow_syncs, drift, patience, upgrades, ..spec })
     }
 
     fn membership(&self) -> Result<Membership, String> {
@@ -152,15 +157,12 @@ impl Setup {
         Ok(Membership { quorums: self.quorums.clone(), lease: self.lease, ..membership })
     }
 
-    /// Whether members can change their roles: the cluster works without one voter, and every
-    /// node can lead.
+    /// Whether a voter can become a learner. A planned change must happen, and a witness never
+    /// changes its role.
     fn can_change_roles(&self) -> bool {
-        let acceptors: Vec<_> = self.quorums.acceptors().collect();
-        let majority = Quorums::majority(acceptors.iter().copied());
-        acceptors.len() > 3
-            && !self.witnesses
-            && !self.read_replica
-            && majority == Ok(self.quorums.clone())
+        let Ok(members) = self.membership() else { return false };
+        let can_leave = |node| members.with_role(node, MemberRole::Learner).is_ok();
+        !self.witnesses && self.quorums.acceptors().any(can_leave)
     }
 
     /// Gives some clusters separate roles. Uses a copy of `random`, so that later draws do not
@@ -186,6 +188,7 @@ impl Setup {
             witnesses: false,
             learners: 0,
             read_replica: false,
+            upgrades: separate_random(random).below(2) == 0,
             codec: if random.below(4) == 0 { Codec::Json } else { Codec::Binary },
             sync: Duration::from_micros(500 + random.below(11_500)),
             slow_syncs: random.below(3) == 0,
@@ -224,7 +227,8 @@ impl Plan {
             kinds: self.faults.clone(),
             conditions: self.conditions.clone(),
             slow_syncs: self.setup.slow_syncs,
-            aims_at_leader: false,
+            aims_at_leader: self.aims_at_leader,
+            clients: self.clients,
             interval: self.fault_interval,
             duration: self.fault_duration,
             period: self.fault_period,
@@ -269,13 +273,15 @@ impl Plan {
         let mut setup = Setup::draw(random);
         let single_node = setup.quorums.acceptors().count() as u64 + setup.learners == 1;
         let mut faults = BTreeSet::new();
-        // Membership changes are drawn below, because few clusters allow them.
         let excluded = [
+            // It is drawn below, because not all clusters allow it.
             FaultKind::MembershipChange,
-            FaultKind::Kill,
+            // QUIC, the log and the gateway use the clock of the runtime, which all nodes share.
             FaultKind::Freeze,
+            // A call into the service takes no virtual time, and would block all nodes otherwise.
             FaultKind::SlowStateMachine,
-            FaultKind::Backup,
+            // For the same reason as `Freeze`, an hour cannot be skipped. Its heartbeats would
+            // cost as much as hundreds of runs.
             FaultKind::QuietHours,
         ];
         for fault in FAULT_KINDS.into_iter().filter(|fault| !excluded.contains(fault)) {
@@ -294,9 +300,11 @@ impl Plan {
             }
         }
         if setup.can_change_roles() && separate_random(random).below(2) == 0 {
+            // A change to fewer voters could make a lost disk fatal, and the run needs progress.
             faults.retain(|fault| !fault.is_permanent());
             faults.insert(FaultKind::MembershipChange);
         }
+        // A jump exceeds the drift bound, on which the promise of leases depends.
         setup.leases_hold = !faults.contains(&FaultKind::ClockJump);
         let mut between = |low: u64, high: u64| low + random.below(high - low + 1);
         let millis = Duration::from_millis;
@@ -320,6 +328,7 @@ impl Plan {
             fault_interval: millis(between(300, 2000)),
             fault_duration: millis(between(500, 4000)),
             fault_period: millis(between(5000, 10_000)),
+            aims_at_leader: between(0, 1) == 0,
         }
     }
 }

@@ -70,7 +70,21 @@ impl VirtualCluster {
         self.transfers.load(Ordering::Relaxed)
     }
 
-    /// Requests that a voter becomes a learner, or vice versa. At least three voters remain.
+    /// Requests a snapshot from a node, as a backup does.
+    ///
+    /// # Errors
+    /// If the administrator's client cannot be created.
+    pub fn back_up(&mut self, node: NodeId) -> Result<(), String> {
+        operator::take_snapshot(self.admin()?, &self.trace, &self.backups, node);
+        Ok(())
+    }
+
+    /// The number of snapshots that nodes began on request.
+    pub fn backups(&self) -> u64 {
+        self.backups.load(Ordering::Relaxed)
+    }
+
+    /// Requests that a voter becomes a learner, or vice versa.
     ///
     /// # Errors
     /// If the administrator's client cannot be created.

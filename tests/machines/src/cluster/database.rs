@@ -6,7 +6,8 @@ use std::{fs, io};
 use tempfile::TempDir;
 
 /// A folder for the next run of a node, with the files of the last one. The actors of a crashed
-/// node end a little later, and may still have those files open.
+/// node end a little later, and may still have those files open. The files are real, so a
+/// crash loses none of their unsynced data; `tests/power/cuts` does that to a database.
 pub(super) fn copy_of(last: Option<TempDir>) -> io::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     last.map(|last| copy(last.path(), folder.path())).transpose()?;

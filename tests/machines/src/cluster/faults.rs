@@ -13,11 +13,21 @@ use crate::switch::address_of;
 
 impl VirtualCluster {
     /// Simulates a power failure of a node. It sends nothing more. Its disk keeps all synced data,
-    /// and a random part of the unsynced data. Temporary disk faults end.
+    /// and a random part of the unsynced data. A full disk stays full.
     pub fn crash(&mut self, node: NodeId) {
+        self.end_process(node, true);
+    }
+
+    /// Kills the process of a node. Its unsynced data remains, until a later crash loses it.
+    pub fn kill(&mut self, node: NodeId) {
+        self.end_process(node, false);
+    }
+
+    fn end_process(&mut self, node: NodeId, loses_power: bool) {
         let Some(machine) = self.nodes.get_mut(&node) else { return };
         let Some(Running { node: handle, host, observed }) = machine.running.take() else { return };
-        self.trace.action(&node.to_string(), &"crash", || "crashes".to_owned());
+        let (event, text) = if loses_power { ("crash", "crashes") } else { ("kill", "is killed") };
+        self.trace.action(&node.to_string(), &event, || text.to_owned());
         observed.store(false, Ordering::Relaxed);
         machine.clock.resume();
         self.monitor.lock().node_stopped(node);
@@ -25,8 +35,10 @@ impl VirtualCluster {
         // The actors that still run write to the old disk, which is never read again.
         let before = machine.disk.lock().clone();
         let mut survivor = before.clone();
-        survivor.faults = Faults::default();
-        survivor.crash(|bound| self.random.below(bound));
+        survivor.faults = Faults { no_space: before.faults.no_space, ..Faults::default() };
+        if loses_power {
+            survivor.crash(|bound| self.random.below(bound));
+        }
         let lost = |name: &String| before.contents(name) != survivor.contents(name);
         self.torn += u64::from(before.names().iter().any(lost));
         machine.expected_fault = None;
@@ -80,7 +92,8 @@ impl VirtualCluster {
         let mut disk = machine.disk.lock();
         let names = disk.names();
         let Some(name) = names.iter().find(|name| name.ends_with(".seg")) else { return };
-        // The first frame of a segment follows the seal sector. Its header is never zero.
+        // The first frame of a segment follows the seal sector. Its header is never zero. Damage in
+        // unused space need not stop a node, so other places are left to `paxos-actors/tests/log`.
         let header = SECTOR..SECTOR + 32;
         match fault {
             FaultKind::DiskLost => names.iter().for_each(|name| disk.delete(name)),

@@ -55,6 +55,14 @@ impl VirtualCluster {
         self.switch.cut(address_of_client(client), address_of(node));
     }
 
+    /// Delivers datagrams between a node and a client again.
+    pub fn reconnect_client(&self, node: NodeId, client: u64) {
+        let text = || format!("reaches client {client} again");
+        self.trace.action(&node.to_string(), &("reconnect client", client), text);
+        self.switch.reconnect(address_of(node), address_of_client(client));
+        self.switch.reconnect(address_of_client(client), address_of(node));
+    }
+
     /// Delivers datagrams from one node to another again.
     pub fn reconnect(&self, from: NodeId, to: NodeId) {
         self.trace.action(&from.to_string(), &("reconnect", to), || format!("reaches {to} again"));

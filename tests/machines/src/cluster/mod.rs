@@ -56,6 +56,8 @@ pub struct VirtualCluster {
     admin: Option<Client>,
     /// The number of successful leadership transfers.
     transfers: Arc<AtomicU64>,
+    /// The number of snapshots that nodes began on request.
+    backups: Arc<AtomicU64>,
     listener: Option<Listener>,
     on_start: Box<dyn FnMut(&NodeHandle)>,
     change_election: Arc<dyn Fn(Election) -> Election + Send + Sync>,
@@ -115,6 +117,7 @@ impl VirtualCluster {
             torn: 0,
             admin: None,
             transfers: Arc::default(),
+            backups: Arc::default(),
             listener: None,
             on_start: Box::new(|_| ()),
             change_election: Arc::new(|election| election),
@@ -416,6 +419,7 @@ impl Machine {
     /// Reads a copy of the disk, as a starting node would.
     fn read(&self, node: NodeId, file: &ClusterFile) -> Result<Recovered, String> {
         let mut copy = self.disk.lock().clone();
+        // Only the contents matter here. The node itself starts on the full disk.
         copy.faults.no_space = false;
         let opened = Log::open(Box::new(copy.shared()), CLUSTER, node, file.log.clone());
         opened.map(|(_, recovered, _)| recovered).map_err(|error| format!("{node}: {error}"))

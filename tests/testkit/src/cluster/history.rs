@@ -100,6 +100,7 @@ impl History {
 impl Monitor for History {
     fn observe(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) {
         match step {
+            // Only the first node counts. Another value on another node raises an alarm.
             NodeStep::Applied { slot, value } if *slot >= self.unchecked => {
                 let first = || (now.since(Time(0)), (*value).clone());
                 self.applied.entry(*slot).or_insert_with(first);

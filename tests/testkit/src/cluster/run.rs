@@ -231,7 +231,10 @@ impl Run<'_> {
     /// Why a node cannot serve a read, if one cannot.
     async fn unavailable(&self) -> Option<String> {
         for node in self.cluster.nodes() {
-            if let Err(error) = self.cluster.local_client(node)?.read_index().await {
+            let Some(client) = self.cluster.local_client(node) else {
+                return Some(format!("node {} does not run.", node.0));
+            };
+            if let Err(error) = client.read_index().await {
                 return Some(format!("node {} does not answer: {error}", node.0));
             }
         }
@@ -269,6 +272,8 @@ fn node_finding(problem: String) -> Finding {
     Finding::new(FindingKind::Node, format!("The cluster has a fault: {problem}"))
 }
 
+/// A service sees only the log, its clients and its leaders. Faults of syncs, disks and members
+/// add no case for it. Jumps of clocks would break the promise of leases.
 fn fault_plan(workload: &Workload) -> FaultPlan {
     let has_peers = workload.nodes > 1;
     let kind = |fault: &ClusterFault| match fault {
@@ -288,6 +293,8 @@ fn fault_plan(workload: &Workload) -> FaultPlan {
         conditions: if is_lossy { lossy } else { Conditions::default() },
         slow_syncs: false,
         aims_at_leader: true,
+        // `ClusterFault::Partition` is about links between nodes. Clients lose replies in crashes.
+        clients: 0,
         interval: Duration::from_secs(2),
         duration: Duration::from_secs(2),
         period: Duration::from_secs(10),
