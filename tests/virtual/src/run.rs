@@ -83,7 +83,7 @@ async fn run_plan(
     let mut random = Random::new(seed);
     let plan = Plan::draw(kind, &mut random);
     trace.event("plan", &seed, || format!("{plan:?}"));
-    let mut cluster = start_cluster(&plan, &mut random, trace).await?;
+    let mut cluster = start_cluster(kind, &plan, &mut random, trace).await?;
     let mut clients = Clients::new(trace.clone(), plan.setup.leases_hold);
     if plan.setup.service == CounterKind::Padded {
         clients.set_padding(plan.padding);
@@ -100,7 +100,6 @@ async fn run_plan(
         run_without_faults(&plan, &mut cluster, &clients, &mut random).await?;
         report.faults.traffic = cluster.switch.traffic();
     } else {
-        cluster.checkers().allow_elections();
         FaultInjector::new(&plan.fault_plan(), &mut cluster, &mut random, &mut report.faults)
             .inject_faults()
             .await?;
@@ -144,7 +143,12 @@ async fn run_plan(
     stale_reads::check(&stale, &calls, cluster.checkers().states(), plan.setup.slowest())
 }
 
-async fn start_cluster(plan: &Plan, random: &mut Random, trace: &Trace) -> Result<Cluster, String> {
+async fn start_cluster(
+    kind: PlanKind,
+    plan: &Plan,
+    random: &mut Random,
+    trace: &Trace,
+) -> Result<Cluster, String> {
     let mut cluster = Cluster::of(&plan.setup, random.draw(), trace.clone())?;
     if let Some(geography) = &plan.geography {
         geography.apply(&cluster.switch, plan.clients);
@@ -155,7 +159,8 @@ async fn start_cluster(plan: &Plan, random: &mut Random, trace: &Trace) -> Resul
         cluster.start(node)?;
         sleep(random.duration_below(Duration::from_millis(200))).await;
     }
-    if let Some(geography) = &plan.geography {
+    // The first election has rivals, which a run without faults must not count.
+    if let (Some(geography), PlanKind::WideWithoutFaults) = (&plan.geography, kind) {
         cluster.settle(geography.extent()).await?;
     }
     Ok(cluster)
