@@ -154,7 +154,7 @@ impl Configuration {
     /// Configurations that take too long for every commit.
     pub fn large() -> Vec<Configuration> {
         let (majority, flexible) = (Self::SMALL, Self::FLEXIBLE);
-        vec![
+        let without_snapshots = [
             flexible.with_learners().with_nacks().named("learners-3"),
             flexible.with_crashes(2).named("tail-3"),
             flexible.with_two_rounds().named("rounds-3"),
@@ -163,7 +163,8 @@ impl Configuration {
             majority.with_learners().named("learners-majority"),
             majority.with_two_slots().named("slots-majority"),
             Self::JOINED.with_nacks().named("joined-refused"),
-        ]
+        ];
+        [&without_snapshots[..], &Self::large_with_snapshots()].concat()
     }
 
     /// Two proposers that request membership changes and propose one command each.

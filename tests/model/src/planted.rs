@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::bug::Bug;
 use super::compaction::planted::{
-    AddsLocal, FillsWithLaterValues, KeepsMemberships, RestoresEarly, SettlesAlone,
+    AddsLocal, FillsWithLaterValues, ForgetsTrim, KeepsMemberships, RestoresEarly, SettlesAlone,
 };
 use super::configuration::Configuration;
 use super::node::Node;
@@ -179,6 +179,12 @@ impl BugSearch {
             &[Configuration::TRIMMED, Configuration::BEHIND, Configuration::RECOVERED],
             Rule::Agreement,
             Arc::new(EditsPromises(|page| page.trimmed = Slot(0))),
+        );
+        add(
+            "an acceptor restarts without its trim point",
+            &[Configuration::RECOVERED],
+            Rule::Agreement,
+            Arc::new(ForgetsTrim),
         );
         add(
             "a replica trims applied slots before its snapshot is stored",

@@ -253,6 +253,15 @@ impl Configuration {
         ]
     }
 
+    /// Searches with snapshots that take too long for every commit.
+    pub(crate) fn large_with_snapshots() -> Vec<Self> {
+        let rivals = Compaction { proposers: &[1, 2], ..Compaction::SHRINKING };
+        vec![
+            Self::with_snapshots("removed-commands", (2, 1), 2, Compaction::REMOVAL),
+            Self::with_snapshots("shrunk-rivals", (2, 2), 1, rivals),
+        ]
+    }
+
     /// Each proposer receives one request for each slot.
     const fn with_snapshots(
         name: &'static str,

@@ -1,13 +1,42 @@
 //! Planted bugs in trims, snapshot transfers and removals.
 
 use paxos_core::{
-    Ballot, Effect, Envelope, LearnerMessage, LocalMessage, Message, Restored, RoleKind, Slot, Time,
+    Ballot, Effect, Envelope, LearnerMessage, LocalMessage, Message, Record, Restored, RoleKind,
+    Slot, Time,
 };
 use serde_json::json;
 
 use crate::bug::Bug;
 use crate::node::Node;
 use crate::role_state::edit;
+
+/// An acceptor restarts without its trim point and the votes below it, and does not trim again.
+pub(crate) struct ForgetsTrim;
+
+impl Bug for ForgetsTrim {
+    fn effects(&self, _kind: RoleKind, before: &Node, mut effects: Vec<Effect>) -> Vec<Effect> {
+        let allows_trim = |effect: &Effect| {
+            let Effect::Send(Envelope { message, .. }) = effect else { return false };
+            matches!(message, Message::Local(LocalMessage::SnapshotsDurable { .. }))
+        };
+        effects.retain(|effect| before.incarnation == 1 || !allows_trim(effect));
+        effects
+    }
+
+    fn restarts(&self, incarnation: u64, records: Vec<Record>) -> (u64, Vec<Record>) {
+        let trims = records.iter().filter_map(|record| match record {
+            Record::Trimmed(below) => Some(*below),
+            _ => None,
+        });
+        let below = trims.max().unwrap_or_default();
+        let read = |record| match record {
+            Record::Accepted { slot, ballot, .. } if slot < below => Some(Record::Promised(ballot)),
+            Record::Trimmed(_) => None,
+            other => Some(other),
+        };
+        (incarnation, records.into_iter().filter_map(read).collect())
+    }
+}
 
 /// A node sends a further message to its own roles after each matching one.
 pub(crate) struct AddsLocal(pub(crate) fn(&LocalMessage) -> Option<LocalMessage>);
