@@ -59,9 +59,9 @@ impl FaultCounts {
         counts.chain(self.counts.iter().map(|(kind, count)| (format!("{kind:?}"), *count)))
     }
 
-    /// Planned faults that have not happened. Permanent damage is excluded, because not every
-    /// cluster tolerates it.
+    /// Planned faults that have not happened.
     pub fn overdue(&self, plan: &FaultPlan) -> Vec<FaultKind> {
+        // Excluded: permanent damage that never occurs. Not every cluster tolerates it.
         let is_missing =
             |kind: &&FaultKind| !kind.is_permanent() && !self.counts.contains_key(kind);
         plan.kinds.iter().filter(is_missing).copied().collect()

@@ -157,7 +157,8 @@ impl<'a> FaultInjector<'a> {
                 self.damage_disk(target, fault).await
             }
             FaultKind::MembershipChange => {
-                // Counted when the change is chosen.
+                // Excluded: added and removed nodes. The machines of a cluster are fixed, so only
+                // roles change. A change is counted when it is chosen.
                 self.cluster.change_role(target)?;
                 false
             }
@@ -219,13 +220,13 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Damages the disk of a node permanently, if the cluster can make progress without this node:
-    /// nothing replaces it, and the run must end with progress. The node must be running, because
-    /// after a crash, damage at the end of its log looks like a torn write.
+    /// Damages the disk of a node permanently, if the cluster can make progress without this node.
     async fn damage_disk(&mut self, node: NodeId, fault: FaultKind) -> bool {
         let intact = self.cluster.intact();
         let remaining: Vec<_> = intact.iter().copied().filter(|other| *other != node).collect();
         let can_lose_node = remaining.len() > 1 && self.cluster.can_make_progress_with(&remaining);
+        // Excluded: the loss of a needed node, which nothing replaces. Also damage after a crash:
+        // at the end of the log it looks like a torn write.
         if !can_lose_node || !self.cluster.runs(node) {
             return false;
         }

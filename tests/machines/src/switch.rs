@@ -318,8 +318,8 @@ impl fmt::Debug for Host {
     }
 }
 
-/// No host reports a closed port, so nodes notice every failure by its silence. The simulator and
-/// the tests with real processes have these reports.
+// Excluded: reports of closed ports. The switch carries only UDP, so nodes notice every failure by
+// its silence.
 impl Sockets for Host {
     fn open(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         let mut state = self.switch.state();
@@ -359,11 +359,10 @@ struct Inbox {
 }
 
 impl Socket {
-    /// Rejects Initial packets for a connection of an earlier process on this address. Such a
-    /// packet cannot be decrypted and has no effect. But QUIC first checks bits that are still
-    /// encrypted, and answers one in four of these packets. As no seed controls this, the run would
-    /// not be reproducible.
+    /// Rejects Initial packets for a connection of an earlier process on this address.
     fn accepts(&self, bytes: &[u8]) -> bool {
+        // Excluded: such packets, which cannot be decrypted and have no effect. QUIC first checks
+        // bits that are still encrypted and answers one in four, which no seed controls.
         match quic::initial_destination(bytes) {
             Some(id) if id.len() == quic::ID_LENGTH => self.connection_ids.lock().contains(id),
             _ => true,

@@ -84,6 +84,8 @@ impl RunCheckers {
         let replica = CounterReplica::new(setup.service, Configurations::genesis(genesis.clone()));
         RunCheckers {
             leadership: Leadership::new(genesis.quorums.clone()),
+            // Excluded: overlapping leases in runs with clock jumps. A jump exceeds the drift
+            // bound.
             leases: setup.leases_hold.then(|| Leases::new(held_duration(&genesis))),
             snapshots: Snapshots::new(genesis.clone()),
             states: States { replica, waiting: BTreeMap::new(), after: BTreeMap::new() },
@@ -133,7 +135,8 @@ impl RunCheckers {
             NodeStep::Sent(envelope) => {
                 durability::check(&envelope.message, &state.synced)
                     .map_err(|message| format!("{node}: {message}"))?;
-                // After a start, the window is unknown until the learner has reported it.
+                // Excluded: proposals between a start and the first report of the learner. The
+                // checker does not know the window before.
                 if let Some(next_unknown) = state.next_unknown {
                     window::check(envelope, next_unknown, self.alpha)?;
                 }

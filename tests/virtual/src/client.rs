@@ -141,6 +141,8 @@ impl Worker {
                 self.record(invoked, true, Action::Increment { by, became: Some(became) });
             }
             Err(error) => {
+                // Excluded: whether an error is justified, also for reads. Any call may fail under
+                // faults.
                 let is_certain = error.certainly_not_applied();
                 let text = || format!("receives an error: {error}");
                 self.trace.event(&self.name, &(is_certain, error.to_string()), text);
@@ -156,6 +158,7 @@ impl Worker {
         // The client library guarantees that stale reads never go back to an older state.
         let (level, slot_min) = match self.random.below(8) {
             0..=2 => (ReadLevel::Stale, newest),
+            // Excluded: lease reads in runs with clock jumps. They may be stale then.
             3 | 4 if self.leases => (ReadLevel::Lease, Slot(0)),
             _ => (ReadLevel::Linearizable, Slot(0)),
         };

@@ -149,6 +149,8 @@ async fn follow(mut watcher: Watcher, received: Arc<Mutex<Received>>, name: Stri
             }
             Ok(Watched::Lagged { next }) => {
                 trace.event(&name, &next, || format!("misses events before {next}"));
+                // Excluded: whether a report of missing events is true. A node may drop events at
+                // any time, and the checker does not model its buffer.
                 received.gaps.push((before, watcher.after()));
             }
             Ok(Watched::Idle { .. }) => {}

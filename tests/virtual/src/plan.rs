@@ -228,6 +228,8 @@ impl Plan {
             conditions: self.conditions.clone(),
             slow_syncs: self.setup.slow_syncs,
             aims_at_leader: self.aims_at_leader,
+            // Excluded: cut links of the watchers and the probe. The injector cuts those of the
+            // first clients only.
             clients: self.clients,
             interval: self.fault_interval,
             duration: self.fault_duration,
@@ -255,10 +257,13 @@ impl Plan {
         Plan {
             setup: Setup {
                 slow_syncs: false,
+                // Excluded: drift and slow syncs, which count as faults: they may cause an
+                // election.
                 drift: false,
                 leases_hold: true,
                 service: CounterKind::Padded,
-                // No node needs a snapshot only because its link is longer.
+                // Excluded: snapshot transfers, which the byte budget does not include. With this
+                // interval, no node needs one only because its link is longer.
                 snapshot_bytes: 16 << 20,
                 ..self.setup
             },
@@ -276,11 +281,13 @@ impl Plan {
         let excluded = [
             // It is drawn below, because not all clusters allow it.
             FaultKind::MembershipChange,
-            // QUIC, the log and the gateway use the clock of the runtime, which all nodes share.
+            // Excluded: a clock that stops with its node. QUIC, the log and the gateway use the
+            // clock of the runtime, which all nodes share.
             FaultKind::Freeze,
-            // A call into the service takes no virtual time, and would block all nodes otherwise.
+            // Excluded: a slow state machine. A call into the service takes no virtual time, and
+            // would otherwise block all nodes.
             FaultKind::SlowStateMachine,
-            // For the same reason as `Freeze`, an hour cannot be skipped. Its heartbeats would
+            // Excluded: quiet hours. The shared clock cannot skip an hour, and its heartbeats would
             // cost as much as hundreds of runs.
             FaultKind::QuietHours,
         ];
@@ -300,7 +307,8 @@ impl Plan {
             }
         }
         if setup.can_change_roles() && separate_random(random).below(2) == 0 {
-            // A change to fewer voters could make a lost disk fatal, and the run needs progress.
+            // Excluded: lost disks together with membership changes. A change to fewer voters could
+            // make the loss fatal, and the run needs progress.
             faults.retain(|fault| !fault.is_permanent());
             faults.insert(FaultKind::MembershipChange);
         }

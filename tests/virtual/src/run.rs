@@ -137,7 +137,7 @@ async fn run_plan(
     }
     counter_history::check(&calls)?;
     if !plan.setup.leases_hold {
-        // Without reliable leases, the age that a node reports can be wrong.
+        // Excluded: the reported age of stale reads in runs with clock jumps. It depends on leases.
         stale.iter_mut().for_each(|read| read.age = None);
     }
     stale_reads::check(&stale, &calls, cluster.checkers().states(), plan.setup.slowest())
@@ -159,7 +159,7 @@ async fn start_cluster(
         cluster.start(node)?;
         sleep(random.duration_below(Duration::from_millis(200))).await;
     }
-    // The first election has rivals, which a run without faults must not count.
+    // Excluded: the first election, in a run without faults. Nodes that start together are rivals.
     if let (Some(geography), PlanKind::WideWithoutFaults) = (&plan.geography, kind) {
         cluster.settle(geography.extent()).await?;
     }

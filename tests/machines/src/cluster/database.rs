@@ -6,10 +6,11 @@ use std::{fs, io};
 use tempfile::TempDir;
 
 /// A folder for the next run of a node, with the files of the last one. The actors of a crashed
-/// node end a little later, and may still have those files open. The files are real, so a
-/// crash loses none of their unsynced data; `tests/power/cuts` does that to a database.
+/// node end a little later, and may still have those files open.
 pub(super) fn copy_of(last: Option<TempDir>) -> io::Result<TempDir> {
     let folder = tempfile::tempdir()?;
+    // Excluded: a crash that loses unsynced data of a database. Its files are real, and the test
+    // cannot tell which parts are synced.
     last.map(|last| copy(last.path(), folder.path())).transpose()?;
     Ok(folder)
 }

@@ -92,8 +92,8 @@ impl VirtualCluster {
         let mut disk = machine.disk.lock();
         let names = disk.names();
         let Some(name) = names.iter().find(|name| name.ends_with(".seg")) else { return };
-        // The first frame of a segment follows the seal sector. Its header is never zero. Damage in
-        // unused space need not stop a node, so other places are left to `paxos-actors/tests/log`.
+        // Excluded: damage outside the first header of the log. That header follows the seal and is
+        // never zero, while damage in unused space need not stop a node.
         let header = SECTOR..SECTOR + 32;
         match fault {
             FaultKind::DiskLost => names.iter().for_each(|name| disk.delete(name)),

@@ -250,7 +250,8 @@ impl VirtualCluster {
                 host.disconnect();
                 Ok(())
             }
-            // The last segment can be at its end. The operator then does what the error says.
+            // Excluded: a node that cannot start on a full disk, because its last segment is at its
+            // end. The operator frees space, as the error says.
             Err(StartError::Open(OpenError::Log(LogError::NoSpace { .. })))
                 if machine.disk.lock().faults.no_space =>
             {

@@ -24,13 +24,14 @@ impl Ancestry {
         self.unrecorded.insert((node, before.0), (value.clone(), after));
     }
 
-    /// A node has synced a record, after those in `log`. An applied slot that the log has only as
-    /// a vote can be lost.
+    /// A node has synced a record, after those in `log`.
     pub fn synced(&mut self, node: NodeId, record: &Record, log: &Recovered) {
         let Record::Chosen { slot, ballot, value } = record else { return };
         let Some((applied, point)) = self.unrecorded.remove(&(node, *slot)) else { return };
         let vote = log.accepted.get(slot).filter(|(voted, _)| voted >= ballot);
         let has_value = value.as_ref().or(vote.map(|(_, value)| value)) == Some(&applied);
+        // Excluded: an applied slot that the log has only as a vote. After old disks, other values
+        // can be chosen there before the node restarts.
         if has_value && self.parents.get(&point) == self.durable.get(&node) {
             self.durable.insert(node, point);
         }

@@ -60,6 +60,8 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
         }
     }
     let known: u64 = increments.iter().map(|(from, value)| value - from).sum();
+    // Excluded: whether single unknown increments fit the gaps. Only their sum is compared, because
+    // an exact answer needs a search.
     if top > known + unknown {
         return Err(format!(
             "history: {top} was seen, but only {known} + {unknown} was ever added"

@@ -43,6 +43,8 @@ impl Dates {
         });
         let most_are_right = 2 * transits.clone().count() > self.readings.len();
         let earliest = real - transits.max().unwrap_or_default();
+        // Excluded: a process that has heard of no majority of right clocks. The date is a median,
+        // so it may be wrong then.
         if most_are_right && !(earliest..=real).contains(&date) {
             return Err(format!("date: {date:?} is announced at {real:?}: {:?}", self.readings));
         }

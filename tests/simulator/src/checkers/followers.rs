@@ -48,7 +48,8 @@ impl Followers {
         };
         let index = place.next + skips;
         let passed = &room.messages[place.next.saturating_sub(1)..=index];
-        // Version 2 can use ids again. Deleted messages with such ids may leave no trace in a page.
+        // Excluded: a missing notice of deleted messages whose ids version 2 has used again. They
+        // may leave no trace in a page.
         let reuses_ids = !passed.is_sorted_by(|one, other| one.id < other.id);
         if skips > 0 && (index > room.deleted || !(reuses_ids || place.knows_of(room, index))) {
             let missed = &room.messages[place.next..index];
@@ -62,11 +63,12 @@ impl Followers {
         Ok(())
     }
 
-    /// Whether a follower has every stored message, and knows of the deleted ones. A room that the
-    /// chat may have forgotten reports those only with its next message.
+    /// Whether a follower has every stored message, and knows of the deleted ones.
     pub fn is_done(&self, follower: usize, room: &RoomHistory, may_be_forgotten: bool) -> bool {
         let start = Place::default();
         let (place, end) = (self.places.get(&follower).unwrap_or(&start), room.messages.len());
+        // Excluded: a missing notice of the last deleted messages, if the chat may have forgotten
+        // the room. It then reports them only with its next message.
         place.next == end || room.deleted == end && (may_be_forgotten || place.knows_of(room, end))
     }
 

@@ -59,10 +59,11 @@ impl Leadership {
         self.unconfirmed_max = self.unconfirmed_max.max(UNCONFIRMED_MAX + heartbeats);
     }
 
-    /// The membership has changed. A leader without peers sends no heartbeats, so the checker has
-    /// not seen their number. Each claim is counted from the next heartbeat on.
+    /// The membership has changed. Each claim is counted from the next heartbeat on.
     pub fn add_quorums(&mut self, quorums: Quorums) {
         self.quorums.push(quorums);
+        // Excluded: unconfirmed heartbeats before a membership change. A leader without peers sends
+        // none, so the checker has not seen their number.
         self.claims.clear();
     }
 
@@ -91,6 +92,8 @@ impl Leadership {
         let claim = self.claims.get_mut(&envelope.to).filter(|claim| claim.ballot == *ballot);
         let Some(claim) = claim else { return };
         claim.confirmed_by.insert(envelope.from);
+        // Excluded: whether the quorum is that of the current membership. The checker does not know
+        // which membership the leader uses, so it accepts all.
         if self.quorums.iter().any(|quorums| quorums.is_phase2(&claim.confirmed_by)) {
             claim.confirmed_by.clear();
             claim.confirmed = claim.last;
@@ -111,7 +114,7 @@ impl Leadership {
         }
         let new = sequence.saturating_sub(claim.last);
         claim.last += new;
-        // During a transfer, heartbeats are ten times as frequent. They do not count, because a
+        // Excluded: unconfirmed heartbeats during a transfer. They are ten times as frequent, and a
         // transfer has a timeout.
         claim.confirmed += if heartbeat.transferring { new } else { 0 };
         let unconfirmed = claim.last - claim.confirmed;

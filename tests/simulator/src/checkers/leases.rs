@@ -170,6 +170,7 @@ impl Leases {
         };
         let lease = HeldLease { ballot, reads_from, until, by };
         let other = self.held.values().find(|held| held.ballot.node != ballot.node && valid(held));
+        // Excluded: an overlap with a lease that is not valid. Its holder may not read by it.
         if !valid(&lease) {
             self.ignored_an_overlap |= other.is_some()
                 && clock_of(ballot).is_some_and(|now| now < until)

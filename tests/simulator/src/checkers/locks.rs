@@ -411,6 +411,8 @@ impl Locks {
     fn check_command(&mut self, command: LockCommand) -> CheckResult {
         let LockCommand { sender, client, sequence, request, reply } = command;
         let before = self.last_replies.get(&client).copied();
+        // Excluded: the reply to a late copy of a command before the last one. The session stores
+        // only the last reply, and no client waits for an earlier one.
         if let Some((last, first_reply)) = before.filter(|(last, _)| sequence <= *last) {
             return match reply {
                 Some(reply) if sequence == last && reply != first_reply => {
@@ -419,7 +421,8 @@ impl Locks {
                 _ => Ok(()),
             };
         }
-        // The replica has refused the command, so the service has not seen it.
+        // Excluded: a command that the replica has refused. The service has not seen it, and the
+        // checker `answers` judges the refusal.
         let Some(reply) = reply else { return Ok(()) };
         self.last_replies.insert(client, (sequence, reply));
         let expected = self.expected(sender, request, reply)?;

@@ -103,7 +103,8 @@ impl Rooms {
         let id = message.id;
         let is_next = id == last + 1 && message.continues(chain);
         let is_new_room = || match version {
-            // Version 2 has no better rule, and its slots must replay as they ran.
+            // Excluded: ids that begin again in a room that version 2 has forgotten. Its slots must
+            // replay as they ran.
             ..=2 => id == 1,
             _ => room.messages.iter().all(|earlier| earlier.id < id),
         };
@@ -124,6 +125,8 @@ impl Rooms {
         room.deleted = room.messages.len();
         match stored {
             Some(ids) => vec![encode_ids(ids)],
+            // Excluded: the last id in the reply for an empty room that may be forgotten. The chat
+            // then knows no id of that room, and replies with 0.
             None if may_forget => vec![none_after(last), none_after(0)],
             None => vec![none_after(last)],
         }

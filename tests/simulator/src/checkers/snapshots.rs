@@ -62,7 +62,7 @@ impl Snapshots {
         let quorums = subsets(&membership.quorums.acceptors().collect::<Vec<_>>())
             .filter(|acceptors| membership.quorums.is_phase1(acceptors))
             .collect::<Vec<_>>();
-        // Quorums with a lost disk can no longer decide anything.
+        // Excluded: quorums with a lost disk. They can no longer choose a value.
         let possible: Vec<_> =
             quorums.iter().filter(|quorum| quorum.iter().all(has_disk)).collect();
         let intersects =
@@ -75,6 +75,7 @@ impl Snapshots {
             && if quorums.iter().all(|quorum| intersects(quorum, &replicas)) {
                 possible.iter().all(|quorum| intersects(quorum, &covered))
             } else {
+                // Excluded: lost replicas need no snapshot. Each uses up a tolerated loss.
                 covered.len() + lost > losses
             }
     }

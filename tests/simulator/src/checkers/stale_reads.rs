@@ -53,6 +53,7 @@ pub fn check(
         if slot < slot_min {
             return Err(format!("stale reads: {slot} was read, which is before {slot_min}"));
         }
+        // Excluded: the value of a read at a slot without a known state. Slot 0 has none.
         if let Some(state) = states.get(&slot).filter(|state| **state != value) {
             return Err(format!("stale reads: {value} was read after {slot}, which left {state}"));
         }

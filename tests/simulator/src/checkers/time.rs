@@ -143,7 +143,8 @@ impl Timeline {
         let has_new_rules = moment.log_bytes.is_some() || announced.is_some();
         moment.log_bytes = moment.log_bytes.or(entry.map(|_| 0));
         if std::mem::take(&mut self.has_new_quorums) && batch.by < self.newest_leader {
-            // This leader may be a deposed one, so the comparison with real time begins again too.
+            // Excluded: time that is gained across new quorums with a lower ballot. That leader may
+            // be a deposed one, so the comparison with real time begins again.
             self.newest_leader = batch.by;
             self.lag = Default::default();
             step = Duration::ZERO;
@@ -155,6 +156,8 @@ impl Timeline {
             self.running_date = announced.or(self.running_date.map(|date| date + step));
             moment.date = moment.date.max(self.running_date);
         }
+        // Excluded: the pace of time in framework version 1. A late batch does advance the time
+        // there, and its slots must replay as they ran.
         if has_new_rules {
             self.newest_leader = self.newest_leader.max(batch.by);
             self.record_lag(moment.time, batch.by);

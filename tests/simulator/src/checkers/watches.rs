@@ -39,6 +39,8 @@ impl Watches {
     /// # Errors
     /// A description of the violation.
     pub fn answered(&mut self, watcher: usize, topic: &str, page: &Page) -> Result<(), String> {
+        // Excluded: whether a report of missing events is true. A node may drop events at any time,
+        // and the checker does not model its buffer.
         let Page::Events { events, end } = page else { return Ok(()) };
         let after = self.places.get(&watcher).copied().unwrap_or_default();
         if *end < after {

@@ -25,7 +25,7 @@ pub struct Adaptation {
 
 impl Adaptation {
     /// Draws the choices for a cluster that begins with this version, and may switch to the latest.
-    /// Version 1 has none of them. It has fixed timers, and would make no progress on far links.
+    /// Version 1 has none of them.
     pub(super) fn draw(seed: u64, framework: FrameworkVersion, switches: bool) -> Self {
         let is_first = framework == FrameworkVersion::V1;
         // These runs take longer, so half of the seeds have none of the choices.
@@ -39,6 +39,8 @@ impl Adaptation {
             seed,
             lease_interval: (random.below(4) == 0).then_some(interval),
             has_priorities: random.below(4) == 0,
+            // Excluded: far links while a node has version 1. Its fixed timers make no progress on
+            // them.
             round_trip_max: (random.below(7) == 0 && !is_first).then_some(round_trip),
             has_wrong_measurements: random.below(10) == 0,
         }

@@ -12,8 +12,9 @@ pub const CHAT_REQUESTS: u64 = 1 << 63;
 /// The reply to a rejected request.
 pub const REJECTED: u64 = u64::MAX;
 
-/// The number of rooms that get most messages. No run reaches the limits on the number of rooms or
-/// their messages: unit tests do, and the rejection depends on no fault.
+/// The number of rooms that get most messages.
+// Excluded: the limits on the number of rooms and of their messages. The rejection depends on no
+// fault, and unit tests reach it.
 const BUSY_ROOMS: u64 = 3;
 
 /// The number of further rooms in a run that forgets rooms. They keep low ids, so they go first.
@@ -84,7 +85,7 @@ impl ChatRequest {
             }
             0 => request(Kind::Say, busy, 0),
             1..9 => request(Kind::SayByHttp, busy, 1),
-            // The gateway refuses a deletion in version 1, before it reaches the log.
+            // Excluded: a deletion in version 1. The gateway refuses it before it reaches the log.
             9..11 if version >= 2 => request(Kind::Delete, busy, 0),
             11..13 if forgets_rooms => request(Kind::Say, quiet, 1 + random.below(2)),
             13..16 if forgets_rooms => request(Kind::Delete, quiet, 0),
@@ -121,7 +122,8 @@ impl ChatRequest {
         let delete = |room| ChatCommand::Delete { room: room_name(room) };
         match kind {
             Kind::Say => vec![say(room, count)],
-            // Each simulated client has a certificate, so the chosen name never becomes the author.
+            // Excluded: a chosen name as the author. Each simulated client has a certificate, whose
+            // name takes precedence.
             Kind::SayByHttp => {
                 let (room, name) = (room_name(room), "guest".to_owned());
                 vec![ChatCommand::SayByHttp { room, name, node: NodeId(1), line: line(0) }]

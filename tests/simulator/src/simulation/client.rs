@@ -132,7 +132,8 @@ impl Client {
                 ))
             }
             Some(_) if random.below(4) == 0 => match random.below(2) {
-                // Beyond the drift bound, a lease read may rightly be stale.
+                // Excluded: lease reads while clocks exceed the drift bound. They may be stale
+                // then.
                 0 if self.leases => ClientOperation::Read(ReadLevel::Lease),
                 _ => ClientOperation::Read(ReadLevel::Linearizable),
             },
@@ -165,7 +166,8 @@ impl Client {
         let operation: Operation = match command.map(Bytes::from) {
             None => Operation::Open,
             Some(command) if self.has_key => {
-                // Other clients use the same keys.
+                // Excluded: a client that uses one key for two commands, which is rejected with or
+                // without a fault. Other clients do use the same keys.
                 let key = IdempotencyKey::new(&self.commands.to_string(), &command);
                 Operation::RunOnce { key, command }
             }
@@ -176,6 +178,8 @@ impl Client {
         let commands = Commands {
             origin: Origin { node, incarnation, number: self.ticket() },
             identities: vec![self.identity()],
+            // Excluded: batches with several commands. The gateway builds those, and is not
+            // simulated.
             entries: vec![Entry { identity: 0, operation }],
         };
         Some(commands.encode())

@@ -7,8 +7,8 @@ use paxos_core::Random;
 /// Commands from this number up to twice it are requests to the counter service.
 pub const COUNTER_REQUESTS: u64 = 1 << 61;
 
-/// The names of the counters. The last one is invalid. No run reaches the limit of a million
-/// counters, because every snapshot would have megabytes.
+/// The names of the counters. The last one is invalid.
+// Excluded: the limit of a million counters. Every snapshot would have megabytes.
 pub const COUNTER_NAMES: [&str; 4] = ["a", "b", "c", ""];
 
 /// All values are multiples of this, so that conditions often hold and sums often overflow.
@@ -51,7 +51,7 @@ impl CounterRequest {
     /// Draws the request that a client sends with this number, in this version of the service.
     pub fn draw(client: u64, number: u64, version: u32, random: &mut Random) -> Self {
         let counter = if random.below(32) == 0 { 3 } else { random.below(3) };
-        // The gateway refuses a deletion in version 1, before it reaches the log.
+        // Excluded: a deletion in version 1. The gateway refuses it before it reaches the log.
         let kind = random.below(if version >= 2 { 4 } else { 3 });
         let (value, condition) = (random.below(VALUES), random.below(2 * VALUES));
         let change = counter << 12 | kind << 8 | value << 4 | condition;

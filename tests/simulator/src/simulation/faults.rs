@@ -153,6 +153,8 @@ impl World<'_> {
         }
         drop(running);
         let mut disk = host.disk.lock();
+        // Excluded: a start on a disk that is still full. The start may need space, and no
+        // simulated operator frees it.
         disk.faults = paxos_actors::log::Faults::default();
         if stop_kind != StopKind::Kill {
             disk.crash(|bound| self.random.below(bound));
@@ -232,7 +234,7 @@ impl World<'_> {
     /// closed port. Behind a cut link, or after a quick restart, the node is in fact running.
     pub(super) fn report_closed_port(&mut self, envelope: &Envelope) {
         let Envelope { from, to, message } = envelope;
-        // The election role ignores the ports of other nodes than its leader.
+        // Excluded: closed ports of other nodes than the leader. The election role ignores them.
         if self.plan.closed_ports
             && let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message
             && heartbeat.leader.is_some_and(|leader| leader.node == *to)
@@ -257,12 +259,14 @@ impl World<'_> {
     }
 
     /// Damages the disk of a node permanently, if the other nodes can make progress without it.
-    /// Otherwise no checker could tell a cluster that rightly waits from one that hangs.
     fn damage_disk(&mut self, node: NodeId, fault: FaultKind) -> bool {
+        // Excluded: the loss of a disk that the cluster needs. No checker could tell a cluster that
+        // rightly waits from one that hangs.
         if !self.can_lose(node) || !self.running.contains_key(&node) {
             return false;
         }
-        // All records are marked as synced first, so that the log can detect the loss.
+        // Excluded: damage after a crash. At the end of the log it looks like a torn write, so a
+        // shutdown marks all records as synced first.
         self.stop(node, StopKind::Shutdown);
         let is_trimmed_witness =
             |host: &Host| !host.role.learns() && host.durable.trimmed > Slot::FIRST;
@@ -290,8 +294,8 @@ impl World<'_> {
                 disk.overwrite(name, damaged);
             }
             _ => {
-                // The first frame of a segment starts after the seal; its header is never zero. A
-                // flip in unused zeros need not stop the node, so the tests of the log try those.
+                // Excluded: flips outside the first header of a file. That header follows the seal
+                // and is never zero, while a flip in unused zeros need not stop the node.
                 let from = if newest.is_some() { 0 } else { 512 };
                 disk.flip(name, from + random.below(32) as usize, random.below(8) as u32);
             }
@@ -305,7 +309,7 @@ impl World<'_> {
     pub(super) fn can_lose(&self, node: NodeId) -> bool {
         let remaining = |host: &&Host| !host.damaged && host.me != node;
         let remaining: Vec<_> = self.hosts.values().filter(remaining).map(|host| host.me).collect();
-        // With a single remaining node, network faults could no longer occur.
+        // Excluded: a loss that leaves one node. Planned network faults could no longer occur.
         remaining.len() > 1
             && self
                 .active_memberships()
@@ -331,7 +335,8 @@ impl World<'_> {
             self.schedule(delay, Event::Restart(node));
             return Ok(());
         }
-        // With upgrades, every restart installs the new program.
+        // Excluded: a node that goes back to the old program of the service. It would have to stop
+        // once the version has risen, so every restart installs the new one.
         host.service_version = match host.service_version {
             0 => self.plan.membership.service_version,
             _ => self.plan.last_service_version(),

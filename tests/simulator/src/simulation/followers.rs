@@ -57,7 +57,8 @@ impl World<'_> {
         }
         for room in 0..followed_rooms(self.plan.forgets_rooms) {
             for _ in 0..FOLLOWERS_PER_ROOM {
-                // Other starts skip messages on purpose; the tests of the cursor cover them.
+                // Excluded: followers that start after the first message. They skip messages on
+                // purpose, and the checker expects all.
                 let (cursor, node) = (Cursor::before(1), self.replica_nodes[0]);
                 let follower =
                     Follower { room, cursor, node, incarnation: 0, after: Position::default() };

@@ -64,6 +64,8 @@ impl World<'_> {
     pub(super) fn install_framework(&mut self, node: NodeId, incarnation: u64) {
         let first = self.bug.framework(self.plan.framework);
         let previous = self.frameworks.upgraders.remove(&node);
+        // Excluded: going back once all members have the new release. The cluster may have
+        // switched, and the stored format that then refuses the old release is not simulated.
         let may_be_old = self.old_member().is_some() && self.healed.is_none();
         let mut offered = first;
         if may_be_old && self.random.below(3) == 0 {
@@ -136,7 +138,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether all members know of the switch. A lost node that is still needed prevents it.
+    /// Whether all members know of the switch.
     pub(super) fn has_latest_framework(&self) -> bool {
         let (from, newest) = self.agreement.memberships().newest();
         let is_lost = |node| self.hosts.get(node).is_some_and(|host| host.lost);
@@ -144,6 +146,8 @@ impl World<'_> {
             let upgrader = self.frameworks.upgraders.get(node);
             upgrader.is_some_and(|it| it.required() == FrameworkVersion::LATEST)
         };
+        // Excluded: the switch while a member is lost or the membership has not settled. The
+        // upgrader waits for every node that is still needed.
         !self.plan.mixed_frameworks
             || *from > self.settled
             || newest.members.keys().any(is_lost)

@@ -30,7 +30,8 @@ pub struct LateFaults {
 impl Plan {
     /// The same plan with the [`LateFaults`] that its seed determines.
     pub fn with_late_faults(self) -> Self {
-        // Earlier versions have both defects, and their slots must replay by their own rules.
+        // Excluded: late faults before framework version 3. Earlier versions do lose commands or
+        // run them twice then, and their slots must replay by their own rules.
         if self.framework < FrameworkVersion::V3 && !self.mixed_frameworks {
             return self;
         }
@@ -41,8 +42,9 @@ impl Plan {
 }
 
 impl World<'_> {
-    /// The late faults that can happen. A lost member keeps a cluster at its old version.
+    /// The late faults that can happen.
     pub(super) fn late_faults(&self) -> LateFaults {
+        // Excluded: late faults in a cluster that a lost member keeps at its old version.
         match self.plan.mixed_frameworks && !self.frameworks.switched {
             true => LateFaults::default(),
             false => self.plan.late_faults,

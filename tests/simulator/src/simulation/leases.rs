@@ -39,6 +39,8 @@ impl World<'_> {
         else {
             return Ok(());
         };
+        // Excluded: overlapping leases with clocks beyond the drift bound, or with old disks.
+        // Leases depend on that bound and on stored promises.
         let is_checked = self.plan.leases_hold() && !self.conditions.ignores_leases;
         if !is_checked || ballot.node != envelope.to {
             return Ok(());

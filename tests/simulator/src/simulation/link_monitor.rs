@@ -65,7 +65,8 @@ impl World<'_> {
         self.send_priority(node);
         self.pass_on_lease(node)?;
         let Some(measured) = self.measure(node) else { return Ok(()) };
-        // A leader waits for a quorum up to 4 timeouts or 3 distances longer.
+        // Excluded: an unconfirmed leader, for as long as the largest measurement of the run
+        // explains. A leader waits for a quorum up to 4 timeouts or 3 distances longer.
         let waits = measured.links().values().map(|it| (4 * it.timeout()).max(3 * it.distance()));
         let interval = self.plan.settings.election.heartbeat_interval;
         let heartbeats = waits.max().unwrap_or_default().as_micros() / interval.as_micros();

@@ -46,7 +46,8 @@ pub struct HeldLock {
     mode: LockMode,
 }
 
-/// How slow the clock of a client can be, in thousandths. The service promises nothing beyond it.
+/// How slow the clock of a client can be, in thousandths.
+// Excluded: clients with slower clocks. The service promises them nothing.
 const CLOCK_SLOWNESS_MAX: u64 = 50;
 
 /// A client normally sends this number of requests within the time to live of its session.
@@ -79,7 +80,8 @@ impl LockClient {
         let Some((session, _)) = self.session else {
             return LockRequest::Open { times: random.below(SESSION_TIMES) };
         };
-        // After the faults, clients only finish, so that a deadlock cannot pass for a lost grant.
+        // Excluded: unusual requests and further locks after the faults. A deadlock among clients
+        // would look like a lost grant.
         let request = match !finishing && random.below(UNUSUAL_ONE_IN) == 0 {
             true => unusual_request(random, session, version),
             false => self.usual_request(random, session, finishing, is_last),
@@ -213,7 +215,7 @@ fn unusual_request(random: &mut Random, own: u64, version: u32) -> LockRequest {
         1 | 2 => LockRequest::acquire(session, lock, mode, IfHeld::Steal),
         3 => LockRequest::Close { session },
         4 => LockRequest::Release { session, lock, token: random.below(20) },
-        // The gateway refuses this in version 1, before it reaches the log.
+        // Excluded: an amendment in version 1. The gateway refuses it before it reaches the log.
         5 | 6 if version >= 2 => LockRequest::Amend { session, times: random.below(SESSION_TIMES) },
         _ => {
             let mode = if random.below(4) == 0 { mode } else { LockMode::Exclusive };
@@ -237,7 +239,8 @@ impl World<'_> {
     /// Reports to the checker which locks a client holds by its own clock.
     pub(super) fn report_held_locks(&mut self, id: usize) -> Result<(), String> {
         let claims = &self.clients[id].lock_client.claims;
-        // A revocation does not wait for the holder, by design. Only the token protects then.
+        // Excluded: the claims of a revoked session. A revocation does not wait for the holder, so
+        // only the token protects then.
         let is_held = |it: &LockClaim| {
             self.locks.is_held(it.lock, it.session, it.token) || self.locks.is_revoked(it.session)
         };
@@ -278,7 +281,7 @@ impl World<'_> {
         if self.plan.service != Service::Lock {
             return Ok((LockCounts::default(), 0));
         }
-        // Without the timers of the service, only a later command ends an expired session.
+        // Excluded: sessions that outlive a run without timers. Only a later command ends them.
         self.locks.check_end(self.plan.service_timers)?;
         for running in self.running.values().filter(|running| running.next().is_some()) {
             for lock in 0..LOCKS {
@@ -323,7 +326,8 @@ impl World<'_> {
         match lock_client.newest_lock() {
             Some(newest) if self.random.below(2) == 0 => {
                 let (lock, token) = newest;
-                // The resource rightly rejects the token of a revoked grant.
+                // Excluded: a rejected token of a revoked grant. Its holder may not know of the
+                // revocation.
                 let claims = |it: &LockClaim| {
                     it.lock == lock && it.until > self.now && !self.locks.is_revoked(it.session)
                 };

@@ -16,8 +16,9 @@ pub const LOCK_REQUESTS: u64 = 1 << 62;
 /// The first number after the requests to the lock service.
 pub const LOCK_REQUESTS_END: u64 = 1 << 63;
 
-/// The number of locks. No run fills a table of the service: that takes 16,384 sessions or 65,536
-/// locks, and megabytes in each snapshot. The unit tests of the service fill the table of locks.
+/// The number of locks.
+// Excluded: full tables of the service. They take 16,384 sessions or 65,536 locks, and megabytes in
+// each snapshot.
 pub const LOCKS: u64 = 3;
 
 /// The client with the certificate of an admin.
@@ -219,7 +220,8 @@ impl LockRequest {
             }
             LockRequest::Acquire { lock, mode, if_held, start, .. } => {
                 let period = |repeats_killed| Period { length: PERIOD, repeats_killed };
-                // The clocks of hosts may end a period early by design, so they stand still here.
+                // Excluded: periods that end by the clocks of hosts. These may end one early by
+                // design, so they stand still here.
                 let start = start.map(|it| StartRequest { at_ms: 0, period: period(it) });
                 LockCommand::Acquire { session, name: lock_name(lock), mode, if_held, start }
             }

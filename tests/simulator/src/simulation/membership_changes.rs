@@ -16,7 +16,7 @@ use super::plan::FaultKind;
 use super::situations::Situation;
 use super::world::World;
 
-/// Maximum number of members. More add messages, but no other kind of quorum.
+/// Maximum number of members.
 const MEMBERS_MAX: usize = 7;
 
 /// Marks the tickets of the operator, so that they match no client.
@@ -67,6 +67,8 @@ impl World<'_> {
         let mut remaining: Vec<_> =
             self.hosts.values().filter(|host| !host.damaged).map(|host| host.me).collect();
         remaining.extend(next.members.keys().filter(|node| !self.hosts.contains_key(node)));
+        // Excluded: a membership that cannot make progress, which no checker could tell from a
+        // hang. Also more members: they add messages, but no other kind of quorum.
         if next.members.len() > MEMBERS_MAX || !self.can_make_progress(&next, &remaining) {
             return false;
         }
@@ -146,7 +148,8 @@ impl World<'_> {
         node: NodeId,
         membership_status: MembershipStatus,
     ) -> Result<(), String> {
-        // After a fork, the sides can have different memberships, and the operator waits.
+        // Excluded: checks of memberships, role changes and removals after old disks. The sides of
+        // a fork can have different memberships, so the operator waits.
         if !self.has_all_votes() {
             return Ok(());
         }
@@ -195,10 +198,11 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether the cluster runs the highest version of the service that all members support. Lost
-    /// members and a membership that has not settled prevent that.
+    /// Whether the cluster runs the highest version of the service that all members support.
     pub(super) fn is_upgraded(&self) -> bool {
         let (from, newest) = self.agreement.memberships().newest();
+        // Excluded: the upgrade while the membership has not settled or a member is lost. The
+        // leader waits for every node that is still needed.
         if *from > self.settled {
             return true;
         }
@@ -215,13 +219,14 @@ impl World<'_> {
         old.into_iter().for_each(|node| self.stop(node, StopKind::Shutdown));
     }
 
-    /// The operator stops every removed node that is no longer needed. A node that knows only
-    /// former members would otherwise never learn that it was removed.
+    /// The operator stops every removed node that is no longer needed.
     pub(super) fn stop_removed_nodes(&mut self) {
         let (from, newest) = self.agreement.memberships().newest();
         if *from > self.settled {
             return;
         }
+        // Excluded: a removed node that keeps running after the faults. If it knows only former
+        // members, it never learns of its removal.
         let removed = self.hosts.keys().filter(|node| newest.has_removed(**node));
         let removed: Vec<_> = removed.copied().collect();
         removed.into_iter().for_each(|node| self.stop_removed_node(node));

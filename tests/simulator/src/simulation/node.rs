@@ -353,7 +353,8 @@ impl Running {
             saved => saved.map_err(|error| error.to_string())?,
         }
         self.divergence.on_snapshot(state.digest);
-        // The interval between snapshots does not depend on the size of the state.
+        // Excluded: an interval between snapshots that grows with the state. Snapshots stay
+        // frequent, and the checker knows their slots.
         self.snapshot_schedule.on_stored(0);
         Ok(Some(state))
     }
@@ -478,6 +479,8 @@ impl Running {
         let acceptor = self.acceptor.iter().map(|role| (RoleKind::Acceptor, size(role)));
         let proposer = self.proposer.iter().map(|role| (RoleKind::Proposer, size(role)));
         let learner = self.learner.iter().map(|role| (RoleKind::Learner, size(role)));
+        // Excluded: the sizes of the election and snapshot sync roles. They hold no values of the
+        // log.
         acceptor.chain(proposer).chain(learner).collect()
     }
 

@@ -16,7 +16,7 @@ use crate::checkers::ancestry::Point;
 
 const IDENTITY: &str = "client/0";
 
-/// Longer than any event of a stopped process lasts. Its incarnation can then be used again.
+/// Longer than any event of a stopped process lasts.
 const ALL_DOWN: Duration = Duration::from_secs(2);
 
 /// All nodes have compared their histories within this time.
@@ -35,8 +35,10 @@ pub(super) fn point_of(replica: &Replica<Services>) -> Point {
 }
 
 impl World<'_> {
-    /// Whether all acceptors have kept their votes. Most checkers rely on that.
+    /// Whether all acceptors have kept their votes.
     pub(super) fn has_all_votes(&self) -> bool {
+        // Excluded: all checkers except `ancestry`, `durability` and `recovery`, from the first old
+        // disk on. Paxos promises nothing once votes are lost.
         !self.old_disks.are_in_use
     }
 
@@ -57,6 +59,8 @@ impl World<'_> {
         }
         self.send_commands(Duration::from_secs(2))?;
         nodes.iter().for_each(|node| self.take_down(*node));
+        // Excluded: a quick return on an old disk. The node uses an incarnation again, and would
+        // receive the simulated events of the earlier process.
         self.run_for(ALL_DOWN)?;
         copies.into_iter().for_each(|(node, copy)| self.roll_back(node, copy));
 
@@ -137,6 +141,8 @@ impl World<'_> {
         while self.now < end {
             let leaders = self.running.iter().filter(|(_, it)| it.leads_under().is_some());
             for leader in leaders.map(|(node, _)| *node).collect::<Vec<_>>() {
+                // Excluded: commands of the service after old disks. Their checkers need a single
+                // log, and any value changes the hash of a history.
                 self.propose(leader, IDENTITY, Operation::Close { session: SessionId(0) })?;
             }
             self.run_for(Duration::from_millis(20))?;

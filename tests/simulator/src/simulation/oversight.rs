@@ -79,7 +79,8 @@ impl World<'_> {
         self.schedule(REPORT_INTERVAL, Event::Oversee(node, incarnation));
         self.resume_ticks(node);
         self.tick_upgrader(node)?;
-        // A leader with a drifting clock corrects the date for ever, so the run would not end.
+        // Excluded: further announcements with drifting clocks after the faults. The leader
+        // corrects the date for ever, so the run would not end.
         if self.plan.drift && self.healed.is_some() && self.timeline.last().date.is_some() {
             return Ok(());
         }
@@ -148,6 +149,8 @@ impl World<'_> {
     fn check_announcement(&mut self, node: NodeId, message: &LocalMessage) -> Result<(), String> {
         let real = self.real_date();
         let own = self.reading(node, real);
+        // Excluded: the announced date with drift, jumps or stopped clocks. The check has no
+        // tolerance.
         if self.clocks_are_accurate()
             && let LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. } = message
             && let Some(ExtendedEntry::Announce(announcement)) = ExtendedEntry::decode(bytes)

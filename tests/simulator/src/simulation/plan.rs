@@ -232,6 +232,8 @@ impl Plan {
             handling,
             drift,
             follower_reads: true,
+            // Excluded: the timers of the service, in half of the runs. Only commands advance the
+            // time in those.
             service_timers: operations.is_multiple_of(2),
             upgrades: separate_random(random).below(4) == 0,
             mixed_frameworks: false,
@@ -275,12 +277,13 @@ impl Plan {
         }
     }
 
-    /// The same plan on measured links with round trips from 0.2 ms up to this one. The load and
-    /// the limits are such that the run can end in time.
+    /// The same plan on measured links with round trips from 0.2 ms up to this one.
     pub fn with_links_up_to(mut self, round_trip: Duration) -> Self {
         self.adaptation.round_trip_max = Some(round_trip);
         self.framework = self.framework.max(FrameworkVersion::V2);
         self.latency = Duration::from_micros(100);
+        // Excluded: small windows, small chunks and many operations on far links. The run could not
+        // end in time.
         let slower = 1 + round_trip.as_millis() as u64 / 100;
         self.operations = self.operations.div_ceil(slower);
         self.think_time *= slower as u32;
@@ -382,8 +385,9 @@ fn between(random: &mut Random, low: u64, high: u64) -> Duration {
     Duration::from_millis(low + random.below(high - low + 1))
 }
 
-/// Fewer than half of the nodes from 1 to `count`. The date is a median, so more would move it.
+/// Fewer than half of the nodes from 1 to `count`.
 fn minority(random: &mut Random, count: u64) -> BTreeSet<NodeId> {
+    // Excluded: wrong dates on half of the nodes or more. The date is a median, so they move it.
     (0..random.below(count.div_ceil(2))).map(|_| NodeId(1 + random.below(count))).collect()
 }
 
@@ -451,8 +455,8 @@ fn membership(random: &mut Random) -> Membership {
         alpha: 1 + random.below(32),
         lease: Duration::ZERO,
         drift_ppm: 0,
-        // No session is evicted: a client would not learn an outcome that its history needs. The
-        // copy of a command meets an ended session in `stranded_batches.rs`.
+        // Excluded: evicted sessions. A client would not learn an outcome that its history needs.
+        // The copy of a command meets an ended session in `stranded_batches.rs`.
         sessions: SessionLimits::default(),
         snapshot_replicas: 1 + random.below(learners),
     };
@@ -563,7 +567,8 @@ impl FaultCounts {
             ("reordering", planned(plan.reordering) && self.reordered == 0),
         ];
         let messages = messages.into_iter().filter(|(_, missing)| *missing);
-        // Some faults do not occur if the cluster could not make progress after them.
+        // Excluded: lost disks, membership changes and quiet hours that never occur. The cluster
+        // may be unable to make progress after them, or may never be idle.
         let is_missing =
             |kind: &&FaultKind| !kind.may_not_occur() && !self.counts.contains_key(kind);
         let faults = plan.faults.keys().filter(is_missing);

@@ -16,8 +16,9 @@ use super::world::World;
 /// A jump lasts between one and two of these, so it outlasts every idempotency key.
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
-/// No jump begins beyond this sum, because the sessions of the clients end after 24 hours, and
-/// their histories need them. `stranded_batches.rs` passes that time when they have finished.
+/// No jump begins beyond this sum.
+// Excluded: clients whose sessions end after 24 hours, because their histories need every outcome.
+// `stranded_batches.rs` passes that time when they have finished.
 pub(super) const SKIPPED_MAX: Duration = Duration::from_secs(20 * 3600);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -51,7 +52,7 @@ impl World<'_> {
 
     /// Lets the clients pause. Returns false if that is not possible now.
     pub(super) fn begin_quiet_hours(&mut self) -> bool {
-        // Under framework version 1, a late batch does expire young keys.
+        // Excluded: quiet hours in framework version 1. A late batch does expire young keys there.
         let has_switched = self.timeline.last().date.is_some();
         let QuietHours { skipped, until, .. } = self.quiet_hours;
         if !has_switched || until.is_some() || skipped > SKIPPED_MAX {
@@ -67,6 +68,8 @@ impl World<'_> {
     pub(super) fn check_quiet(&mut self) {
         let waits = self.healed.is_none() && self.quiet_hours.until > Some(self.now);
         if waits {
+            // Excluded: quiet hours with a deposed leader or a campaign. On a running node, neither
+            // would last for hours.
             match self.only_leader().filter(|_| self.is_quiet()) {
                 Some(leader) => self.skip_hours(leader),
                 None => return self.schedule(CHECK_INTERVAL, Event::CheckQuiet),
@@ -79,7 +82,7 @@ impl World<'_> {
         }
     }
 
-    /// No deposed leader and no campaign would last for hours.
+    /// The leader, if no other node leads or campaigns.
     pub(super) fn only_leader(&self) -> Option<NodeId> {
         let mut active = self.running.values().filter(|running| running.ballot().is_some());
         let ballot = active.next()?.leads_under()?;
@@ -87,12 +90,12 @@ impl World<'_> {
     }
 
     fn is_quiet(&self) -> bool {
-        // Before version 3, a batch that outlasts its key does run again. Old slots keep that rule.
+        // Excluded: open batches during quiet hours before version 3. A batch that outlasts its key
+        // does run again there, and old slots keep that rule.
         self.is_idle() && (self.frameworks.switched || !self.timeline.has_open_batches())
     }
 
-    /// Whether no client waits, no timer is set and no lock is claimed. Real hours would have
-    /// ended all of these, so a jump of the clocks cannot stand for them.
+    /// Whether no client waits, no timer is set and no lock is claimed.
     pub(super) fn is_idle(&self) -> bool {
         let is_done = |client: &Client| {
             client.pending.is_none()
@@ -102,9 +105,12 @@ impl World<'_> {
             let has_timer = self.plan.service_timers
                 && running.ballot().is_some()
                 && running.replica.machine().next_deadline().is_some();
-            // A copy that reaches a leader's log only after the hour of its key is a new request.
+            // Excluded: a command with a key that waits in a proposer during the jump. A copy that
+            // reaches a log only after the hour of its key counts as a new request.
             !has_timer && running.unproposed_keys.is_empty()
         };
+        // Excluded: a jump while a client waits, a timer is set or a lock is claimed. Real hours
+        // would have ended all of these.
         self.clients.iter().all(is_done) && self.running.values().all(is_idle)
     }
 

@@ -234,5 +234,6 @@ const DUE_WITHIN: Duration = Duration::from_secs(3600);
 /// Whether no timer of the state machine is due within [`DUE_WITHIN`].
 fn is_idle(running: &Running) -> bool {
     let soon = running.replica.time().after(DUE_WITHIN);
+    // Excluded: timers that are due later. The run would not end in time.
     running.replica.next_deadline().is_none_or(|due| due > soon)
 }

@@ -94,6 +94,8 @@ impl World<'_> {
         let has_promises = running.leads_under() == Some(ballot)
             && *self.agreement.memberships().newest().0 <= last_slot;
         let is_current = next == self.agreement.next_slot() && in_transit == 0;
+        // Excluded: the delay of timers at a leader that is busy, paused or behind. It may be
+        // unable to propose.
         let is_idle = has_promises && is_current && now >= paused_until && running.in_flight() == 0;
         let interval = self.plan.settings.proposer.empty_batch_interval;
         let wait_max = deadline.since(moment.time).min(WAIT_MAX).max(interval);

@@ -99,6 +99,8 @@ impl World<'_> {
         if *slot == self.timeline.next() {
             self.count_lease_change(value);
             self.timeline.extend(value, self.agreement.memberships());
+            // Excluded: the pace of time with drift, jumps or stopped clocks. The check has no
+            // tolerance.
             if self.clocks_are_accurate() {
                 self.timeline.check_pace(self.real_time())?;
             }
@@ -182,7 +184,8 @@ impl World<'_> {
             Outcome::Opened(session) => session.0,
             Outcome::Replied(reply) => postcard::from_bytes(reply)
                 .map_err(|error| format!("answers: invalid reply: {error}"))?,
-            // The client cannot know the outcome, and repeats its command.
+            // Excluded: whether this rejection is needed. It admits that the command may have run,
+            // so the client repeats the command.
             Outcome::Rejected(Rejection::Overtaken) => {
                 self.on_refusal(node, origin.number);
                 return Ok(());

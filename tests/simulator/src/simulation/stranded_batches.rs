@@ -15,7 +15,9 @@ use super::world::World;
 
 const IDENTITY: &str = "client/stranded";
 
-/// No step waits longer. The next one then follows anyway.
+/// No step waits longer.
+// Excluded: a step that does not complete in time. The next one follows anyway, and progress is
+// checked after the last one.
 const STEP_MAX: Duration = Duration::from_secs(15);
 
 /// An addition to the sum.
@@ -29,7 +31,8 @@ fn with_key(key: &str) -> Operation {
 
 impl World<'_> {
     pub(super) fn strand_batches(&mut self) -> Result<(), String> {
-        // Without a successor, no other value can take the slots before the batches.
+        // Excluded: stranded batches in a cluster that needs its leader. Without a successor, no
+        // other value can take the slots before the batches.
         let old = self.wait_for(STEP_MAX, Self::only_leader)?;
         let Some(old) = old.filter(|leader| self.can_lose(*leader)) else { return Ok(()) };
         let in_session = self.next_command_in_a_session();

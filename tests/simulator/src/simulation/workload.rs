@@ -140,9 +140,10 @@ impl World<'_> {
     }
 }
 
-/// Stranded batches add to the sum in runs of every service. The checker of keys judges those
-/// commands, so the checkers of the example services skip them and their events.
+/// Whether the sum has published an event.
 pub(super) fn is_of_sum(event: &Event) -> bool {
+    // Excluded: commands and events of the sum, in the checkers of the example services. Stranded
+    // batches add to the sum in any run, and the checker `keys` judges them.
     matches!(event.topic.as_str(), "sum" | "alarm")
 }
 

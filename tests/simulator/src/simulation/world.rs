@@ -219,6 +219,8 @@ impl<'a> World<'a> {
             moved: 0,
             lagged: 0,
             locks: Locks::default(),
+            // Excluded: the claims of lock holders in runs with drift, jumps or stopped clocks.
+            // These exceed the 5 % that the service allows.
             holders: Holders::new(plan.clocks_are_accurate()),
             timeline: Timeline::default(),
             keys: Keys::default(),
@@ -272,6 +274,7 @@ impl<'a> World<'a> {
                 }
                 self.situations.record(Situation::LastChosenSlotIsUnknown);
             }
+            // Excluded: progress while faults last. Paxos promises none then.
             if self.healed.is_some_and(|healed| self.now > healed.after(PROGRESS_WITHIN)) {
                 return Err(format!(
                     "progress: not done in time after all faults ended: {}",

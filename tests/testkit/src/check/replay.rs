@@ -31,7 +31,7 @@ pub(super) type Observation = Vec<Part>;
 pub(super) struct Part {
     pub(super) name: &'static str,
     pub(super) hash: ContentHash,
-    /// A service with its own `snapshot` may leave out fields that serde sees.
+    /// The snapshot of the state, in a detailed replay.
     snapshot: Option<Vec<u8>>,
     pub(super) json: Value,
 }
@@ -60,6 +60,8 @@ impl Mismatch {
 
 impl PartialEq for Part {
     fn eq(&self, other: &Self) -> bool {
+        // Excluded: states that differ, but have equal snapshots. A service with its own `snapshot`
+        // may leave out fields that serde sees.
         self.hash == other.hash || (self.snapshot.is_some() && self.snapshot == other.snapshot)
     }
 }
@@ -170,11 +172,12 @@ fn part(name: &'static str, value: &impl Serialize, mode: Mode) -> Result<Part, 
     Ok(Part { name, hash: values::hash(value)?, snapshot: None, json })
 }
 
-/// The types of events are not known, and they may contain a `HashMap`. So the order of the events
-/// counts, but not that of the bytes within one.
+/// The topics and contents of events, in their order.
 fn events(events: &[Event], mode: Mode) -> Result<Part, Finding> {
     let content = |event: &Event| {
         let mut bytes = event.bytes.to_vec();
+        // Excluded: the order of the bytes within an event. Its type is not known, and may contain
+        // a `HashMap`.
         bytes.sort_unstable();
         (event.topic.clone(), bytes)
     };

@@ -14,7 +14,8 @@ use crate::local::Local;
 use crate::panics;
 use crate::values;
 
-/// Time stops after this many deadlines in one step, or a periodic timer would take too long.
+/// Time stops after this many deadlines in one step.
+// Excluded: longer series of deadlines. A periodic timer would take too long.
 const DEADLINES_MAX: usize = 16;
 
 type Generator<'a, S, T> = Box<dyn Fn(&mut Random, &S) -> T + 'a>;

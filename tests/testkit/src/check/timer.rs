@@ -26,11 +26,13 @@ impl PendingTimer {
         }
     }
 
-    /// The deadline may stay if the state changes: `on_timer` can do its work in several calls.
+    /// Checks that a due timer has changed its deadline or the state.
     pub(super) fn check<S: StateMachine>(self, replica: &Replica<S>) -> Result<(), Finding> {
         let state = replica.machine();
         let is_still_due =
             self.deadline <= replica.time() && state.next_deadline() == Some(self.deadline);
+        // Excluded: a deadline that stays while the state changes. `on_timer` can do its work in
+        // several calls.
         if !is_still_due || hash(state)? != self.state {
             return Ok(());
         }

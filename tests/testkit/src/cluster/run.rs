@@ -272,10 +272,10 @@ fn node_finding(problem: String) -> Finding {
     Finding::new(FindingKind::Node, format!("The cluster has a fault: {problem}"))
 }
 
-/// A service sees only the log, its clients and its leaders. Faults of syncs, disks and members
-/// add no case for it. Jumps of clocks would break the promise of leases.
 fn fault_plan(workload: &Workload) -> FaultPlan {
     let has_peers = workload.nodes > 1;
+    // Excluded: faults of syncs, disks and members, because a service sees only the log, its
+    // clients and its leaders. Also jumps of clocks, which break the promise of leases.
     let kind = |fault: &ClusterFault| match fault {
         ClusterFault::Crash => Some(FaultKind::Crash),
         ClusterFault::CrashAll => Some(FaultKind::CrashAll),
@@ -293,7 +293,8 @@ fn fault_plan(workload: &Workload) -> FaultPlan {
         conditions: if is_lossy { lossy } else { Conditions::default() },
         slow_syncs: false,
         aims_at_leader: true,
-        // `ClusterFault::Partition` is about links between nodes. Clients lose replies in crashes.
+        // Excluded: cut links of clients. `ClusterFault::Partition` is about links between nodes,
+        // and clients lose replies in crashes.
         clients: 0,
         interval: Duration::from_secs(2),
         duration: Duration::from_secs(2),
