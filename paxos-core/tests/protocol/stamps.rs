@@ -1,9 +1,10 @@
 //! Tests of the timestamps that a leader gives to batches, and of replicated time.
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, Effect, Input, Learner, LearnerMessage,
-    LearnerOptions, LocalMessage, Membership, Message, NodeId, Promise, Proposal, Proposer,
-    ProposerMessage, ProposerOptions, Record, Recovered, Restored, Role, Slot, Time, Value,
+    AcceptorMessage, Ballot, Batch, Configurations, Effect, ExtendedEntry, FrameworkVersion, Input,
+    Learner, LearnerMessage, LearnerOptions, LocalMessage, Membership, Message, NodeId, Promise,
+    Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Restored,
+    Role, Slot, Time, Value,
 };
 
 const ME: NodeId = NodeId(1);
@@ -20,10 +21,10 @@ fn receive(role: &mut dyn Role, now: u64, from: u64, message: Message) -> Vec<Ef
 }
 
 /// Tells the leader the first slot not known to be chosen, and replicated time there.
-fn advance(leader: &mut Proposer, now: u64, next: u64, clock: u64) {
+fn advance(leader: &mut Proposer, now: u64, next: u64, clock: u64) -> Vec<Effect> {
     let (next, configurations, clock) = (Slot(next), genesis(), Time(clock));
     let advanced = LocalMessage::Advanced { next, configurations, clock };
-    receive(leader, now, 1, Message::Local(advanced));
+    receive(leader, now, 1, Message::Local(advanced))
 }
 
 /// Proposes a batch and returns its timestamp.
@@ -40,9 +41,9 @@ fn stamp(leader: &mut Proposer, now: u64) -> Option<Time> {
     })
 }
 
-#[test]
-fn timestamps_continue_from_replicated_time_and_never_decrease() {
-    let mut leader = Proposer::new(ME, 1, ProposerOptions::default(), genesis());
+/// A leader that was elected at the time 30, and continues in slot 2.
+fn leader(options: ProposerOptions) -> Proposer {
+    let mut leader = Proposer::new(ME, 1, options, genesis());
     advance(&mut leader, 10, 2, 500);
     receive(&mut leader, 20, 1, Message::Local(LocalMessage::Campaign { given_up: None }));
     for node in [1, 2] {
@@ -52,6 +53,33 @@ fn timestamps_continue_from_replicated_time_and_never_decrease() {
         receive(&mut leader, 30, node, Message::Proposer(ProposerMessage::Promise(page)));
     }
     assert!(leader.leads());
+    leader
+}
+
+/// Its keys may have expired while the process was suspended, and a new stamp would hide that.
+#[test]
+fn commands_that_have_waited_a_second_for_a_slot_are_refused() {
+    let mut leader = leader(ProposerOptions { in_flight_max: 1, ..ProposerOptions::default() });
+    assert_eq!(stamp(&mut leader, 40), None, "the first slot of the leadership is in flight");
+    let entry = Proposal::Commands(ExtendedEntry::Upgrade(FrameworkVersion::V3).encode());
+    let propose = LocalMessage::Propose { ticket: 0, proposal: entry };
+    receive(&mut leader, 40, 1, Message::Local(propose));
+    assert_eq!(stamp(&mut leader, 41), None);
+
+    let mut dequeued = advance(&mut leader, 1_000_040, 3, 500);
+    dequeued.extend(advance(&mut leader, 1_000_040, 4, 500));
+    dequeued.retain(|effect| !matches!(effect, Effect::Send(_)));
+    let expected = [
+        Effect::Refuse { ticket: 40, refusal: Refusal::Busy },
+        Effect::Proposed { ticket: 0, slot: Slot(3) },
+        Effect::Proposed { ticket: 41, slot: Slot(4) },
+    ];
+    assert_eq!(dequeued, expected);
+}
+
+#[test]
+fn timestamps_continue_from_replicated_time_and_never_decrease() {
+    let mut leader = leader(ProposerOptions::default());
     assert_eq!(stamp(&mut leader, 37), Some(Time(507)), "500 at the election, plus 7");
     advance(&mut leader, 40, 3, 600);
     assert_eq!(stamp(&mut leader, 45), Some(Time(605)), "the clock of another leader was ahead");

@@ -28,6 +28,7 @@ use crate::round_id::RoundId;
 use crate::routing::{Envelope, Message};
 use crate::status::Status;
 use crate::value::{Proposal, Value};
+use crate::version::VersionEnvelope;
 
 /// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::Measurements) raise
 /// `retransmit` and `quorum_timeout`.
@@ -49,7 +50,8 @@ pub struct ProposerOptions {
     /// The minimum interval between two batches without commands. The leader proposes such a batch
     /// if a timer of the state machine is due and no commands arrive. Default: 50 ms.
     pub empty_batch_interval: Duration,
-    /// The maximum number of batches that wait for a slot. Default: 64.
+    /// The maximum number of batches that wait for a slot. Commands that have waited for 1 s are
+    /// refused. Default: 64.
     pub queue_max: usize,
     /// The maximum number of reads that wait for confirmation. Default: 4096.
     pub reads_max: usize,
@@ -109,6 +111,16 @@ pub struct Proposer {
 struct WaitingProposal {
     ticket: u64,
     proposal: Proposal,
+    #[serde(default)]
+    since: Time,
+}
+
+impl WaitingProposal {
+    /// Entries of the framework have no keys, and an announcement must stay ahead of the commands.
+    fn has_waited_too_long(&self, now: Time) -> bool {
+        let Proposal::Commands(bytes) = &self.proposal else { return false };
+        self.since.after(QUEUE_TIME_MAX) <= now && VersionEnvelope::split(bytes).is_none()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -273,9 +285,14 @@ impl Proposer {
                 value
             } else if !leadership.has_reported_all(quorums) {
                 break;
-            } else if let Some(WaitingProposal { ticket, proposal }) = self.queue.pop_front() {
+            } else if let Some(waiting) = self.queue.pop_front() {
+                let ticket = waiting.ticket;
+                if waiting.has_waited_too_long(now) {
+                    out.push(Effect::Refuse { ticket, refusal: Refusal::Busy });
+                    continue;
+                }
                 out.push(Effect::Proposed { ticket, slot });
-                proposal.stamped(leadership.stamp(now), leadership.ballot)
+                waiting.proposal.stamped(leadership.stamp(now), leadership.ballot)
             } else if leadership.first_proposed.is_none() || slot < self.configurations.newest().0 {
                 // The first slot of a leadership is filled immediately. So are the slots before a
                 // membership change takes effect: otherwise the change would wait for commands.
@@ -518,6 +535,10 @@ impl Proposer {
     }
 }
 
+/// A batch that has waited this long for a slot is refused, and its sender decides again. In a
+/// suspended process, it could otherwise outlast the idempotency keys of its commands.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// A leader that misses trimmed slots resigns after this many times `quorum_timeout`.
 const MISSING_SLOTS_TIMEOUTS: u32 = 4;
 
@@ -539,7 +560,7 @@ impl Role for Proposer {
             },
             Input::Message(_, Message::Local(message)) => match message {
                 LocalMessage::Propose { ticket, proposal } => {
-                    self.propose(now, WaitingProposal { ticket, proposal }, out);
+                    self.propose(now, WaitingProposal { ticket, proposal, since: now }, out);
                 }
                 LocalMessage::ConfirmRead { ticket, next, level } => {
                     self.on_read(now, WaitingRead { ticket, next, level }, out);
