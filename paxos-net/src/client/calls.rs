@@ -36,7 +36,7 @@ const BUSY_DELAY_PER_BYTE: Duration = Duration::from_micros(1);
 /// The upper limit of that delay.
 const BUSY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The maximum delay between two retries, except for large calls to a busy node.
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
+pub(super) const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 /// The node gets a deadline that is this much earlier than that of the client, so that its error
 /// arrives in time. At least two round trips.
 const ANSWER_MARGIN: Duration = Duration::from_millis(250);
@@ -47,6 +47,8 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 /// No retry begins with less time left than this, or than one round trip.
 const RETRY_TIME_MIN: Duration = Duration::from_millis(250);
+
+const KEY_TOO_OLD: &str = "the lifetime of the key is nearly over, and a later repeat runs again";
 
 /// A boxed future is compiled in this crate, any other one in every program that awaits it. That
 /// would take 10 s for each program.
@@ -83,6 +85,8 @@ struct Attempts {
     suspended: Vec<(Arc<Wire>, SentCall)>,
     /// The round trip to the node of the last attempt.
     round_trip: Duration,
+    /// When the last attempt was sent.
+    began: Option<Instant>,
     /// How long the last attempt waited for its response.
     took: Duration,
 }
@@ -123,11 +127,21 @@ impl Client {
         let mut error = ClientError::Unavailable(Unavailable::default());
         let mut doubt = None;
         let mut pause = RETRY_DELAY_MIN;
+        // The start of the first attempt that may have run a command with a key.
+        let mut key_sent = None;
         while Instant::now() < self.limit(call, deadline) {
             if self.inner.closed.load(Ordering::Relaxed) {
                 return Err(FailedCall { error: ClientError::Closed, doubt });
             }
-            match self.ask_once(call, deadline, &mut attempts).await {
+            let mut attempt_deadline = deadline;
+            if let Some(first_sent) = key_sent {
+                match Box::pin(self.deadline_within_lifetime(first_sent, deadline)).await {
+                    Some(within) => attempt_deadline = within,
+                    None if Instant::now() >= self.extended(deadline) => break,
+                    None => return Err(FailedCall { error, doubt: Some(KEY_TOO_OLD.to_owned()) }),
+                }
+            }
+            match self.ask_once(call, attempt_deadline, &mut attempts).await {
                 Step::Answered(response) => {
                     if let Some(share) = share {
                         share.answered(attempts.took, self.round_trip());
@@ -137,6 +151,8 @@ impl Client {
                     }
                     return Ok((response, doubt));
                 }
+                // Only the time for this attempt has ended.
+                Step::Failed(ClientError::Unreachable { .. }) if attempt_deadline < deadline => {}
                 Step::Failed(error) => return Err(FailedCall { error, doubt }),
                 Step::NotOpened => continue,
                 Step::Refused(why) => {
@@ -152,6 +168,9 @@ impl Client {
                         error = why;
                     }
                     doubt = Some(reason);
+                    if matches!(call, Call::Operate(Operation::RunOnce { .. })) {
+                        key_sent.get_or_insert(attempts.began.unwrap_or_else(Instant::now));
+                    }
                 }
                 Step::NotSent => {}
             }
@@ -184,7 +203,7 @@ impl Client {
         let Some(_permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
         };
-        let began = Instant::now();
+        let began = *attempts.began.insert(Instant::now());
         let left = limit().saturating_duration_since(began);
         let sent = attempts.resume(&wire).map_or_else(|| self.send(&wire, call, left), Ok);
         let mut sent = match sent {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use paxos_core::{NodeId, Position, ReadLevel, SessionId, TopicFilter};
+use paxos_core::{
+    IdempotencyKey, KeyLimitsChange, NodeId, Position, ReadLevel, SessionId, TopicFilter,
+};
 use paxos_net::client::{ClientError, ClusterObserver, Watched};
 use paxos_net::{Client, ClientConfig};
 use paxos_virtual::{
@@ -68,6 +70,44 @@ fn a_client_for_one_command_takes_five_round_trips_and_closes_its_only_session()
         let command = postcard::to_stdvec(&PaddedAdd::new(1, 0)).unwrap();
         let error = near.execute_in(SessionId(before + 1), 2, command.into()).await.unwrap_err();
         assert!(error.to_string().contains("expired"), "{error}");
+    });
+}
+
+/// Runs a command with a key. Its reply is lost, and the client stays cut off for 15 s. Returns its
+/// result, and how often it has run.
+async fn repeat_after_15_seconds(
+    cluster: &mut Cluster,
+    lifetime: Duration,
+) -> (Result<u64, ClientError>, u64) {
+    let mut change = KeyLimitsChange::default();
+    change.lifetime = Some(lifetime);
+    cluster.admin().unwrap().limit_keys(change).await.unwrap();
+    let client = cluster.client_with_timeout(0, None, 60_000 * MS).unwrap();
+    let (other, command) = (cluster.client(1, None).unwrap(), PaddedAdd::new(1, 0));
+    let before = client.execute_as::<PaddedSum>(&command).await.unwrap();
+    let nodes = cluster.nodes();
+    nodes.iter().for_each(|node| cluster.lose_replies(*node, 0));
+    let outage = async {
+        sleep(100 * MS).await;
+        nodes.iter().for_each(|node| cluster.cut_client(*node, 0));
+        sleep(15_000 * MS).await;
+        nodes.iter().for_each(|node| cluster.reconnect_client(*node, 0));
+    };
+    let key = IdempotencyKey::new(&format!("{lifetime:?}"), b"add");
+    let (result, ()) = tokio::join!(client.execute_once_as::<PaddedSum>(key, &command), outage);
+    let after = other.execute_as::<PaddedSum>(&PaddedAdd::new(0, 0)).await.unwrap();
+    (result.map(|sum| sum - before), after - before)
+}
+
+#[test]
+fn cli13_a_client_repeats_a_command_only_within_the_lifetime_of_its_key() {
+    three_nodes(2 * MS, async |cluster| {
+        let (result, runs) = repeat_after_15_seconds(cluster, 10_000 * MS).await;
+        assert!(matches!(result, Err(ClientError::KeyedOutcomeUnknown(_))), "{result:?}");
+        assert_eq!(runs, 1);
+    });
+    three_nodes(200 * MS, async |cluster| {
+        assert_eq!(repeat_after_15_seconds(cluster, 60_000 * MS).await, (Ok(1), 1));
     });
 }
 
