@@ -108,8 +108,9 @@ struct Scheduled {
 }
 
 impl Scheduled {
-    fn priority(&self) -> (Reverse<Time>, Reverse<u64>) {
-        (Reverse(self.time), Reverse(self.order))
+    /// One number compares without a branch.
+    fn priority(&self) -> Reverse<u128> {
+        Reverse(u128::from(self.time.0) << 64 | u128::from(self.order))
     }
 }
 
