@@ -40,6 +40,8 @@ pub struct Results {
     pub lease_reads: u64,
     /// All operations that were started.
     pub demand: Demand,
+    /// The first error of a call.
+    pub error: Option<String>,
 }
 
 impl Clients {
@@ -141,8 +143,9 @@ impl Worker {
                 self.record(invoked, true, Action::Increment { by, became: Some(became) });
             }
             Err(error) => {
-                // Excluded: whether an error is justified, also for reads. Any call may fail under
-                // faults.
+                // Excluded: whether an error under faults is justified, also for reads. Any call
+                // may fail then.
+                self.lock_results().error.get_or_insert(error.to_string());
                 let is_certain = error.certainly_not_applied();
                 let text = || format!("receives an error: {error}");
                 self.trace.event(&self.name, &(is_certain, error.to_string()), text);
@@ -177,6 +180,7 @@ impl Worker {
                 self.lock_results().stale.push(StaleRead { invoked, slot_min, slot, value, age });
             }
             Err(error) => {
+                self.lock_results().error.get_or_insert(error.to_string());
                 let text = || format!("receives an error: {error}");
                 self.trace.event(&self.name, &error.to_string(), text);
             }

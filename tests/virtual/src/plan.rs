@@ -221,6 +221,11 @@ impl Plan {
         }
     }
 
+    /// The number of clients, including the two that only watch the counter.
+    pub(crate) fn all_clients(&self) -> u64 {
+        self.clients + 2
+    }
+
     /// What the fault injector needs of this plan.
     pub(crate) fn fault_plan(&self) -> FaultPlan {
         FaultPlan {
@@ -228,9 +233,7 @@ impl Plan {
             conditions: self.conditions.clone(),
             slow_syncs: self.setup.slow_syncs,
             aims_at_leader: self.aims_at_leader,
-            // Excluded: cut links of the watchers and the probe. The injector cuts those of the
-            // first clients only.
-            clients: self.clients,
+            clients: self.all_clients(),
             interval: self.fault_interval,
             duration: self.fault_duration,
             period: self.fault_period,

@@ -26,9 +26,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of the client that checks the final state.
 const PROBE: u64 = CLIENTS_MAX - 1;
 
-/// The numbers of the clients that watch the counter.
-const FOLLOWERS: std::ops::Range<u64> = PROBE - 2..PROBE;
-
 /// The result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -93,7 +90,7 @@ async fn run_plan(
         clients.add(client, plan.operations, plan.pause, random.draw());
     }
     let mut followers = Followers::default();
-    for number in FOLLOWERS {
+    for number in plan.clients..plan.all_clients() {
         followers.add(cluster.client(number, None)?, trace.clone());
     }
     if kind == PlanKind::WideWithoutFaults {
@@ -124,7 +121,10 @@ async fn run_plan(
         cluster.stop(node).await;
     }
     cluster.check_disks()?;
-    let Results { calls, mut stale, lease_reads, .. } = clients.results();
+    let Results { calls, mut stale, lease_reads, error, .. } = clients.results();
+    if let (Some(error), PlanKind::WideWithoutFaults) = (error, kind) {
+        return Err(format!("answers: a call fails without a fault: {error}"));
+    }
     report.answered = calls.iter().filter(|call| call.answered.is_some()).count();
     (report.stale, report.lease_reads) = (stale.len(), lease_reads);
     followers.check(&calls)?;
@@ -151,7 +151,7 @@ async fn start_cluster(
 ) -> Result<Cluster, String> {
     let mut cluster = Cluster::of(&plan.setup, random.draw(), trace.clone())?;
     if let Some(geography) = &plan.geography {
-        geography.apply(&cluster.switch, plan.clients);
+        geography.apply(&cluster.switch, plan.all_clients());
         let interval = plan.setup.election.heartbeat_interval;
         cluster.checkers().allow_round_trips(geography.extent(), interval);
     }
@@ -177,7 +177,7 @@ async fn run_without_faults(
     cluster.run_until(Instant::now() + plan.fault_period / 2).await?;
     if let Some(geography) = plan.geography.as_ref().map(|it| it.rerouted(random)) {
         cluster.trace.event("network", &"reroute", || format!("changes to {geography:?}"));
-        geography.apply(&cluster.switch, plan.clients);
+        geography.apply(&cluster.switch, plan.all_clients());
     }
     cluster.run_until(Instant::now() + plan.fault_period / 2).await?;
     budget.check(cluster, clients.results().demand)

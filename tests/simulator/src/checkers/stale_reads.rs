@@ -53,8 +53,10 @@ pub fn check(
         if slot < slot_min {
             return Err(format!("stale reads: {slot} was read, which is before {slot_min}"));
         }
-        // Excluded: the value of a read at a slot without a known state. Slot 0 has none.
-        if let Some(state) = states.get(&slot).filter(|state| **state != value) {
+        let Some(state) = states.get(&slot).copied().or((slot == Slot(0)).then_some(0)) else {
+            return Err(format!("stale reads: {slot} was read, which no node has applied"));
+        };
+        if state != value {
             return Err(format!("stale reads: {value} was read after {slot}, which left {state}"));
         }
         let Some(age) = age else { continue };

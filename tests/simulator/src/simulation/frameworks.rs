@@ -32,6 +32,8 @@ pub(super) struct Frameworks {
     pub(super) rollbacks: u64,
     /// Whether a replica has applied the switch to the latest version.
     pub(super) switched: bool,
+    /// The slot of that switch.
+    pub(super) switch: Slot,
 }
 
 /// An extended message on a connection, which ends with the process of its receiver.
@@ -129,7 +131,9 @@ impl World<'_> {
         slot: Slot,
         version: FrameworkVersion,
     ) -> Result<(), String> {
-        self.frameworks.switched |= version == FrameworkVersion::LATEST;
+        if version == FrameworkVersion::LATEST && !self.frameworks.switched {
+            (self.frameworks.switched, self.frameworks.switch) = (true, slot);
+        }
         match self.old_member().filter(|_| version > self.plan.framework) {
             Some(old) => {
                 Err(format!("upgrades: {old} cannot run framework {version} after {slot}"))
@@ -146,7 +150,7 @@ impl World<'_> {
             let upgrader = self.frameworks.upgraders.get(node);
             upgrader.is_some_and(|it| it.required() == FrameworkVersion::LATEST)
         };
-        // Excluded: the switch while a member is lost or the membership has not settled. The
+        // Excluded: the switch while a member is lost or the membership cannot settle. The
         // upgrader waits for every node that is still needed.
         !self.plan.mixed_frameworks
             || *from > self.settled

@@ -18,6 +18,9 @@ const TICKETS: u64 = 1 << 61;
 /// How often a step checks whether it is complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// One batch can evict this many sessions, and the clients open far fewer.
+pub(super) const SESSIONS_MAX: u64 = 128;
+
 /// The late faults of a plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LateFaults {
@@ -29,7 +32,7 @@ pub struct LateFaults {
 
 impl Plan {
     /// The same plan with the [`LateFaults`] that its seed determines.
-    pub fn with_late_faults(self) -> Self {
+    pub fn with_late_faults(mut self) -> Self {
         // Excluded: late faults before framework version 3. Earlier versions do lose commands or
         // run them twice then, and their slots must replay by their own rules.
         if self.framework < FrameworkVersion::V3 && !self.mixed_frameworks {
@@ -37,7 +40,9 @@ impl Plan {
         }
         let mut random = Random::new(self.adaptation.seed.rotate_left(32));
         let (strands_batches, rolls_back_disks) = (random.below(2) == 0, random.below(4) == 0);
-        Plan { late_faults: LateFaults { strands_batches, rolls_back_disks }, ..self }
+        self.late_faults = LateFaults { strands_batches, rolls_back_disks };
+        self.membership.sessions.max = SESSIONS_MAX;
+        self
     }
 }
 
@@ -51,19 +56,22 @@ impl World<'_> {
         }
     }
 
-    /// Passes a batch with one operation to the proposer of a node. No client waits for it.
+    /// Passes a batch with these operations to the proposer of a node. No client waits for it.
     pub(super) fn propose(
         &mut self,
         node: NodeId,
         identity: &str,
-        operation: Operation,
+        operations: Vec<Operation>,
     ) -> Result<(), String> {
         let Some(running) = self.running.get(&node) else { return Ok(()) };
         let ticket = TICKETS | self.random.below(1 << 32);
         let commands = Commands {
             origin: Origin { node, incarnation: running.incarnation(), number: ticket },
             identities: vec![identity.to_owned()],
-            entries: vec![Entry { identity: 0, operation }],
+            entries: operations
+                .into_iter()
+                .map(|operation| Entry { identity: 0, operation })
+                .collect(),
         };
         let proposal = Proposal::Commands(commands.encode());
         self.send(Envelope::local(node, LocalMessage::Propose { ticket, proposal }))

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Envelope, Input, LeaderChange, Message, NodeId, Random, RoleKind};
+use paxos_core::{Envelope, Input, LeaderChange, LocalMessage, Message, NodeId, Random, RoleKind};
 
 use super::events::Event;
 use super::plan::separate_random;
@@ -90,6 +90,9 @@ impl World<'_> {
     fn input_local(&mut self, node: NodeId, to: RoleKind, message: Message) -> Result<(), String> {
         if let (Some(running), Message::Local(local)) = (self.running.get_mut(&node), &message) {
             running.leader_reports.delivered(local);
+            if let LocalMessage::Propose { ticket, .. } = local {
+                running.undelivered_keys.remove(ticket);
+            }
         }
         self.input(node, to, Input::Message(node, message))?;
         self.running.get(&node).map_or(Ok(()), |running| running.leader_reports.check(node))

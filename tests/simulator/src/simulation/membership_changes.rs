@@ -198,10 +198,22 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether the newest membership has settled.
+    pub(super) fn has_settled(&self) -> bool {
+        let memberships = self.agreement.memberships();
+        let is_lost = |node| self.hosts.get(node).is_some_and(|host| host.lost);
+        let (from, newest) = memberships.newest();
+        // Excluded: a change that leaves too few replicas, or follows the loss of a member. It
+        // rightly waits for snapshots that no node can take.
+        *from <= self.settled
+            || !newest.can_have_enough_snapshots()
+            || memberships.since(self.settled).any(|it| it.members.keys().any(is_lost))
+    }
+
     /// Whether the cluster runs the highest version of the service that all members support.
     pub(super) fn is_upgraded(&self) -> bool {
         let (from, newest) = self.agreement.memberships().newest();
-        // Excluded: the upgrade while the membership has not settled or a member is lost. The
+        // Excluded: the upgrade while a member is lost or the membership cannot settle. The
         // leader waits for every node that is still needed.
         if *from > self.settled {
             return true;

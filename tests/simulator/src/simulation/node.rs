@@ -174,8 +174,8 @@ pub struct Running {
     /// The length in the last `StoreLease`.
     pub(super) requested_lease: Duration,
     pub(super) service_timers: ServiceTimers,
-    /// The tickets of commands with a key that the proposer has neither proposed nor refused.
-    pub unproposed_keys: BTreeSet<u64>,
+    /// The tickets of commands with a key that are on their way to the proposer.
+    pub undelivered_keys: BTreeSet<u64>,
     /// The values that are in no snapshot yet.
     pub snapshot_schedule: SnapshotSchedule,
     /// The snapshot in progress.
@@ -276,7 +276,7 @@ impl Running {
             leader_reports: LeaderReports::default(),
             requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),
-            unproposed_keys: BTreeSet::new(),
+            undelivered_keys: BTreeSet::new(),
             queue: VecDeque::new(),
             writing: Vec::new(),
             timers: Default::default(),

@@ -143,7 +143,7 @@ impl World<'_> {
             for leader in leaders.map(|(node, _)| *node).collect::<Vec<_>>() {
                 // Excluded: commands of the service after old disks. Their checkers need a single
                 // log, and any value changes the hash of a history.
-                self.propose(leader, IDENTITY, Operation::Close { session: SessionId(0) })?;
+                self.propose(leader, IDENTITY, vec![Operation::Close { session: SessionId(0) }])?;
             }
             self.run_for(Duration::from_millis(20))?;
         }

@@ -105,9 +105,9 @@ impl World<'_> {
             let has_timer = self.plan.service_timers
                 && running.ballot().is_some()
                 && running.replica.machine().next_deadline().is_some();
-            // Excluded: a command with a key that waits in a proposer during the jump. A copy that
-            // reaches a log only after the hour of its key counts as a new request.
-            !has_timer && running.unproposed_keys.is_empty()
+            // Excluded: a command with a key that is on its way to a proposer during the jump. A
+            // copy that arrives after the hour of its key counts as a new request.
+            !has_timer && running.undelivered_keys.is_empty()
         };
         // Excluded: a jump while a client waits, a timer is set or a lock is claimed. Real hours
         // would have ended all of these.

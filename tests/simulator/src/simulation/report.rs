@@ -144,6 +144,7 @@ impl World<'_> {
         let first = next_slots.next();
         self.clients.iter().all(|client| client.operations_left == 0)
             && self.hosts.values().all(is_up)
+            && self.has_settled()
             && self.is_upgraded()
             && self.has_latest_framework()
             && self.followers_are_done()

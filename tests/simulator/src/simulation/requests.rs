@@ -33,18 +33,10 @@ impl World<'_> {
         self.report_held_locks(id)
     }
 
-    /// A request has left the queue of a proposer.
-    pub(super) fn on_dequeued(&mut self, node: NodeId, ticket: u64) {
-        if let Some(running) = self.running.get_mut(&node) {
-            running.unproposed_keys.remove(&ticket);
-        }
-    }
-
     pub(super) fn on_refusal(&mut self, node: NodeId, ticket: u64) {
         if ticket == 0 {
             return self.on_refused_announcement(node);
         }
-        self.on_dequeued(node, ticket);
         let (id, attempt) = Client::parse_ticket(ticket);
         if self.clients.get(id).is_some_and(|it| it.attempts == attempt && it.node == node) {
             self.schedule(Duration::from_millis(20), Event::AttemptTimeout(id, attempt));
@@ -137,7 +129,7 @@ impl World<'_> {
         let incarnation = running.incarnation();
         let ticket = self.clients[id].ticket();
         if self.clients[id].has_key && running.hosted.leads {
-            running.unproposed_keys.insert(ticket);
+            running.undelivered_keys.insert(ticket);
         }
         // The timeout doubles with each attempt, up to 16 times, so that a slow cluster can answer.
         let timeout = ATTEMPT_TIMEOUT * (1 << self.clients[id].attempts_of_operation.min(4));

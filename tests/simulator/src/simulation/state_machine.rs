@@ -163,11 +163,15 @@ impl World<'_> {
         }
         let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
         let framework = running.replica.framework_version();
+        let lifetime = running.replica.key_limits().lifetime;
         self.check_applied(node, value, &applied)?;
         if slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
             self.compare_live_state(node)?;
         }
         self.check_framework(slot, framework)?;
+        // Nothing is known about expiries before the switch.
+        let is_after_switch = slot <= self.frameworks.switch.plus(self.plan.membership.alpha);
+        let may_have_expired = is_after_switch || applied.time >= Time(0).after(lifetime);
         self.snapshot_if_due(node)?;
         let delay = self.bug.blocks_roles_for(slot);
         self.block_roles(node, delay);
@@ -184,9 +188,7 @@ impl World<'_> {
             Outcome::Opened(session) => session.0,
             Outcome::Replied(reply) => postcard::from_bytes(reply)
                 .map_err(|error| format!("answers: invalid reply: {error}"))?,
-            // Excluded: whether this rejection is needed. It admits that the command may have run,
-            // so the client repeats the command.
-            Outcome::Rejected(Rejection::Overtaken) => {
+            Outcome::Rejected(Rejection::Overtaken) if may_have_expired => {
                 self.on_refusal(node, origin.number);
                 return Ok(());
             }

@@ -10,6 +10,7 @@ use paxos_core::{
 };
 use paxos_machines::partitions::{Shape, cut_links};
 
+use super::late_faults::SESSIONS_MAX;
 use super::quiet_hours::{HOUR, SKIPPED_MAX};
 use super::world::World;
 
@@ -41,7 +42,7 @@ impl World<'_> {
         if let Some((leader, (identity, operation))) =
             self.wait_for(STEP_MAX, Self::only_leader)?.zip(in_session)
         {
-            self.propose(leader, &identity, operation)?;
+            self.propose(leader, &identity, vec![operation])?;
         }
         self.run_with_key("last")?;
         self.let_lifetimes_pass()?;
@@ -80,7 +81,7 @@ impl World<'_> {
         let keyed = |key: &str| (IDENTITY.to_owned(), with_key(key));
         let others = (2..window).map(|number| keyed(&number.to_string()));
         for (identity, operation) in others.chain(in_session).chain([keyed("last")]) {
-            self.propose(leader, &identity, operation)?;
+            self.propose(leader, &identity, vec![operation])?;
             self.run_for(Duration::from_millis(1))?;
         }
         self.run_for(2 * self.plan.sync)?;
@@ -91,15 +92,15 @@ impl World<'_> {
 
     fn run_with_key(&mut self, key: &str) -> Result<(), String> {
         let Some(leader) = self.wait_for(STEP_MAX, Self::only_leader)? else { return Ok(()) };
-        self.propose(leader, IDENTITY, with_key(key))?;
+        self.propose(leader, IDENTITY, vec![with_key(key)])?;
         self.wait_for(STEP_MAX, |world| world.keys.has_run(IDENTITY, key).then_some(())).map(drop)
     }
 
-    /// Lets the keys expire by a lowered limit or by their hour, or the sessions too.
+    /// Lets the keys expire by a lowered limit or by their hour, or ends the sessions.
     fn let_lifetimes_pass(&mut self) -> Result<(), String> {
         let idle_leader = |world: &Self| world.only_leader().filter(|_| world.is_idle());
         let Some(leader) = self.wait_for(STEP_MAX, idle_leader)? else { return Ok(()) };
-        match self.random.below(3) {
+        match self.random.below(4) {
             0 => {
                 let lifetime = *KeyLimits::LIFETIMES.start();
                 let mut change = KeyLimitsChange::default();
@@ -109,6 +110,9 @@ impl World<'_> {
                 return self.run_for(lifetime);
             }
             1 if self.quiet_hours.skipped <= SKIPPED_MAX => self.advance_all_clocks(HOUR),
+            2 if self.plan.membership.sessions.max == SESSIONS_MAX => {
+                self.propose(leader, IDENTITY, vec![Operation::Open; SESSIONS_MAX as usize])?;
+            }
             _ => self.advance_all_clocks(self.plan.membership.sessions.idle + HOUR),
         }
         Ok(())

@@ -573,10 +573,7 @@ impl<'a> World<'a> {
             Effect::WriteChunk { snapshot, offset, bytes } => {
                 self.write_chunk(node, &snapshot, offset, &bytes)
             }
-            Effect::Proposed { ticket, .. } => {
-                self.on_dequeued(node, ticket);
-                Ok(())
-            }
+            Effect::Proposed { .. } => Ok(()),
             Effect::Refuse { ticket, .. } => {
                 self.on_refusal(node, ticket);
                 Ok(())
