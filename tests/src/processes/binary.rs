@@ -1,7 +1,7 @@
 //! Builds the programs under test.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
@@ -25,7 +25,8 @@ pub const COUNTER: &str = "counter";
 /// The apps that tests run.
 pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 
-/// Returns the path of an app. An absolute path names a program that is built already.
+/// Returns the path of an app, or of a program that is built already: one of this package, or one
+/// with an absolute path.
 ///
 /// Cargo does not build the binaries of other packages for a test. The first call therefore builds
 /// all apps in parallel, with the profile and the target directory of the test.
@@ -34,8 +35,8 @@ pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 /// If the build fails.
 pub fn app(name: &str) -> PathBuf {
     static PROGRAMS: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
-    if Path::new(name).is_absolute() {
-        return name.into();
+    if !APPS.contains(&name) {
+        return profile_dir().join(name);
     }
     PROGRAMS.get_or_init(|| build(APPS.map(|app| ["--bin", app]).as_flattened()))[name].clone()
 }
@@ -70,17 +71,21 @@ struct Message {
     executable: Option<PathBuf>,
 }
 
+/// The folder with the programs of the running test's profile.
+fn profile_dir() -> PathBuf {
+    let program = std::env::current_exe().expect("every program has a path");
+    // <target directory>/<profile>/deps/<test>, or <target directory>/<profile>/<program>
+    let folder = program.ancestors().skip(1).find(|path| !path.ends_with("deps"));
+    folder.expect("the program is in a folder").to_owned()
+}
+
 /// Builds targets and returns their paths by name.
 ///
 /// `--workspace` keeps the features of the dependencies the same. Without it, cargo would build
 /// every dependency again with the features of a single package.
 fn build(targets: &[&str]) -> BTreeMap<String, PathBuf> {
-    let program = std::env::current_exe().expect("every program has a path");
-    // <target directory>/<profile>/deps/<test>, or <target directory>/<profile>/<program>
-    let in_target = "the program is in a target directory";
-    let profile_dir = program.ancestors().skip(1).find(|path| !path.ends_with("deps"));
-    let profile_dir = profile_dir.expect(in_target);
-    let target_dir = profile_dir.parent().expect(in_target);
+    let profile_dir = profile_dir();
+    let target_dir = profile_dir.parent().expect("the program is in a target directory");
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
         None | Some("debug") => "dev",
         Some(name) => name,

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::http_client::send;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_disk-counter");
+const PROGRAM: &str = "disk-counter";
 
 /// A cluster that trims its log after a few commands, also after an export for a slow node.
 fn cluster(command: &[&str]) -> Cluster {

@@ -4,6 +4,7 @@ use std::fs;
 
 use paxos_actors::ClusterFile;
 use paxos_core::NodeId;
+use paxos_tests::processes::binary::app;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, CommandOutput, Process, until};
 
@@ -53,7 +54,7 @@ fn cli9_clus1_all_nodes_are_replaced_while_clients_know_only_the_old_ones() {
     let count = verdict.strip_prefix("acknowledged ").unwrap().split(',').next().unwrap();
     assert!(count.parse::<u64>().unwrap() >= acknowledged, "{verdict}");
     assert_eq!(verdict, format!("acknowledged {count}, counter {count}, lost 0, doubled 0"));
-    let mut checker = assert_cmd::Command::new(env!("CARGO_BIN_EXE_check-history"));
+    let mut checker = assert_cmd::Command::new(app("check-history"));
     let checked = CommandOutput::from(&checker.arg(&history).output().unwrap());
     assert!(checked.assert_ok().starts_with("linearizable: processes 8, "), "{checked:?}");
     cluster.await_caught_up();

@@ -54,7 +54,7 @@ fn forked(program: &'static str) -> Cluster {
 
 #[test]
 fn proc11_the_last_good_copy_is_restored_from_the_node_that_stopped() {
-    for program in ["counter", env!("CARGO_BIN_EXE_disk-counter")] {
+    for program in ["counter", "disk-counter"] {
         let cluster = forked(program);
         let probe = |path| status_of(cluster.http_address(1), path);
         assert_eq!((probe("/readyz"), probe("/livez")), (503, 200));

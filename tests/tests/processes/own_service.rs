@@ -6,7 +6,7 @@ use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, Process, until};
 use serde_json::{Value, json};
 
-const JOB_QUEUE: &str = env!("CARGO_BIN_EXE_job-queue");
+const JOB_QUEUE: &str = "job-queue";
 
 const ADD: &str = r#"{"Add":{"mail":"ada"}}"#;
 const DIVIDE_BY_ZERO: &str = r#"{"Share":{"workers":0}}"#;

@@ -4,12 +4,13 @@
 use std::fs;
 use std::path::Path;
 
+use paxos_tests::processes::binary::app;
 use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::{Cluster, CommandOutput, run};
 use serde_json::{Value, json};
 
 fn check_history(arguments: &[&Path]) -> CommandOutput {
-    let mut command = assert_cmd::Command::new(env!("CARGO_BIN_EXE_check-history"));
+    let mut command = assert_cmd::Command::new(app("check-history"));
     CommandOutput::from(&command.args(arguments).output().unwrap())
 }
 
