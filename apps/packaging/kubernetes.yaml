@@ -1,4 +1,5 @@
-# Three nodes of the counter, for Kubernetes 1.31 or later. docs/kubernetes.md creates the secrets.
+# Three nodes of the counter, for Kubernetes 1.31 or later.
+# docs/operate/kubernetes.md creates the secrets.
 apiVersion: v1
 kind: Service
 metadata:

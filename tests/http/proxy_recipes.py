@@ -40,7 +40,7 @@ class Site:
         (folder / "site.pem").write_text("".join((folder / it).read_text()
                                                  for it in ("cert", "key")))
         self.context = trusting(folder / "cert")
-        page = (REPOSITORY / "docs/proxies.md").read_text()
+        page = (REPOSITORY / "docs/operate/proxies.md").read_text()
         settings = "".join(re.findall(r"^```toml\n(.*?)^```", page, re.M | re.S))
         for home in cluster.node_folders.values():
             (home / "settings.toml").write_text(settings.replace("https://example.org",

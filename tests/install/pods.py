@@ -53,8 +53,8 @@ def check_pods(hosts):
     pod = pod_template()
     [init], [node] = pod["initContainers"], pod["containers"]
     user = str(pod["securityContext"]["runAsUser"])
-    [steps] = re.findall(r"^```sh\n(.*?)^```", (REPOSITORY / "docs/kubernetes.md").read_text(),
-                         re.M | re.S)
+    page = (REPOSITORY / "docs/operate/kubernetes.md").read_text()
+    [steps] = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
     hosts[0].run(KUBECTL + steps)
     names = "".join(f"10.0.0.{n} counter-{n}.counter counter-https\n" for n in (1, 2, 3))
 

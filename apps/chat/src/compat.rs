@@ -1,4 +1,4 @@
-//! Deprecated names. `docs/upgrading-programs.md` lists those of release 24bdc03 that need an edit.
+//! Deprecated names. `docs/reference/first-release.md` lists the edits for release 24bdc03.
 //!
 //! The root of the crate re-exports this module, and a module `x` re-exports `in_x`.
 

@@ -1,4 +1,4 @@
-//! Deprecated names of release 24bdc03. `docs/upgrading-programs.md` lists those that need an edit.
+//! Deprecated names of release 24bdc03. `docs/reference/first-release.md` lists the needed edits.
 //!
 //! The root of the crate re-exports this module, and a module `x` re-exports `in_x`.
 

@@ -10,7 +10,7 @@ const HELP: [(&str, &str); 33] = [
     ("paxos_needed_weight", "The votes that a quorum needs."),
     ("paxos_suspicion_level", "How much the failure detector suspects each peer."),
     ("paxos_false_suspicions_total", "Suspected leaders that had not failed."),
-    ("paxos_alarms_total", "Problems that no node can repair; the log describes them."),
+    ("paxos_alarms_total", "Present alarms, which the log describes. It can fall."),
     ("paxos_certificate_days_left", "Days until the certificate of the node expires."),
     ("paxos_chosen_slots_total", "Slots that the node knows to be chosen."),
     ("paxos_applied_slots_total", "Slots that the state machine has applied."),

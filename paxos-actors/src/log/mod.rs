@@ -10,7 +10,7 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
-//! `docs/storage-format.md` in the repository describes the files.
+//! `docs/reference/storage-format.md` in the repository describes the files.
 
 mod directory;
 mod disk;

@@ -78,20 +78,20 @@ impl StateMachine for Bank {
 mod pages {
     #[doc = include_str!("../../../README.md")]
     mod readme {}
-    #[doc = include_str!("../../../docs/clients.md")]
+    #[doc = include_str!("../../../docs/build/clients.md")]
     mod clients {}
-    #[doc = include_str!("../../../docs/databases.md")]
+    #[doc = include_str!("../../../docs/build/databases.md")]
     mod databases {}
-    #[doc = include_str!("../../../docs/embedding.md")]
+    #[doc = include_str!("../../../docs/build/embedding.md")]
     mod embedding {}
-    #[doc = include_str!("../../../docs/programs.md")]
+    #[doc = include_str!("../../../docs/build/programs.md")]
     mod programs {}
-    #[doc = include_str!("../../../docs/service-changes.md")]
+    #[doc = include_str!("../../../docs/build/service-changes.md")]
     mod service_changes {}
-    #[doc = include_str!("../../../docs/services.md")]
+    #[doc = include_str!("../../../docs/build/services.md")]
     mod services {}
-    #[doc = include_str!("../../../docs/testkit.md")]
+    #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
-    #[doc = include_str!("../../../docs/upgrading.md")]
-    mod upgrading {}
+    #[doc = include_str!("../../../docs/reference/first-release.md")]
+    mod first_release {}
 }

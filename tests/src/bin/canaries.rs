@@ -153,7 +153,7 @@ fn report(canaries: &[&Canary], starts: &[u64], jobs: usize) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A row of the table of `docs/canaries.md`.
+/// A row of the table of `docs/internals/simulator.md`.
 fn row(canary: &Canary, outcomes: &[&Outcome]) -> String {
     let mut checkers: Vec<&str> = Vec::new();
     let mut seeds = Vec::new();

@@ -59,7 +59,7 @@ The configurations lease-* change the length of leases. There, rounds are the le
 proposer, and crashes are those of all acceptors together.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
-docs/model-check.md describes what is checked and what is not.
+docs/internals/model-check.md describes what is checked and what is not.
 
 Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 usage error.
 

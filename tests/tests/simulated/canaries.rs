@@ -1,5 +1,6 @@
 //! Tests of the canaries: a plant that does nothing changes no run, each checker detects a canary,
-//! and the table in `docs/canaries.md` is complete. The program `canaries` runs all of them.
+//! and the table in `docs/internals/simulator.md` is complete. The program `canaries` runs
+//! all of them.
 
 use std::collections::BTreeSet;
 use std::ptr::fn_addr_eq;
@@ -201,7 +202,8 @@ fn the_table_has_a_row_for_each_canary() {
     assert_eq!(rules.len(), all().count(), "two canaries break the same rule");
     let safety = all().filter(|canary| canary.property == Property::Safety).count();
     assert!(ids.len() >= 30 && safety >= 20, "{} canaries, {safety} of safety", ids.len());
-    let table = include_str!("../../../docs/canaries.md");
+    let page = include_str!("../../../docs/internals/simulator.md");
+    let (_, table) = page.split_once("### All canaries").unwrap();
     let rows: BTreeSet<&str> = table
         .lines()
         .filter_map(|line| line.strip_prefix("| `"))

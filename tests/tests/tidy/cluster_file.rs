@@ -1,4 +1,4 @@
-//! Compares the keys in `docs/configuration.md` with what the parser of cluster files accepts.
+//! Compares the keys in `docs/reference/configuration.md` with the parser of cluster files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ fn settings() -> Vec<Setting> {
         default: row[1].clone(),
         values: row[2].clone(),
     };
-    markdown::rows(&read("docs/configuration.md"), "key").iter().map(setting).collect()
+    markdown::rows(&read("docs/reference/configuration.md"), "key").iter().map(setting).collect()
 }
 
 /// Parses the smallest cluster file, with one key set to a value or left out.

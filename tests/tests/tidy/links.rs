@@ -77,6 +77,16 @@ fn every_link_leads_to_a_file_and_a_heading() {
 }
 
 #[test]
+fn the_index_lists_every_page() {
+    let (folder, index) = (root().join("docs"), read("docs/README.md"));
+    let pages = documents().into_iter().filter(|path| !path.ends_with("README.md"));
+    let names =
+        pages.filter_map(|path| Some(path.strip_prefix(&folder).ok()?.display().to_string()));
+    let missing: Vec<_> = names.filter(|name| !index.contains(&format!("]({name})"))).collect();
+    assert_none("pages that the index lacks", &missing);
+}
+
+#[test]
 fn every_file_that_a_document_names_exists() {
     let files = files(&root());
     assert_none("missing files", &findings(&documents(), |_, text| missing_files(text, &files)));

@@ -24,14 +24,14 @@ fn literals(folder: &str, prefix: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_exit_codes_are_those_of_the_help() {
-    let rows = markdown::rows(&read("docs/configuration.md"), "code");
+    let rows = markdown::rows(&read("docs/reference/configuration.md"), "code");
     let documented: Vec<_> = rows.iter().map(|row| row.join("  ")).collect();
     assert_eq!(documented, Exit::table().lines().skip(1).map(str::trim).collect::<Vec<_>>());
 }
 
 #[test]
 fn the_variables_are_those_of_the_apps() {
-    let mut documented = documented("docs/configuration.md", "variable");
+    let mut documented = documented("docs/reference/configuration.md", "variable");
     documented.retain(|name| name.starts_with("PAXOS_"));
     assert_eq!(documented, literals("apps", "PAXOS_"));
 }
@@ -39,12 +39,15 @@ fn the_variables_are_those_of_the_apps() {
 #[test]
 fn the_metrics_are_those_of_a_node() {
     let metrics = literals("paxos-actors/src/http", "paxos_");
-    assert_eq!(documented("docs/monitoring.md", "metric"), metrics);
+    assert_eq!(documented("docs/operate/monitoring.md", "metric"), metrics);
 }
 
 #[test]
 fn the_alerts_are_those_of_the_rules() {
     let rules = read("apps/monitoring/alerts.yml");
     let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    assert_eq!(documented("docs/monitoring.md", "alert"), alerts.map(str::to_owned).collect());
+    assert_eq!(
+        documented("docs/operate/monitoring.md", "alert"),
+        alerts.map(str::to_owned).collect()
+    );
 }
