@@ -16,7 +16,7 @@ use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The seeds in every test run.
-const SEEDS: std::ops::Range<u64> = 0..12;
+const SEEDS: std::ops::Range<u64> = 0..16;
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
