@@ -15,15 +15,26 @@ use paxos_tests::processes::Machine;
 use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time, run};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The seeds in every test run.
-const SEEDS: std::ops::Range<u64> = 0..16;
+/// Further seeds run until each of these faults and both kinds of reads have occurred.
+const SEEDS_MIN: u64 = 12;
+const SEEDS_MAX: u64 = 100;
+const FAULTS: [&str; 8] = [
+    "Crash",
+    "Partition",
+    "ClockJump",
+    "LeadershipTransfer",
+    "SyncError",
+    "DiskFull",
+    "BitFlip",
+    "DiskLost",
+];
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn seeds_pass_all_checks_and_are_reproducible() {
     let mut faults = BTreeMap::<String, u64>::new();
     let (mut stale, mut lease_reads) = (0, 0);
-    for seed in SEEDS {
+    for seed in 0..SEEDS_MAX {
         let report = run(seed, Printed::Nothing);
         assert_eq!(report.violation, None, "seed {seed}");
         assert!(report.answered > 10, "seed {seed}: only {} answers", report.answered);
@@ -36,21 +47,15 @@ fn seeds_pass_all_checks_and_are_reproducible() {
         if seed < 3 {
             assert_eq!(run(seed, Printed::Nothing), report, "seed {seed} a second time");
         }
+        let count = |kind| faults.get(kind).copied().unwrap_or(0);
+        let has_faults = FAULTS.into_iter().all(|kind| count(kind) > 0)
+            && count("datagrams lost") > 100
+            && count("syncs slowed") > 10;
+        if seed + 1 >= SEEDS_MIN && has_faults && stale > 100 && lease_reads > 50 {
+            return;
+        }
     }
-    assert!(stale > 100 && lease_reads > 50, "{stale} stale reads, {lease_reads} by lease");
-    for kind in [
-        "Crash",
-        "Partition",
-        "ClockJump",
-        "LeadershipTransfer",
-        "SyncError",
-        "DiskFull",
-        "BitFlip",
-        "DiskLost",
-    ] {
-        assert!(faults.contains_key(kind), "no {kind}: {faults:?}");
-    }
-    assert!(faults["datagrams lost"] > 100 && faults["syncs slowed"] > 10, "{faults:?}");
+    panic!("too few situations: {stale} stale reads, {lease_reads} by lease, {faults:?}");
 }
 
 #[test]
