@@ -52,8 +52,8 @@ pub fn snapshot_for_new_cluster(
 /// Makes a snapshot readable for the `backup` of a program that supports only the version `reader`.
 /// `start` is the beginning of the snapshot, at least 16 bytes. Only the version in it changes.
 ///
-/// Invariant: version 3 only appends to the layout of version 2, whose readers ignore the rest. A
-/// restored cluster needs none of that rest. A peer does, and must get the snapshot unchanged.
+/// Invariant: version 3 only appends to the layout of version 2, and old readers ignore the
+/// additions. A restored cluster does not need them. A peer must get the snapshot unchanged.
 pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
     let Some(VersionEnvelope { version, body }) = VersionEnvelope::split(start) else { return };
     // The `backup` of version 1 does not decode its copy.

@@ -455,7 +455,7 @@ fn membership(random: &mut Random) -> Membership {
         alpha: 1 + random.below(32),
         lease: Duration::ZERO,
         drift_ppm: 0,
-        // Excluded: evicted sessions of working clients, whose histories need every outcome. The
+        // Excluded: evicted sessions of working clients. Their histories need every outcome. The
         // copy of a command meets an evicted session in `stranded_batches.rs`.
         sessions: SessionLimits::default(),
         snapshot_replicas: 1 + random.below(learners),
