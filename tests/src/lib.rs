@@ -1,7 +1,6 @@
 //! Shared test tools, such as clusters of real processes. No product depends on this crate.
 
 pub mod disk_counters;
-pub mod in_memory;
 pub mod processes;
 pub mod searched_history;
 pub mod seeds;

@@ -1,9 +1,14 @@
-//! Measures the roles, sessions and state machines of three nodes; see [`paxos_tests::in_memory`].
+//! Measures the roles, sessions and state machines of three nodes; see [`in_memory`].
+
+mod in_memory;
 
 use std::time::Instant;
 
 use clap::Parser;
-use paxos_tests::in_memory::Cluster;
+// The allocator of the apps.
+use paxos_tests as _;
+
+use crate::in_memory::Cluster;
 
 /// Measure the throughput of the protocol and the counter service, without a network or disks
 #[derive(Parser)]
