@@ -74,6 +74,8 @@ pub enum ExtendedInput {
         /// Whether the node has working links to a quorum.
         reaches_quorum: bool,
     },
+    /// Whether the log of this node completes no write, so that its acceptor can promise nothing.
+    LogStalled(bool),
 }
 
 /// The effects that were added after [`Effect`] was frozen.

@@ -28,6 +28,10 @@ pub enum LeaseChange {
 }
 
 impl LeaseSetting {
+    /// The shortest lease that an operator can choose, apart from zero. A shorter one would expire
+    /// before it is renewed.
+    pub const MIN: Duration = Duration::from_millis(20);
+
     /// The longest lease that a leader can ask for.
     pub const MAX: Duration = Duration::from_secs(10);
 

@@ -95,7 +95,6 @@
 
 mod ancestry;
 mod announcement;
-mod announcer;
 mod compat;
 mod divergence;
 pub mod duration;
@@ -105,7 +104,6 @@ mod extension;
 pub mod ids;
 mod key_limits;
 mod lease_setting;
-mod lease_tuner;
 pub mod local;
 mod measurements;
 pub mod membership;
@@ -122,13 +120,12 @@ pub mod routing;
 pub mod service;
 pub mod status;
 mod trace;
-mod upgrader;
+pub mod upkeep;
 pub mod value;
 mod version;
 
 pub use ancestry::{Fork, ForkCheck, HistoryReport, Lineage, LostData, RunAncestry};
 pub use announcement::{Announcement, ServiceTypes};
-pub use announcer::Announcer;
 pub use divergence::{Digests, DivergedPart, Divergence, DivergenceCheck, LogDigest, StateDigest};
 pub use duration::{format_duration, parse_duration};
 pub use effect::{
@@ -140,7 +137,6 @@ pub use extension::{ExtendedEntry, ExtendedMessage};
 pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
 pub use key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 pub use lease_setting::{LeaseChange, LeaseSetting};
-pub use lease_tuner::LeaseTuner;
 pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
 pub use measurements::{LinkMeasurement, Measurements};
 pub use membership::hosted_roles::HostedRoles;
@@ -174,7 +170,7 @@ pub use service::state_machine::{
     Context, RestoreError, ServiceVisitor, StateMachine, newest_version,
 };
 pub use status::Status;
-pub use upgrader::Upgrader;
+pub use upkeep::{Announcer, LeaseTuner, Upgrader, Upkeep};
 pub use value::{Batch, Proposal, Value};
 pub use version::{FrameworkVersion, VersionEnvelope};
 

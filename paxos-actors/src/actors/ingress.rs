@@ -8,22 +8,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaseChange,
-    LocalMessage, LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
+    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, LocalMessage, LostData,
+    Message, NodeId, PeerRun, RunAncestry, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
-use paxos_net::{Caller, ExtendedCall, ExtendedResponse, Service, is_admin};
+use paxos_net::{
+    Caller, ExtendedCall, ExtendedResponse, NetworkDetails, NodeDetails, Service, Versions,
+    is_admin,
+};
 use tokio::sync::oneshot;
 
 use super::heartbeat_log::HeartbeatLog;
-use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{GatewayInput, LogInput, PeerDate};
-use crate::runtime::network::setting_proposal;
+use crate::runtime::messages::{GatewayInput, LogInput};
+use crate::runtime::peers::Peers;
 use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::upkeep::ForUpkeep;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::ingress";
@@ -40,6 +44,8 @@ pub struct Ingress {
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
     heartbeats: Mutex<HeartbeatLog>,
+    /// The settings that the node reports.
+    settings: NetworkDetails,
 }
 
 struct Written {
@@ -59,10 +65,12 @@ impl Ingress {
         leader: Arc<AtomicU64>,
         ancestry: RunAncestry,
         runs: BTreeMap<NodeId, PeerRun>,
+        settings: NetworkDetails,
     ) -> Self {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
-        Ingress { router, leader, ancestry, runs: Mutex::new(runs), heartbeats: Mutex::default() }
+        let (runs, heartbeats) = (Mutex::new(runs), Mutex::default());
+        Ingress { router, leader, ancestry, runs, heartbeats, settings }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -96,33 +104,44 @@ impl Ingress {
 
     /// Proposes the change of a setting, if the caller may ask for it.
     fn change_setting(&self, caller: &Caller, change: &ExtendedEntry) -> ExtendedResponse {
-        if let Err(refused) = self.check_change(caller, change) {
-            return ExtendedResponse::Refused(refused);
+        if !is_admin(&caller.identity) {
+            let identity = caller.identity.to_string();
+            return ExtendedResponse::Refused(Refused::NotAllowed { identity });
         }
-        tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "setting");
-        self.router.send_local(setting_proposal(change));
-        ExtendedResponse::Proposed
+        let is_log_full = !self.router.accepts_proposals();
+        let proposal = self.router.upkeep.status().propose_setting(change, is_log_full);
+        ExtendedResponse::Refused(match proposal {
+            Ok(proposal) => {
+                tracing::info!(target: LOG_TARGET, by = %caller.identity, ?change, "setting");
+                self.router.send_local(proposal);
+                return ExtendedResponse::Proposed;
+            }
+            Err(SettingRefusal::NotLeader(leader)) => Refused::NotLeader { leader },
+            Err(SettingRefusal::Busy) => Refused::Busy,
+            Err(_) => Refused::Unsupported,
+        })
     }
 
-    fn check_change(&self, caller: &Caller, change: &ExtendedEntry) -> Result<(), Refused> {
-        if !is_admin(&caller.identity) {
-            return Err(Refused::NotAllowed { identity: caller.identity.to_string() });
+    fn details(&self, peers: &Peers) -> NodeDetails {
+        let status = self.router.upkeep.status().clone();
+        let mut network = self.settings.clone();
+        network.links = status.links;
+        if let Some(replica) = status.replica {
+            network.lease = Some(status.lease);
+            network.has_fixed_lease = replica.lease.is_fixed;
+            network.lease_next = replica.next;
         }
-        let is_valid = match change {
-            ExtendedEntry::Lease(LeaseChange::Fix(length)) => {
-                length.is_zero() || LEASE_LIMITS.contains(length)
-            }
-            ExtendedEntry::KeyLimits(change) => change.is_valid(),
-            other => *other == ExtendedEntry::Lease(LeaseChange::Follow),
-        };
-        if !is_valid || self.router.upgrades.required() < FrameworkVersion::V2 {
-            return Err(Refused::Unsupported);
-        }
-        match self.leader() {
-            Some(leader) if leader != self.router.me => Err(Refused::NotLeader { leader }),
-            Some(_) if self.router.log_capacity() == LogCapacity::Open => Ok(()),
-            _ => Err(Refused::Busy),
-        }
+        let mut details = NodeDetails::new(Versions::of_this_program(peers.service_version()));
+        details.versions.data_format = status.stored.data_format();
+        details.versions.cluster_framework = status.required;
+        details.holds_upgrade = status.holds_upgrade;
+        details.refused_by = peers.links.refusals();
+        details.alarms = self.router.alarms();
+        details.network = Some(Box::new(network));
+        details.commands = self.router.load.throughput.lock().rate;
+        details.keys = status.keys.map(Box::new);
+        details.elects_after = self.router.elects_after();
+        details
     }
 
     /// Records how far the log of a peer is synced, so that an older copy of its disk is refused.
@@ -166,8 +185,8 @@ impl Service for Ingress {
     ) -> oneshot::Receiver<Result<(), PeerRefusal>> {
         let (answer, answered) = oneshot::channel();
         let Some(peers) = self.router.peers.get() else { return answered };
-        let member =
-            peers.check_peer(&hello).and_then(|()| self.router.upgrades.check_peer(&hello));
+        let required = self.router.upkeep.status().required;
+        let member = peers.check_peer(&hello).and_then(|()| check_version(&hello, required));
         match member.and_then(|()| self.check_run(&hello, from)) {
             Err(refusal) => {
                 tracing::warn!(target: LOG_TARGET, %refusal, "a peer was refused");
@@ -192,7 +211,7 @@ impl Service for Ingress {
         for message in &messages {
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
                 self.note_synced(from, heartbeat.synced);
-                let link = || self.router.network.details.lock().links.link(from);
+                let link = || self.router.upkeep.status().links.link(from);
                 self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);
             }
         }
@@ -201,21 +220,9 @@ impl Service for Ingress {
 
     fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
         let Some(peers) = self.router.peers.get() else { return };
-        match message {
-            // If the mailbox is full, the next date follows in a second.
-            ExtendedMessage::Date(date) => drop(self.router.dates.try_send(PeerDate(from, date))),
-            ExtendedMessage::Digests(digests) => {
-                let found = self.router.health.divergence.lock().on_report(from, &digests);
-                for divergence in found {
-                    tracing::error!(target: LOG_TARGET, why = %divergence, "alarm");
-                }
-            }
-            ExtendedMessage::History(report) => self.router.forks.on_report(from, &report, peers),
-            ExtendedMessage::Priority { priority, reaches_quorum } => {
-                let input = ExtendedInput::Priority { node: from, priority, reaches_quorum };
-                self.router.network.offer_to_roles(input);
-            }
-            _ => self.router.upgrades.on_message(from, &message, peers),
+        match UpkeepInput::of_message(from, message) {
+            Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),
+            Err(report) => self.router.forks.on_report(from, &report, peers),
         }
     }
 
@@ -224,14 +231,7 @@ impl Service for Ingress {
             return ExtendedResponse::Refused(Refused::Busy);
         };
         match call {
-            ExtendedCall::Details => {
-                let mut details = self.router.upgrades.details(peers);
-                details.alarms = self.router.alarms();
-                details.network = Some(Box::new(self.router.network.details.lock().clone()));
-                details.commands = self.router.load.throughput.lock().rate;
-                details.keys = self.router.health.keys.lock().clone().map(Box::new);
-                ExtendedResponse::Details(details)
-            }
+            ExtendedCall::Details => ExtendedResponse::Details(self.details(peers)),
             ExtendedCall::ChangeLease(change) => {
                 self.change_setting(caller, &ExtendedEntry::Lease(change))
             }
@@ -271,6 +271,9 @@ impl Service for Ingress {
     }
 
     fn link_changed(&self, peer: NodeId, up: bool) {
+        if up {
+            self.router.upkeep.send(UpkeepInput::LinkUp(peer));
+        }
         self.router.gateway.do_send(GatewayInput::LinkChanged(peer, up));
     }
 
@@ -291,5 +294,37 @@ impl Service for Ingress {
         } else {
             tracing::warn!(target: LOG_TARGET, %by, %refusal, "a peer refuses this node");
         }
+    }
+}
+
+/// Checks that the program of a peer supports the version of the cluster.
+fn check_version(hello: &Hello, required: FrameworkVersion) -> Result<(), PeerRefusal> {
+    match required.protocol() {
+        ours if hello.version < ours => Err(PeerRefusal::Version { ours, theirs: hello.version }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn an_old_peer_is_refused_only_after_the_switch() {
+        let hello = Hello {
+            cluster: ClusterId(1),
+            genesis: 1,
+            service_version: 1,
+            node: NodeId(2),
+            incarnation: 1,
+            nonce: 1,
+            synced: Synced::default(),
+            version: 13,
+        };
+        assert_eq!(check_version(&hello, FrameworkVersion::V1), Ok(()));
+        let refusal = PeerRefusal::Version { ours: 14, theirs: 13 };
+        assert_eq!(check_version(&hello, FrameworkVersion::V2), Err(refusal));
     }
 }

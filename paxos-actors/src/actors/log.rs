@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -22,9 +23,8 @@ use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
 use crate::runtime::messages::LogInput;
-use crate::runtime::network::StoreLease;
 use crate::runtime::router::{LogCapacity, SharedRouter};
-use crate::runtime::upgrades::RaiseFormat;
+use crate::runtime::upkeep::{RaiseFormat, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::log_actor";
@@ -42,10 +42,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The disk counts as stalled after this many consecutive checks without a completed write, which
 /// is 1 s. One check is not enough: after a pause of the whole process every write looks late.
 const STALLED_CHECKS: u32 = 4;
-
-/// While the disk is stalled or full, the actor repeats its report to the election role after this
-/// many checks, so that the role retries the leadership transfer.
-const REPORT_EVERY: u32 = 20;
 
 /// Receives writes and passes them to the writer.
 pub struct LogActor {
@@ -188,13 +184,12 @@ impl LogActor {
         }
     }
 
-    /// Reports to the election role when the disk stalls, is full, or works again.
+    /// Reports when the disk stalls, is full, or works again.
     fn check(&mut self, context: &mut Context<Self>) {
         let full = self.router.load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8;
         let report = self.progress.check(full);
         if let Some(condition) = report {
-            *self.router.health.disk.lock() = condition;
-            self.router.report_condition();
+            self.router.upkeep.send(UpkeepInput::Disk(condition));
         }
         let tries = self.progress.checks.is_multiple_of(2);
         if full && tries && !self.router.load.saving.load(Ordering::Relaxed) {
@@ -212,7 +207,7 @@ impl Progress {
             || self.done.load(Ordering::Relaxed) < self.submitted
     }
 
-    /// The condition to report to the election role, if any.
+    /// The condition, if it has changed.
     fn check(&mut self, full: bool) -> Option<DiskCondition> {
         let done = self.done.load(Ordering::Relaxed);
         let stalled = done < self.submitted && done == self.seen;
@@ -235,7 +230,7 @@ impl Progress {
             }
             (false, _) => {}
         }
-        (changed || (!works && self.checks.is_multiple_of(REPORT_EVERY))).then_some(condition)
+        changed.then_some(condition)
     }
 }
 
@@ -427,7 +422,7 @@ impl Queue {
             // If the disk is full, the next start repeats it. Meanwhile, an old program stops at
             // the first entry or snapshot that it does not support.
             unless_full(self.log.raise_format(version))?;
-            self.router.upgrades.on_stored(self.log.version());
+            self.router.upkeep.send(UpkeepInput::FormatStored(self.log.version()));
         }
         unless_full(self.store_lease())?;
         unless_full(self.store_forks())?;
@@ -444,7 +439,7 @@ impl Queue {
         if let Some(length) = self.lease {
             self.log.store_lease(length)?;
             self.lease = None;
-            self.router.network.tell_roles(ExtendedInput::LeaseStored);
+            self.router.send_to_roles(ExtendedInput::LeaseStored);
         }
         Ok(())
     }
@@ -548,9 +543,10 @@ pub(crate) mod tests {
     use std::collections::BTreeMap;
     use std::sync::{Arc, OnceLock};
 
+    use paxos_core::upkeep::UpkeepStatus;
     use paxos_core::{
-        Ballot, Batch, ClusterId, DivergenceCheck, ForkCheck, MemberRole, Membership, NodeId,
-        PeerRun, Persist, Slot, Time, Upgrader, Value,
+        Ballot, Batch, ClusterId, ForkCheck, MemberRole, Membership, NodeId, PeerRun, Persist,
+        Slot, Time, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
 
@@ -558,11 +554,9 @@ pub(crate) mod tests {
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
-    use crate::runtime::health::ReplicaHealth;
     use crate::runtime::load::Load;
-    use crate::runtime::network::NetworkState;
     use crate::runtime::router::Router;
-    use crate::runtime::upgrades::Upgrades;
+    use crate::runtime::upkeep::UpkeepHandle;
 
     /// Replaces every other actor of a node.
     pub(crate) struct Nobody;
@@ -579,7 +573,7 @@ pub(crate) mod tests {
 
     pub(crate) fn router() -> SharedRouter {
         let nobody = Nobody.start();
-        let upgrader = Upgrader::new(NodeId(1), 1, FrameworkVersion::V1, FrameworkVersion::V1);
+        let status = UpkeepStatus::new(NodeId(1), FrameworkVersion::V1, Duration::ZERO);
         Arc::new(Router {
             me: NodeId(1),
             incarnation: 1,
@@ -592,18 +586,17 @@ pub(crate) mod tests {
             ),
             roles: BTreeMap::new(),
             log: nobody.clone().recipient(),
-            upgrades: Upgrades::new(upgrader, nobody.clone().recipient()),
+            upkeep: UpkeepHandle::new(nobody.clone().recipient(), status),
             state: None,
-            health: ReplicaHealth::new(DivergenceCheck::new(NodeId(1), 1, 0)),
-            network: NetworkState::new(Default::default(), Vec::new(), nobody.clone().recipient()),
-            dates: nobody.clone().recipient(),
+            extended_roles: Vec::new(),
+            lease_store: nobody.clone().recipient(),
             gateway: nobody.recipient(),
             peers: OnceLock::new(),
             failures: unbounded_channel().0,
             load: Load::default(),
             exports: None,
             view_gate: Default::default(),
-            leader_reports: Default::default(),
+            silent_until: Time(0),
             http: OnceLock::new(),
         })
     }

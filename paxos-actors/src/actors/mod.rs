@@ -1,9 +1,11 @@
 //! The actors of a node. They know each other only through the router; `graph` connects them.
 
 pub(crate) mod apply;
+mod deadline;
 pub mod gateway;
 mod heartbeat_log;
 pub(crate) mod ingress;
 pub(crate) mod log;
 pub(crate) mod role;
 pub(crate) mod snapshot_store;
+pub(crate) mod upkeep;

@@ -1,14 +1,16 @@
 //! Runs a role as an actor: mailbox, `handle`, effects and one timer. It contains no protocol
 //! rules.
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
-use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind, Time};
+use actix::{Actor, ActorContext, Context, Handler};
+use paxos_core::upkeep::UpkeepInput;
+use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind};
 
+use super::deadline::DeadlineTimer;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
-use crate::runtime::network::{ExtendedRoleInput, StoreLease};
 use crate::runtime::router::SharedRouter;
+use crate::runtime::upkeep::{ExtendedRoleInput, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::role";
@@ -18,14 +20,14 @@ pub struct RoleActor {
     kind: RoleKind,
     role: Box<dyn Role>,
     router: SharedRouter,
-    timer: Option<(Time, SpawnHandle)>,
+    timer: DeadlineTimer,
     effects: Vec<Effect>,
 }
 
 impl RoleActor {
     /// The actor of a role.
     pub fn new(kind: RoleKind, role: Box<dyn Role>, router: SharedRouter) -> Self {
-        RoleActor { kind, role, router, timer: None, effects: Vec::new() }
+        RoleActor { kind, role, router, timer: DeadlineTimer::default(), effects: Vec::new() }
     }
 
     /// Passes the effects that the role returned to the actors that perform them. Effects for the
@@ -33,7 +35,16 @@ impl RoleActor {
     fn perform(&mut self) {
         let (mut sends, mut writes) = (Vec::<Envelope>::new(), Vec::new());
         let (mut for_state_machine, mut for_gateway) = (Vec::new(), Vec::new());
+        let mut for_upkeep = Vec::new();
         for effect in self.effects.drain(..) {
+            match &effect {
+                Effect::LeaderChanged(it) => self.router.observe(&NodeStep::LeaderChanged(it)),
+                Effect::MembershipChanged(it) => self.router.update_membership(it.clone()),
+                _ => {}
+            }
+            let Err(effect) = UpkeepInput::of_effect(effect).map(|it| for_upkeep.push(it)) else {
+                continue;
+            };
             match effect {
                 Effect::Send(envelope) => sends.push(envelope),
                 Effect::Persist(persist) => writes.push(persist),
@@ -41,23 +52,17 @@ impl RoleActor {
                 Effect::ReadChunk { .. } | Effect::WriteChunk { .. } => {
                     self.router.send_to_snapshot_store(SnapshotInput::Effect(effect));
                 }
-                Effect::LeaderChanged(ref change) => {
-                    self.router.observe(&NodeStep::LeaderChanged(change));
-                    for_gateway.push(effect);
-                }
-                Effect::Proposed { .. } | Effect::Refuse { .. } | Effect::ReadReady { .. } => {
-                    for_gateway.push(effect);
-                }
-                Effect::MembershipChanged(status) => self.router.update_membership(status),
                 Effect::Alarm(why) => tracing::error!(target: LOG_TARGET, why, "alarm"),
+                _ => for_gateway.push(effect),
             }
         }
         while let Some(effect) = self.role.poll_extended() {
             if let ExtendedEffect::StoreLease(length) = effect {
-                self.router.network.log.do_send(StoreLease(length));
+                self.router.lease_store.do_send(StoreLease(length));
             }
         }
         self.router.dispatch(sends);
+        for_upkeep.into_iter().for_each(|input| self.router.upkeep.send(input));
         if !writes.is_empty() {
             self.router.log.do_send(LogInput::Persist(writes));
         }
@@ -69,28 +74,21 @@ impl RoleActor {
         }
     }
 
-    /// Keeps one timer, which fires no later than the role's deadline. If it fires too early, it is
-    /// set again, which is cheaper than moving it with every message.
     fn arm(&mut self, context: &mut Context<Self>) {
-        let Some(deadline) = self.role.next_deadline() else { return };
-        if let Some((armed, handle)) = self.timer {
-            if armed <= deadline {
-                return;
-            }
-            context.cancel_future(handle);
+        if let Some(deadline) = self.role.next_deadline() {
+            self.timer.arm(deadline, &self.router.clock, context, Self::on_timer);
         }
-        let delay = self.router.clock.until(deadline);
-        let handle = context.run_later(delay, |actor, context| {
-            actor.timer = None;
-            let now = actor.router.clock.now();
-            let due = actor.role.next_deadline().is_some_and(|deadline| deadline <= now);
-            if due && !actor.router.clock.is_paused() {
-                actor.role.handle(now, Input::Timeout, &mut actor.effects);
-                actor.perform();
-            }
-            actor.arm(context);
-        });
-        self.timer = Some((deadline, handle));
+    }
+
+    fn on_timer(&mut self, context: &mut Context<Self>) {
+        self.timer.clear();
+        let now = self.router.clock.now();
+        let due = self.role.next_deadline().is_some_and(|deadline| deadline <= now);
+        if due && !self.router.clock.is_paused() {
+            self.role.handle(now, Input::Timeout, &mut self.effects);
+            self.perform();
+        }
+        self.arm(context);
     }
 }
 

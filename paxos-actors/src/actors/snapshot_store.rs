@@ -15,6 +15,7 @@ use std::thread::JoinHandle;
 use actix::{Actor, ActorContext, Context, Handler};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{Configurations, Effect, LocalMessage, Manifest, RestoreError, Slot, Value};
 use tokio::time::Instant;
 
@@ -134,7 +135,7 @@ impl SnapshotStore {
         let verified = encoding.and_then(|()| (self.service.restore_verified)(&state));
         let digest = verified.map(|replica| replica.state_digest());
         let alarm = digest.as_ref().err().map(|error| unreadable(end, error));
-        self.router.health.unreadable_snapshot.lock().clone_from(&alarm);
+        self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(alarm.clone()));
         let Ok(digest) = digest else {
             tracing::error!(target: LOG_TARGET, why = alarm, "alarm");
             self.unsaved = values;
@@ -156,7 +157,7 @@ impl SnapshotStore {
             }
             saved => saved?,
         }
-        self.router.health.divergence.lock().on_snapshot(digest);
+        self.router.upkeep.send(UpkeepInput::Snapshot(digest));
         tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
         self.report_stored();
@@ -249,7 +250,7 @@ impl SnapshotStore {
         }
         self.unsaved.retain(|(slot, _)| *slot >= end);
         if self.unsaved.is_empty() {
-            *self.router.health.unreadable_snapshot.lock() = None;
+            self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(None));
         }
         let restored = replica.restored();
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot fetched");

@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "paxos_actors::setting_ranges";
 
 /// The permitted lengths of a leader lease, apart from zero. A shorter lease would expire before it
 /// is renewed. A longer one would block a cluster that has lost its leader for too long.
-pub const LEASE_LIMITS: RangeInclusive<Duration> = Duration::from_millis(20)..=LeaseSetting::MAX;
+pub const LEASE_LIMITS: RangeInclusive<Duration> = LeaseSetting::MIN..=LeaseSetting::MAX;
 
 const TERABYTE: u64 = 1 << 40;
 

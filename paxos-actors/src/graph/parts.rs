@@ -1,17 +1,13 @@
 //! Gives each part of the graph its options.
 
-use std::time::Duration;
-
+use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time,
-    Upgrader,
+    Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time, Upkeep,
 };
 use paxos_net::NetworkDetails;
 
 use super::GraphConfig;
 use super::recovery::Run;
-use crate::actors::gateway::link_monitor::LinkMonitor;
-use crate::actors::gateway::oversight::Oversight;
 use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
 
@@ -55,9 +51,22 @@ pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) ->
 }
 
 /// `stored` is the version that the data directory names.
-pub(super) fn upgrader(config: &GraphConfig, run: &Run, stored: FrameworkVersion) -> Upgrader {
-    let offered = if config.settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
-    Upgrader::new(config.me, run.incarnation, offered, stored)
+pub(super) fn upkeep(
+    config: &GraphConfig,
+    run: &Run,
+    stored: FrameworkVersion,
+    replica: Option<ReplicaSummary>,
+) -> Upkeep {
+    let GraphConfig { me, service, cluster, settings, .. } = config;
+    let mut options = UpkeepOptions::new(*me, run.incarnation, (service.types)());
+    options.stored = stored;
+    options.offered = if settings.hold_upgrade { stored } else { FrameworkVersion::LATEST };
+    options.initial_lease = run.genesis.lease;
+    options.priority = settings.priority;
+    options.has_fixed_timers = settings.timers == TimerMode::Fixed;
+    options.suspect_after = cluster.election.suspect_after;
+    options.blocked_after = settings.blocked_after.unwrap_or(options.blocked_after);
+    Upkeep::new(options, run.membership.clone(), run.divergence.clone(), replica)
 }
 
 pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
@@ -65,15 +74,6 @@ pub(super) fn gateway_options(config: &GraphConfig) -> GatewayOptions {
     // then.
     let leader_timeout = 2 * config.cluster.election.suspect_after;
     GatewayOptions { leader_timeout, ..config.cluster.gateway.clone() }
-}
-
-pub(super) fn oversight(config: &GraphConfig) -> Oversight {
-    let blocked_after = config.settings.blocked_after.unwrap_or(Duration::from_secs(5));
-    Oversight::new((config.service.types)(), blocked_after)
-}
-
-pub(super) fn link_monitor(config: &GraphConfig, run: &Run) -> LinkMonitor {
-    LinkMonitor::new(&config.settings, config.cluster.election.suspect_after, run.genesis.lease)
 }
 
 /// What the node reports about its settings.

@@ -13,6 +13,8 @@
 //!                            |       |                            +-> database -+
 //!                            |       v                        (if any: commits, exports)
 //!  gateway                   +--- gateway --> clients, or the gateway of the leader
+//!                                    ^
+//!  upkeep    links, roles, apply --> upkeep --> peers, roles, log
 //! ```
 //!
 //! Every arrow passes the [`Router`], which delivers to an actor of this node or to the link to a
@@ -24,7 +26,8 @@ use std::sync::{Arc, OnceLock};
 
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Addr, Arbiter, AsyncContext, Context};
-use paxos_core::{HostedRoles, Role, RoleKind, Upgrader};
+use paxos_core::upkeep::UpkeepStatus;
+use paxos_core::{HostedRoles, Role, RoleKind, Time};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::listener::Listener;
@@ -36,6 +39,7 @@ use crate::actors::ingress::Ingress;
 use crate::actors::log::LogActor;
 use crate::actors::role::{MAILBOX, RoleActor};
 use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
+use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
 use crate::log::OpenError;
 use crate::runtime::clock::Clock;
@@ -43,11 +47,9 @@ use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::exports::Exports;
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
-use crate::runtime::health::ReplicaHealth;
 use crate::runtime::load::Load;
-use crate::runtime::network::NetworkState;
 use crate::runtime::router::{Router, SharedRouter, StateActors};
-use crate::runtime::upgrades::Upgrades;
+use crate::runtime::upkeep::UpkeepHandle;
 
 /// The running actors of a node, and their connection to the outside.
 pub(crate) struct Graph {
@@ -70,10 +72,15 @@ impl Graph {
             environment;
         let (run, mut log, mut state) = recovery::recover(config, disk, snapshots)?;
         let mailboxes = Mailboxes::new(run.hosted);
-        let upgrader = parts::upgrader(config, &run, log.version());
-        let exports = state.as_mut().and_then(|state| state.exports.take());
-        let (router, failures) =
-            mailboxes.router(config, &run, upgrader, exports, clock, environment.observer);
+        let replica = state.as_ref().map(|state| state.replica.summary());
+        let upkeep = parts::upkeep(config, &run, log.version(), replica);
+        let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
+        let known = KnownAtStart {
+            upkeep: upkeep.status().clone(),
+            silent_until: acceptor.as_ref().map_or(Time(0), |it| it.silent_until()),
+            exports: state.as_mut().and_then(|state| state.exports.take()),
+        };
+        let (router, failures) = mailboxes.router(config, &run, known, clock, environment.observer);
         let leader = Arc::new(AtomicU64::new(0));
         let has_threads = matches!(writes, Writes::Thread);
         let no_thread = StartError::lacks("thread");
@@ -82,7 +89,8 @@ impl Graph {
         let nonce = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
         let (mut runs, peers) = (log.ancestry().runs.clone(), run.recovered.peers.clone());
         runs.push(run.incarnation, nonce, run.recovered.synced());
-        let ingress = Ingress::new(router.clone(), leader.clone(), runs.clone(), peers);
+        let settings = parts::network_details(config);
+        let ingress = Ingress::new(router.clone(), leader.clone(), runs.clone(), peers, settings);
         let listener =
             Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
         log.store_runs(runs).map_err(OpenError::from)?;
@@ -95,8 +103,8 @@ impl Graph {
         if run.hosted.leads {
             roles.insert(RoleKind::Proposer, Box::new(parts::proposer(config, &run)));
         }
-        if run.hosted.accepts {
-            roles.insert(RoleKind::Acceptor, Box::new(parts::acceptor(config, &run, now)));
+        if let Some(acceptor) = acceptor {
+            roles.insert(RoleKind::Acceptor, Box::new(acceptor));
         }
 
         // Log
@@ -106,7 +114,6 @@ impl Graph {
         let mut thread = None;
         let mut first_messages = Vec::new();
         if let Some(state) = state {
-            router.upgrades.on_applied(state.replica.framework_version());
             let learner = state.learner.beside_acceptor(run.hosted.accepts);
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
@@ -143,9 +150,12 @@ impl Graph {
             run.next,
             leader.clone(),
             router.clone(),
-        )
-        .with_oversight(parts::oversight(config))
-        .with_link_monitor(parts::link_monitor(config, &run));
+        );
+
+        // Upkeep
+        let (to_gateway, to_log) = (mailboxes.gateway.address(), mailboxes.log.address());
+        let upkeep =
+            UpkeepActor::new(upkeep, router.clone(), to_gateway.recipient(), to_log.recipient());
 
         // Start the actors that do not run yet.
         for (kind, mailbox) in mailboxes.roles {
@@ -155,6 +165,7 @@ impl Graph {
         first_messages.into_iter().for_each(|message| router.send_local(message));
         mailboxes.log.run(log);
         mailboxes.gateway.run(gateway);
+        mailboxes.upkeep.run(upkeep);
 
         let membership = &run.membership.configurations.newest().1;
         let description =
@@ -196,6 +207,14 @@ struct Mailboxes {
     apply: AddressReceiver<ApplyActor>,
     snapshot_store: Context<SnapshotStoreActor>,
     gateway: Context<GatewayActor>,
+    upkeep: Context<UpkeepActor>,
+}
+
+/// What the router takes from the parts of a node before they run.
+struct KnownAtStart {
+    upkeep: UpkeepStatus,
+    silent_until: Time,
+    exports: Option<Exports>,
 }
 
 impl Mailboxes {
@@ -206,6 +225,7 @@ impl Mailboxes {
             apply: channel(MAILBOX).1,
             snapshot_store: Context::new(),
             gateway: Context::new(),
+            upkeep: Context::new(),
         }
     }
 
@@ -214,8 +234,7 @@ impl Mailboxes {
         &self,
         config: &GraphConfig,
         run: &Run,
-        upgrader: Upgrader,
-        exports: Option<Exports>,
+        known: KnownAtStart,
         clock: Clock,
         observer: Option<Observer>,
     ) -> (SharedRouter, UnboundedReceiver<Failure>) {
@@ -227,27 +246,22 @@ impl Mailboxes {
             clock,
             observer,
             roles: roles.collect(),
+            extended_roles: self.roles.values().map(|role| role.address().recipient()).collect(),
             log: self.log.address().recipient(),
+            lease_store: self.log.address().recipient(),
             state: run.hosted.learns.then(|| StateActors {
                 apply: Addr::new(self.apply.sender()).recipient(),
                 snapshot_store: self.snapshot_store.address().recipient(),
             }),
             gateway: self.gateway.address().recipient(),
             peers: OnceLock::new(),
-            upgrades: Upgrades::new(upgrader, self.log.address().recipient()),
+            upkeep: UpkeepHandle::new(self.upkeep.address().recipient(), known.upkeep),
             failures: failing,
             load: Load::default(),
-            exports: exports.map(Into::into),
+            exports: known.exports.map(Into::into),
             view_gate: Default::default(),
-            health: ReplicaHealth::new(run.divergence.clone()),
             forks: Forks::new(config.me, run.forks.clone(), self.log.address().recipient()),
-            network: NetworkState::new(
-                parts::network_details(config),
-                self.roles.values().map(|role| role.address().recipient()).collect(),
-                self.log.address().recipient(),
-            ),
-            dates: self.gateway.address().recipient(),
-            leader_reports: Default::default(),
+            silent_until: known.silent_until,
             http: OnceLock::new(),
         };
         (Arc::new(router), failures)

@@ -62,7 +62,7 @@ pub(super) async fn status(
 }
 
 fn observer(server: &ServerState, client: &Client) -> ClusterObserver {
-    let slowest = server.router.network.slowest_link();
+    let slowest = server.router.upkeep.slowest_link();
     ClusterObserver::new(client.clone()).with_round_trip(slowest.timeout())
 }
 

@@ -122,7 +122,7 @@ impl Metrics {
     }
 
     fn describe_keys(&self) {
-        let usage = self.router.health.keys.lock().clone().unwrap_or_default();
+        let usage = self.router.upkeep.status().keys.clone().unwrap_or_default();
         gauge!("paxos_idempotency_keys").set(usage.keys as f64);
         gauge!("paxos_idempotency_key_bytes").set(usage.bytes as f64);
         gauge!("paxos_idempotency_key_share_ratio").set(usage.percent_of_share() as f64 / 100.0);

@@ -153,5 +153,10 @@ async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, Htt
 #[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     check_quorum(&server.report_if_serving().await?)?;
+    // A rolling restart must not stop the next node yet.
+    if server.router.elects_after().is_some() {
+        let why = "the node has just started, and votes in no election until a lease has passed";
+        return Err(HttpError::unavailable(why));
+    }
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }

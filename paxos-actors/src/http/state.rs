@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::access::Access;
 use super::metrics::Metrics;
 use super::{HttpError, ServerEvent};
-use crate::runtime::health::BLOCKED;
 use crate::runtime::router::SharedRouter;
+use paxos_core::upkeep::UpkeepStatus;
 
 /// Time limit for the answer of the node to a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,8 +81,8 @@ impl ServerState {
 
     /// The status of the node, unless its state machine is blocked.
     pub(super) async fn report_if_working(&self) -> Result<NodeReport, HttpError> {
-        if self.router.health.is_blocked() {
-            return Err(HttpError::unavailable(BLOCKED));
+        if self.router.upkeep.status().is_blocked {
+            return Err(HttpError::unavailable(UpkeepStatus::BLOCKED));
         }
         self.report().await
     }

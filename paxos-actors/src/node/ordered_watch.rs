@@ -46,11 +46,6 @@ impl<T: Clone> ValueWriter<T> {
             channel.send_replace(value.clone());
         }
     }
-
-    /// Whether a subscription still has a receiver.
-    pub(super) fn has_subscribers(&self) -> bool {
-        self.0.lock().iter().skip(1).any(|channel| !channel.is_closed())
-    }
 }
 
 impl<T: Clone> WatchedValue<T> {
@@ -100,9 +95,8 @@ mod tests {
     fn dropped_receivers_are_forgotten_and_a_late_one_sees_the_last_value() {
         let (writer, value) = new(0);
         (0..10).for_each(|_| drop(value.subscribe()));
-        assert!(!writer.has_subscribers());
         let receiver = value.subscribe();
-        assert_eq!((writer.has_subscribers(), writer.0.lock().len()), (true, 2));
+        assert_eq!(writer.0.lock().len(), 2);
         writer.set_if(1, |present| *present == 0);
         writer.set_if(2, |present| *present == 0);
         drop(writer);

@@ -36,6 +36,9 @@ use crate::runtime::service::AnyService;
 /// elect a leader after this node has stopped.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// It asks again after this time, because it refuses while no successor could be elected.
+const TRANSFER_RETRY: Duration = Duration::from_millis(250);
+
 /// Maximum time for the new leader to answer the requests that wait at a node that stops. Clients
 /// of the remaining requests have to ask another node.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -290,10 +293,13 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
     if leader() != router.me.0 || !router.peers.get().is_some_and(Peers::has_successor) {
         return;
     }
-    router.send_local(LocalMessage::Transfer { to: None });
-    let timeout = router.network.slowest_link().timeout();
-    wait_until(TRANSFER_TIMEOUT.max(8 * timeout), || leader() != router.me.0 && leader() != 0)
-        .await;
+    let timeout = router.upkeep.slowest_link().timeout();
+    let has_moved = || leader() != router.me.0 && leader() != 0;
+    let until = Instant::now() + TRANSFER_TIMEOUT.max(8 * timeout);
+    while !has_moved() && Instant::now() < until {
+        router.send_local(LocalMessage::Transfer { to: None });
+        wait_until(TRANSFER_RETRY, has_moved).await;
+    }
     wait_until(DRAIN_TIMEOUT.max(4 * timeout), || router.load.waiting.load(Ordering::Relaxed) == 0)
         .await;
 }

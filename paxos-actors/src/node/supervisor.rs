@@ -6,11 +6,9 @@ use std::thread;
 use std::time::Duration;
 
 use actix_rt::System;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use paxos_core::{LocalMessage, Proposal};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::handle::{HandleEnds, NodeHandle, Order};
 use super::running::{Launch, RunningNode};
@@ -21,10 +19,6 @@ use crate::runtime::router::STACK_BYTES;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
-
-/// A leader that has applied no batch of its own for this long proposes an empty one, because its
-/// fencing number needs it. Only a cluster with nodes of release 056cc99 has no other first batch.
-const FIRST_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Time limit for a promoted node to stop. A call into the service may never return, and then only
 /// a new process helps.
@@ -114,25 +108,16 @@ impl Supervisor {
     /// Publishes the leader until the node fails or has to stop.
     async fn watch(&self, node: &mut RunningNode) -> Failure {
         let router = node.graph.actors.router.clone();
-        let (mut reports, mut order) = (router.leader_reports.subscribe(), self.ends.order.clone());
+        let (mut reports, mut order) = (router.upkeep.status.subscribe(), self.ends.order.clone());
         loop {
-            let leadership = reports.borrow_and_update().leadership();
+            let leadership = Leadership::of(&reports.borrow_and_update());
             self.publish(leadership);
-            let lacks_number =
-                leadership.leader == Some(router.me) && leadership.fencing_number.is_none();
             tokio::select! {
                 biased;
                 failure = node.failed() => return failure,
                 // The channel closes when the last handle is dropped.
                 _ = order.wait_for(|order| *order != Order::Run) => return Failure::Stopped,
                 _ = reports.changed() => {}
-                () = sleep(FIRST_BATCH_TIMEOUT), if lacks_number => {
-                    if self.ends.leadership.has_subscribers() {
-                        let proposal = Proposal::Commands(Bytes::new());
-                        // No gateway waits for the result, and no ticket of a gateway is 0.
-                        router.send_local(LocalMessage::Propose { ticket: 0, proposal });
-                    }
-                }
             }
         }
     }

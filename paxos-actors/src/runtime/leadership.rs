@@ -1,6 +1,7 @@
 //! Which node leads, and the fencing number if it is this one.
 
-use paxos_core::{Ballot, NodeId, Slot};
+use paxos_core::NodeId;
+use paxos_core::upkeep::UpkeepStatus;
 
 /// Which node leads, as far as one node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, actix::Message)]
@@ -18,21 +19,11 @@ pub struct Leadership {
     pub fencing_number: Option<u64>,
 }
 
-/// What the gateway and the apply actor report about leaders.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LeaderReports {
-    /// The ballot of the leader.
-    pub(crate) leader: Option<Ballot>,
-    /// The highest own ballot of which this node has applied a batch, and the slot of the first.
-    pub(crate) first_batch: Option<(Ballot, Slot)>,
-}
-
-impl LeaderReports {
-    pub(crate) fn leadership(self) -> Leadership {
-        let current = self.first_batch.filter(|(ballot, _)| Some(*ballot) == self.leader);
+impl Leadership {
+    pub(crate) fn of(status: &UpkeepStatus) -> Self {
         Leadership {
-            leader: self.leader.map(|ballot| ballot.node),
-            fencing_number: current.map(|(_, slot)| slot.0),
+            leader: status.leader.map(|ballot| ballot.node),
+            fencing_number: status.first_batch.map(|slot| slot.0),
         }
     }
 }

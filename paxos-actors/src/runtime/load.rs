@@ -30,6 +30,8 @@ pub struct Load {
     pub answering: AtomicU64,
     /// The [`DiskSpace`] of the log, as a number.
     pub space: AtomicU8,
+    /// Too few acceptors have disk space for new values.
+    pub no_space: AtomicBool,
     /// A snapshot is being created.
     pub creating_snapshot: AtomicBool,
     /// A snapshot is being written. A log without space then leaves the remaining space to it.

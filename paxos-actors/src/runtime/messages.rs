@@ -2,7 +2,6 @@
 //! commands.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::Message as ActixMessage;
 use bytes::Bytes;
@@ -199,8 +198,3 @@ pub struct AppliedBatch {
     /// The outcome of each of its operations.
     pub outcomes: Vec<Outcome>,
 }
-
-/// To the gateway: the time since 1970 by the clock of a peer.
-#[derive(ActixMessage)]
-#[rtype(result = "()")]
-pub(crate) struct PeerDate(pub(crate) NodeId, pub(crate) Duration);

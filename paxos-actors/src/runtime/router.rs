@@ -7,15 +7,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::{
-    AcceptorMessage, DiskCondition, Envelope, LearnerMessage, LocalMessage, MembershipStatus,
-    Message, NodeId, RoleKind, receivers,
+    AcceptorMessage, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
+    MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::watch;
 
 use crate::log::DiskSpace;
 use crate::runtime::clock::Clock;
@@ -23,15 +23,10 @@ use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
-use crate::runtime::health::ReplicaHealth;
-use crate::runtime::leadership::LeaderReports;
 use crate::runtime::load::Load;
-use crate::runtime::messages::{
-    ApplyInput, GatewayInput, LogInput, PeerDate, RoleInput, SnapshotInput,
-};
-use crate::runtime::network::NetworkState;
+use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
 use crate::runtime::peers::Peers;
-use crate::runtime::upgrades::Upgrades;
+use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease, UpkeepHandle};
 
 /// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
 /// that would add records, including its own, and its gateway holds back commands.
@@ -63,16 +58,20 @@ pub struct Router {
     pub observer: Option<Observer>,
     /// The roles that this process hosts.
     pub roles: BTreeMap<RoleKind, Recipient<RoleInput>>,
+    /// The same roles, for extended inputs.
+    pub(crate) extended_roles: Vec<Recipient<ExtendedRoleInput>>,
     /// The log.
     pub log: Recipient<LogInput>,
+    /// The log, for the length of leases.
+    pub(crate) lease_store: Recipient<StoreLease>,
     /// The apply actor and the snapshot store, if this process stores it.
     pub state: Option<StateActors>,
     /// The gateway.
     pub gateway: Recipient<GatewayInput>,
     /// The membership, and the links to the other nodes. Set as soon as the endpoint exists.
     pub peers: OnceLock<Peers>,
-    /// The version of the framework that the cluster runs.
-    pub upgrades: Upgrades,
+    /// The upkeep actor.
+    pub(crate) upkeep: UpkeepHandle,
     /// Receives the reason if the node has to stop.
     pub failures: UnboundedSender<Failure>,
     /// The current load of the node.
@@ -80,16 +79,10 @@ pub struct Router {
     /// The commits and exports of its database, if it has one.
     pub(crate) exports: Option<Mutex<Exports>>,
     pub(crate) view_gate: ViewGate,
-    /// The condition of its replica.
-    pub(crate) health: ReplicaHealth,
     /// The nodes that have stopped serving, because their histories have forked.
     pub(crate) forks: Forks,
-    /// Its view of the network.
-    pub(crate) network: NetworkState,
-    /// Its view of the leader, for the application.
-    pub(crate) leader_reports: watch::Sender<LeaderReports>,
-    /// The gateway, for the dates of peers.
-    pub(crate) dates: Recipient<PeerDate>,
+    /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
+    pub(crate) silent_until: Time,
     /// The URL of its HTTP server, once it listens.
     pub http: OnceLock<String>,
 }
@@ -136,6 +129,19 @@ impl Router {
             1 => LogCapacity::Short,
             _ => LogCapacity::Full,
         }
+    }
+
+    /// What the logs of the cluster accept. If too few acceptors have space, new values are held
+    /// back as if the disk of this node were almost full.
+    pub(crate) fn cluster_capacity(&self) -> LogCapacity {
+        match self.log_capacity() {
+            LogCapacity::Open if self.load.no_space.load(Ordering::Relaxed) => LogCapacity::Short,
+            log_capacity => log_capacity,
+        }
+    }
+
+    pub(crate) fn accepts_proposals(&self) -> bool {
+        self.cluster_capacity() == LogCapacity::Open
     }
 
     /// Sets how much disk space the log has.
@@ -214,6 +220,12 @@ impl Router {
         self.dispatch([Envelope::local(self.me, message)]);
     }
 
+    /// Sends an input to every role.
+    pub(crate) fn send_to_roles(&self, input: ExtendedInput) {
+        let input = Arc::new(input);
+        self.extended_roles.iter().for_each(|role| role.do_send(ExtendedRoleInput(input.clone())));
+    }
+
     /// Passes messages of another node to the roles. If the mailbox of a role is full, its messages
     /// are dropped, as on a lossy network.
     pub fn receive(&self, from: NodeId, messages: Vec<Message>) {
@@ -272,7 +284,7 @@ impl Router {
     /// machine is too full, returns the request.
     pub fn try_send_to_state_machine(&self, request: ApplyInput) -> Result<(), ApplyInput> {
         let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
-        if self.state.is_none() || is_behind || self.health.is_blocked() {
+        if self.state.is_none() || is_behind || self.upkeep.status().is_blocked {
             return Err(request);
         }
         self.send_to_state_machine(request);
@@ -307,6 +319,7 @@ impl Router {
         self.load.stopping.store(true, Ordering::Relaxed);
         // Sending fails if the actor has already stopped.
         self.gateway.send(GatewayInput::Shutdown).await.ok();
+        self.upkeep.mailbox.send(ForUpkeep::Shutdown).await.ok();
         for role in self.roles.values() {
             role.send(RoleInput::Shutdown).await.ok();
         }
@@ -321,6 +334,7 @@ impl Router {
     pub fn abort_actors(&self) {
         self.load.stopping.store(true, Ordering::Relaxed);
         self.gateway.do_send(GatewayInput::Shutdown);
+        self.upkeep.mailbox.do_send(ForUpkeep::Shutdown);
         self.roles.values().for_each(|role| role.do_send(RoleInput::Shutdown));
         if let Some(StateActors { apply, snapshot_store }) = &self.state {
             snapshot_store.do_send(SnapshotInput::Shutdown);
@@ -329,18 +343,16 @@ impl Router {
         self.log.do_send(LogInput::Shutdown);
     }
 
-    /// Reports to the election role whether this node can complete commands.
-    pub fn report_condition(&self) {
-        let condition = match self.forks.has_stopped() {
-            true => DiskCondition::Stalled,
-            false => self.health.condition(),
-        };
-        self.send_local(LocalMessage::DiskCondition { condition });
+    /// For how long the node still takes no part in an election, after its start. A campaign waits
+    /// for the usual lease, so only a longer time counts.
+    pub(crate) fn elects_after(&self) -> Option<Duration> {
+        let rest = self.silent_until.since(self.clock.now());
+        (rest > Membership::LEASE).then_some(rest)
     }
 
     /// The texts of all alarms.
     pub(crate) fn alarms(&self) -> Vec<String> {
-        [self.forks.alarms(), self.health.alarms()].concat()
+        [self.forks.alarms(), self.upkeep.status().alarms.clone()].concat()
     }
 
     /// Starts a thread of this node. If it panics, the node fails; `part` names it in the error.
@@ -375,11 +387,9 @@ fn is_fetch(message: &Message) -> bool {
 mod tests {
     use std::sync::atomic::AtomicUsize;
 
-    use std::time::Duration;
-
     use actix::{Actor, Context, Handler};
     use bytes::Bytes;
-    use paxos_core::{Ballot, Batch, Effect, Slot, Time, Value};
+    use paxos_core::{Ballot, Batch, Effect, Slot, Value};
 
     use super::*;
     use crate::actors::log::tests::{Nobody, router};

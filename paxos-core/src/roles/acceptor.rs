@@ -155,6 +155,12 @@ impl Acceptor {
         self.promised
     }
 
+    /// The acceptor promises nothing up to this time, because a lease that it granted before its
+    /// start may still be valid.
+    pub fn silent_until(&self) -> Time {
+        self.lease.silent_until
+    }
+
     /// The value accepted in a slot, with its ballot.
     pub fn accepted(&self, slot: Slot) -> Option<(Ballot, &Value)> {
         self.accepted.get(&slot).map(|(ballot, value)| (*ballot, value))

@@ -78,7 +78,7 @@ pub(crate) struct GrantedLease {
     request: Option<Duration>,
     /// The acceptor sends no `Promise` up to this time, since a lease from before the restart may
     /// still be valid. 0: it was never silent.
-    silent_until: Time,
+    pub(crate) silent_until: Time,
     granted: Option<(Ballot, Time)>,
 }
 

@@ -3,6 +3,9 @@
 //! A new snapshot is the previous one with the values applied that were chosen since. It needs
 //! neither the state that serves clients nor a copy of it, so another thread can make it while the
 //! replica continues to apply commands. This also proves that the previous snapshot is readable.
+//!
+//! Such a snapshot shows nothing about the live state, so some snapshots are encoded from that:
+//! see [`SnapshotSchedule::encodes_live_state`].
 
 use crate::ids::Slot;
 use crate::membership::Configurations;
@@ -10,6 +13,16 @@ use crate::value::Value;
 
 /// Counted for each slot in addition to the size of its value, in bytes.
 const SLOT_BYTES: u64 = 16;
+
+/// A state with at most this many bytes is usually encoded in less than 1 ms.
+const SMALL_BYTES: u64 = 256 << 10;
+
+/// The place of a node among the followers that store the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    pub(crate) place: u64,
+    pub(crate) followers: u64,
+}
 
 /// The bytes that a value counts towards the next snapshot.
 pub(crate) fn bytes_of(value: &Value) -> u64 {
@@ -35,6 +48,11 @@ pub struct SnapshotSchedule {
     is_aligned: bool,
     /// The number of `values` up to the last such slot; 0 if there is none.
     regular: usize,
+    /// How many intervals the log had passed at that slot, until the next snapshot is irregular.
+    round: Option<u64>,
+    /// Whether a snapshot of unknown size has replaced the state since the last own one.
+    is_restored: bool,
+    small_bytes: Option<u64>,
 }
 
 impl SnapshotSchedule {
@@ -52,7 +70,18 @@ impl SnapshotSchedule {
             wanted: false,
             is_aligned: false,
             regular: 0,
+            round: None,
+            is_restored: false,
+            small_bytes: Some(SMALL_BYTES),
         }
+    }
+
+    /// The same schedule, for which a state of up to `bytes` is small. `None`: no state is.
+    /// Default: 256 KiB.
+    #[must_use]
+    pub fn with_small_state(mut self, bytes: Option<u64>) -> Self {
+        self.small_bytes = bytes;
+        self
     }
 
     /// Adds an applied value; `configurations` are the memberships after it. A snapshot becomes due
@@ -76,6 +105,7 @@ impl SnapshotSchedule {
         let interval = self.every_bytes << (self.newest_bytes / self.every_bytes).max(1).ilog2();
         if after / interval > after.saturating_sub(bytes_of(value)) / interval {
             self.regular = self.values.len();
+            self.round = Some(after / interval);
         }
     }
 
@@ -91,7 +121,10 @@ impl SnapshotSchedule {
             return None;
         }
         let later = match std::mem::take(&mut self.regular) {
-            0 => Vec::new(),
+            0 => {
+                self.round = None;
+                Vec::new()
+            }
             count => self.values.split_off(count),
         };
         self.making = true;
@@ -100,6 +133,23 @@ impl SnapshotSchedule {
             self.bytes - later.iter().map(|(_, value)| bytes_of(value)).sum::<u64>();
         self.bytes -= self.making_bytes;
         Some(std::mem::replace(&mut self.values, later))
+    }
+
+    /// Whether the snapshot that [`due`](Self::due) has just returned should be encoded from the
+    /// live state. The replica applies nothing meanwhile. Later snapshots build on this one, so a
+    /// difference from the peers stays visible.
+    ///
+    /// Every node does so with a small state, and for the first snapshot of a cluster. With a large
+    /// state, the followers take turns, and all of them do it for an irregular snapshot. No command
+    /// waits for a follower.
+    pub fn encodes_live_state(&self, turn: Option<Turn>) -> bool {
+        let has_turn = |turn: Turn| self.round.is_none_or(|it| it % turn.followers == turn.place);
+        self.has_small_state() || turn.is_some_and(has_turn)
+    }
+
+    /// Whether the newest snapshot suggests that the state is encoded quickly.
+    pub fn has_small_state(&self) -> bool {
+        Some(self.newest_bytes) <= self.small_bytes && !self.is_restored
     }
 
     /// Keeps the values of a snapshot that could not be stored because the disk was full. No other
@@ -128,11 +178,13 @@ impl SnapshotSchedule {
         self.making = false;
         self.making_bytes = 0;
         self.newest_bytes = bytes;
+        self.is_restored = false;
     }
 
     /// Removes all values: the replica has loaded a snapshot, which contains them.
     pub fn restored(&mut self) {
         self.values.clear();
+        self.is_restored = true;
         self.regular = 0;
         self.bytes = 0;
         self.wanted = false;

@@ -22,3 +22,4 @@ mod stamps;
 mod status;
 #[path = "../support/sum.rs"]
 mod sum;
+mod upkeep;

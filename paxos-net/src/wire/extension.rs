@@ -120,6 +120,10 @@ pub struct NodeDetails {
     /// Its commands of the last second; `None` on a witness.
     #[serde(default)]
     pub commands: Option<CommandRate>,
+    /// For how long it still gives no vote in an election, because it has just started and the
+    /// cluster has a long lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub elects_after: Option<Duration>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -168,6 +172,7 @@ impl NodeDetails {
             network: None,
             keys: None,
             commands: None,
+            elects_after: None,
         }
     }
 }

@@ -157,6 +157,8 @@ impl Sums {
             late_batches,
             direct_snapshots,
             hash_reports,
+            blocked_services,
+            planned_steps: _,
             closed_ports,
             strandings,
             refused_copies,
@@ -169,7 +171,8 @@ impl Sums {
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
              encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
-             expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork; {}",
+             expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \
+             {blocked_services} blocked services; {}",
             self.switches,
             quiet_seconds / 3600,
             describe_adaptation(adaptation)

@@ -53,3 +53,24 @@ fn leases_are_disabled_during_a_failover_and_stay_so_after_a_restore() {
     restored.run_as_admin(&["lease", "set", "200ms"]).assert_ok();
     until("there are leases again", || (read_level(&restored) == "lease").then_some(()));
 }
+
+#[test]
+fn a_restarted_node_fails_the_check_until_it_has_outwaited_a_long_lease() {
+    let mut cluster = Cluster::started();
+    cluster.run_as_admin(&["lease", "set", "10s"]).assert_ok();
+    let leader = cluster.leader();
+    let [one, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    // The first restart may come before the acceptor has stored the length.
+    until("a node restarts with the long lease", || {
+        cluster.kill(one);
+        cluster.start(one);
+        cluster.node_status(one)["elects_after_ms"].as_u64()
+    });
+    let check = cluster.run(&["status", "--check"]);
+    let is_silent = check.stdout.contains(&format!("node {one} has just started"));
+    assert!(is_silent && check.code == Some(1), "{check:?}");
+    assert_eq!(cluster.node_status(other)["elects_after_ms"], Value::Null);
+    until("the check passes", || {
+        (cluster.run(&["status", "--check"]).code == Some(0)).then_some(())
+    });
+}

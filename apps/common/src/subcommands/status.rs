@@ -21,7 +21,8 @@ pub use crate::compat::in_status::*;
 #[derive(Args, Debug)]
 pub struct StatusCommand {
     /// For probes: exit with 0 only if there is a leader and every node is up, with 1 if a node is
-    /// down, cut off, refused by a peer or reports an alarm, and with 69 if there is no leader
+    /// down, cut off, refused by a peer, unable to elect yet or reports an alarm, and with 69 if
+    /// there is no leader
     #[arg(long)]
     check: bool,
 
@@ -80,6 +81,7 @@ struct NodeResult<'a> {
     refused_by: BTreeMap<NodeId, String>,
     alarm_texts: Vec<String>,
     priority: Option<u8>,
+    elects_after_ms: Option<u128>,
 }
 
 impl<'a> StatusResult<'a> {
@@ -93,6 +95,7 @@ impl<'a> StatusResult<'a> {
                 refused_by: versions.refusals(node),
                 alarm_texts: versions.alarms(node),
                 priority: versions.priority(node),
+                elects_after_ms: versions.elects_after(node).map(|rest| rest.as_millis()),
             }
         });
         StatusResult { leader: status.leader, nodes: nodes.collect() }
@@ -110,11 +113,17 @@ impl<'a> StatusResult<'a> {
     /// A line for each node that runs and cannot take part, and for each alarm.
     fn problems(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for NodeResult { status, refused_by, alarm_texts, .. } in &self.nodes {
+        for NodeResult { status, refused_by, alarm_texts, elects_after_ms, .. } in &self.nodes {
             let NodeStatus { node, reach, ballot, .. } = status;
             // A witness counts only the first members, so it may follow a leader without a quorum.
             if reach.reached < reach.needed && ballot.is_none() {
                 lines.push(format!("node {node} is cut off: {reach}"));
+            }
+            if let Some(seconds) = elects_after_ms.map(|millis| millis.div_ceil(1000)) {
+                lines.push(format!(
+                    "node {node} has just started, and votes in no election for {seconds} s more: \
+                     wait before you stop another node"
+                ));
             }
             lines.extend(alarm_texts.iter().map(|alarm| format!("node {node}: {alarm}")));
             for (NodeId(peer), reason) in refused_by {

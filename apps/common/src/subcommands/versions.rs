@@ -1,6 +1,7 @@
 //! The versions of a program and of the nodes of a cluster, for `--version`, `status` and `doctor`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use paxos_core::encoding::marks::printable;
 use paxos_core::{NodeId, StateMachine};
@@ -35,6 +36,11 @@ impl ClusterVersions {
     /// The alarms of a node about its replica.
     pub(crate) fn alarms(&self, node: NodeId) -> Vec<String> {
         self.0.get(&node).iter().flat_map(|details| &details.alarms).map(printable).collect()
+    }
+
+    /// For how long a node that has just started gives no vote in an election.
+    pub(crate) fn elects_after(&self, node: NodeId) -> Option<Duration> {
+        self.0.get(&node)?.elects_after
     }
 
     /// The measurements and settings of a node, if its program reports them.

@@ -10,10 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use bytes::Bytes;
 use paxos_core::encoding::marks;
+use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
 use paxos_core::{
-    Applied, Ballot, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot,
-    SnapshotSchedule, Time, Value,
+    Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
+    Time, Value,
 };
 
 use crate::actors::apply::commits::Committer;
@@ -33,8 +35,8 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Answers are sent in batches. An answer waits at most this long while later queries are answered.
 const ANSWER_DELAY_MAX: Duration = Duration::from_millis(10);
 
-/// The gateway is informed of applied slots within this time if none contains a batch of this node.
-/// Waking its thread for every slot would slow down followers.
+/// Gateway and upkeep learn of applied slots within this time, the gateway at once if one contains a
+/// batch of this node. Waking their thread for every slot would slow down followers.
 const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 
 /// A warning about idempotency keys is repeated after this time.
@@ -43,29 +45,22 @@ const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A snapshot that failed for lack of disk space is created or fetched again after this time.
 const SPACE_RETRY: Duration = Duration::from_secs(10);
 
-/// If the newest snapshot has at most this many bytes, the apply actor encodes the next one itself.
-/// This usually takes less than 1 ms. The snapshot store would have to apply all values again.
-/// The first snapshot of a cluster is also encoded here, because its size is not known in advance.
-const SMALL_SNAPSHOT: u64 = 256 << 10;
-
 /// Applies chosen values in order, and answers queries about the state.
 pub struct ApplyActor {
     replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
     /// `None` if the state is in memory.
     committer: Option<Committer>,
-    /// Whether the newest snapshot has at most [`SMALL_SNAPSHOT`] bytes. `false` after a restore.
-    is_small: bool,
     fetched: FetchedStates,
     waiting: BTreeMap<Slot, Vec<QueryRequest>>,
     watches: Watches,
-    /// Whether [`ApplyActor::report_progress`] will be called.
-    will_report: bool,
+    /// When [`ApplyActor::send_delayed_reports`] is due.
+    report_at: Option<Time>,
     has_failed: bool,
     /// Replicated time, and the local time at which the replica reached it.
     advanced: (Time, Time),
-    /// The highest ballot of this node of which a batch is applied.
-    own_ballot: Ballot,
+    /// The slots that the upkeep does not know yet.
+    unreported: AppliedSlots,
     /// The earliest time for the next warning about idempotency keys.
     key_warning_at: Time,
     router: SharedRouter,
@@ -82,23 +77,20 @@ impl ApplyActor {
         fetched: FetchedStates,
         router: SharedRouter,
     ) -> Self {
-        *router.health.encodings.lock() = Some(replica.accepted_encodings());
-        *router.network.lease.lock() = Some(replica.lease());
-        *router.health.keys.lock() = Some(replica.key_usage());
+        router.upkeep.send(UpkeepInput::Keys(Box::new(replica.key_usage())));
         router.forks.on_restored(replica.lineage(), replica.date());
         ApplyActor {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
             replica,
-            is_small: snapshot_schedule.newest_bytes() <= SMALL_SNAPSHOT,
             snapshot_schedule,
             committer,
             fetched,
             waiting: BTreeMap::new(),
             watches,
-            will_report: false,
+            report_at: None,
             has_failed: false,
-            own_ballot: Ballot::ZERO,
+            unreported: AppliedSlots::default(),
             router,
         }
     }
@@ -142,10 +134,7 @@ impl ApplyActor {
             }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
             ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
-            ApplyInput::SnapshotSaved(bytes) => {
-                self.is_small = bytes <= SMALL_SNAPSHOT;
-                self.snapshot_schedule.on_stored(bytes);
-            }
+            ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule.on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
                 self.snapshot_schedule.postpone(values);
                 context.run_later(SPACE_RETRY, |actor, _| actor.retry_snapshot());
@@ -159,11 +148,10 @@ impl ApplyActor {
         self.report_deadline();
         if !batches.is_empty() {
             self.report_progress(batches);
-        } else if !std::mem::replace(&mut self.will_report, true) {
-            context.run_later(PROGRESS_DELAY, |actor, _| {
-                actor.will_report = false;
-                actor.report_progress(Vec::new());
-            });
+        }
+        if self.report_at.is_none() {
+            self.report_at = Some(self.router.clock.now().after(PROGRESS_DELAY));
+            context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
         self.answer_ready()?;
         send_replies(self.watches.ready());
@@ -175,11 +163,14 @@ impl ApplyActor {
         if !self.router.forks.admit_value(value) {
             return Ok(None);
         }
-        self.router.health.begin_step();
+        self.router.upkeep.begin_step();
         let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
         self.check_database()?;
         self.router.forks.on_applied(self.replica.lineage(), self.replica.date());
-        self.router.health.divergence.lock().on_applied(self.replica.log_digest());
+        self.unreported.add(slot, value, self.replica.log_digest());
+        if self.unreported.is_full() {
+            self.report_to_upkeep();
+        }
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
         let commands = outcomes.iter().filter(|it| matches!(it, Outcome::Replied(_))).count();
@@ -189,14 +180,6 @@ impl ApplyActor {
         self.save_if_due()?;
         self.mark_replayed(&mut outcomes);
         let (me, run) = (self.router.me, self.router.incarnation);
-        if let Value::Commands(batch) = value
-            && (batch.by.node, batch.by.incarnation) == (me, run)
-            && batch.by > self.own_ballot
-        {
-            self.own_ballot = batch.by;
-            let first_batch = Some((batch.by, slot));
-            self.router.leader_reports.send_modify(|reports| reports.first_batch = first_batch);
-        }
         let origin = origin.filter(|origin| origin.node == me && origin.incarnation == run);
         Ok(origin.map(|origin| AppliedBatch { origin, outcomes }))
     }
@@ -220,8 +203,7 @@ impl ApplyActor {
         };
         self.router.observe(&NodeStep::Restored { next });
         self.router.forks.on_restored(replica.lineage(), replica.date());
-        self.router.health.divergence.lock().on_restored(replica.log_digest());
-        *self.router.network.lease.lock() = Some(replica.lease());
+        self.unreported.restored(replica.log_digest());
         match &mut self.committer {
             Some(committer) => committer.replace(&mut self.replica, replica, &self.router)?,
             None => self.replica = replica,
@@ -229,7 +211,6 @@ impl ApplyActor {
         self.remove_fetched();
         self.report_keys();
         self.snapshot_schedule.restored();
-        self.is_small = false;
         self.watches.restored(next);
         self.router.gateway.do_send(GatewayInput::Restored(next));
         Ok(())
@@ -249,13 +230,25 @@ impl ApplyActor {
         self.router.gateway.do_send(GatewayInput::Applied(batches, self.replica.next()));
     }
 
+    fn send_delayed_reports(&mut self) {
+        if self.report_at.take().is_some() {
+            self.report_progress(Vec::new());
+            self.report_to_upkeep();
+        }
+    }
+
+    fn report_to_upkeep(&mut self) {
+        let report = self.unreported.report(self.replica.summary());
+        self.router.upkeep.send(UpkeepInput::Applied(report));
+    }
+
     fn report_keys(&mut self) {
         let (usage, now) = (self.replica.key_usage(), self.router.clock.now());
         if let Some(warning) = usage.warning().filter(|_| now >= self.key_warning_at) {
             self.key_warning_at = now.after(KEY_WARNING_INTERVAL);
             tracing::warn!("{warning}: `keys set` changes the limits");
         }
-        *self.router.health.keys.lock() = Some(usage);
+        self.router.upkeep.send(UpkeepInput::Keys(Box::new(usage)));
     }
 
     fn report_deadline(&mut self) {
@@ -277,13 +270,28 @@ impl ApplyActor {
         } else if let Some(values) = self.snapshot_schedule.due() {
             let is_current =
                 values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
-            // The store raises the alarm for a state that has no complete encoding.
-            let encodes = is_current && self.is_small && self.replica.verify_encoding().is_ok();
-            let state = encodes.then(|| (self.replica.next(), self.replica.snapshot()));
+            let turn = self.router.upkeep.status().turn;
+            let encodes = is_current && self.snapshot_schedule.encodes_live_state(turn);
+            let state = encodes.then(|| self.encode_state()).flatten();
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }
         self.router.load.unsaved.store(self.snapshot_schedule.unsaved(), Ordering::Relaxed);
         Ok(())
+    }
+
+    /// `None` if the state has no complete encoding. The store raises the alarm for that.
+    fn encode_state(&self) -> Option<(Slot, Bytes)> {
+        // A large state can take longer than a call that counts as blocked.
+        let is_excused =
+            !self.snapshot_schedule.has_small_state() && self.router.upkeep.step().is_some();
+        if is_excused {
+            self.router.upkeep.become_idle();
+        }
+        let state = self.replica.verify_encoding().ok().map(|()| self.replica.snapshot());
+        if is_excused {
+            self.router.upkeep.begin_step();
+        }
+        Some((self.replica.next(), state?))
     }
 
     /// Retries a snapshot that failed for lack of disk space.
@@ -301,7 +309,7 @@ impl ApplyActor {
 
     /// Handles effects of the learner. Returns the results of this node's batches.
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
-        let (version, key_limits) = (self.replica.framework_version(), self.replica.key_limits());
+        let key_limits = self.replica.key_limits();
         let mut batches = Vec::new();
         for effect in effects {
             match effect {
@@ -310,17 +318,12 @@ impl ApplyActor {
                 _ => {}
             }
         }
-        if self.replica.framework_version() != version {
-            self.router.upgrades.on_applied(self.replica.framework_version());
-        }
         if self.replica.key_limits() != key_limits {
             self.report_keys();
         }
         if self.replica.time() != self.advanced.0 {
             self.advanced = (self.replica.time(), self.router.clock.now());
         }
-        *self.router.health.encodings.lock() = Some(self.replica.accepted_encodings());
-        *self.router.network.lease.lock() = Some(self.replica.lease());
         Ok(batches)
     }
 
@@ -342,7 +345,7 @@ impl ApplyActor {
         self.router.load.answering.store(ticket, Ordering::Relaxed);
         let (mut answers, last) = (Vec::new(), request.queries.len() - 1);
         for (index, query) in request.queries.iter().enumerate() {
-            self.router.health.begin_step();
+            self.router.upkeep.begin_step();
             let (time, reached) = self.advanced;
             answers.push(self.replica.query_at(time.after(since.since(reached)), query));
             self.check_database()?;
@@ -412,9 +415,13 @@ impl Handler<ApplyInput> for ApplyActor {
         }
         self.router.load.applying.fetch_sub(input.size(), Ordering::Relaxed);
         if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.router.health.begin_step();
+            self.router.upkeep.begin_step();
             self.guard(context, |actor, context| actor.on_input(input, context));
-            self.router.health.become_idle();
+            self.router.upkeep.become_idle();
+            // Timers run only when the mailbox is empty.
+            if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
+                self.send_delayed_reports();
+            }
         }
     }
 }

@@ -4,8 +4,6 @@
 
 mod command_queue;
 mod fair_queue;
-pub(crate) mod link_monitor;
-pub(crate) mod oversight;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -23,8 +21,8 @@ use actix::{
     WrapFuture,
 };
 use paxos_core::{
-    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Measurements, Membership, NodeId,
-    RoleKind, Slot, Status, Time,
+    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind, Slot,
+    Status, Time,
 };
 use paxos_net::Caller;
 use paxos_net::frame::PEER_FRAME_MAX;
@@ -35,8 +33,6 @@ use paxos_net::protocol::{
 use tokio::sync::oneshot;
 
 pub use crate::config::gateway_options::GatewayOptions;
-use link_monitor::LinkMonitor;
-use oversight::Oversight;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
@@ -44,11 +40,10 @@ use request_table::{CommandCheck, GatewayAction};
 
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{
-    ApplyInput, GatewayInput, PeerDate, RoleInput, SnapshotInput, WatchRequest,
-};
+use crate::runtime::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotInput, WatchRequest};
 use crate::runtime::peers::Peers;
-use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::router::SharedRouter;
+use crate::runtime::upkeep::SetPaths;
 
 #[doc(hidden)]
 pub use crate::compat::in_gateway::*;
@@ -89,13 +84,7 @@ pub struct GatewayActor {
     next: Slot,
     /// The id of the current leader, readable without asking an actor; 0 if none is known.
     leader: Arc<AtomicU64>,
-    /// Whether too few acceptors have disk space for new values.
-    no_space: bool,
     quorum_log: QuorumLog,
-    oversight: Option<Oversight>,
-    link_monitor: Option<LinkMonitor>,
-    /// The version of the service in the next slot.
-    service_version: u32,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
 }
@@ -116,7 +105,6 @@ impl GatewayActor {
         if router.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
         }
-        let (no_space, leader_changes) = (false, VecDeque::new());
         GatewayActor {
             request_table,
             will_run_actions: false,
@@ -125,61 +113,12 @@ impl GatewayActor {
             genesis,
             next,
             leader,
-            no_space,
             quorum_log: QuorumLog::default(),
-            oversight: None,
-            link_monitor: None,
-            service_version: 1,
-            leader_changes,
+            leader_changes: VecDeque::new(),
         }
-    }
-
-    pub(crate) fn with_oversight(mut self, oversight: Oversight) -> Self {
-        self.oversight = Some(oversight);
-        self
-    }
-
-    pub(crate) fn with_link_monitor(mut self, link_monitor: LinkMonitor) -> Self {
-        self.link_monitor = Some(link_monitor);
-        self
-    }
-
-    fn measure_links(&mut self) {
-        if let Some(monitor) = &mut self.link_monitor
-            && let Some(paths) = monitor.tick(&self.router, self.request_table.leader(), self.next)
-        {
-            self.request_table.set_paths(self.router.clock.now(), paths);
-        }
-    }
-
-    /// Invariant: this comes before the first command of a leadership, which needs the date.
-    fn announce(&mut self) {
-        if self.log_capacity() == LogCapacity::Open
-            && let Some(oversight) = &mut self.oversight
-        {
-            oversight.announce(&self.router, self.service_version);
-        }
-    }
-
-    fn on_link_changed(&mut self, now: Time, peer: NodeId, up: bool) {
-        // The first leader needs the dates of its peers before their first periodic report.
-        if let Some(peers) = self.router.peers.get().filter(|_| up) {
-            oversight::send_date(&self.router, &peers.links, peer);
-            self.router.forks.send_report(peer, peers);
-            self.link_monitor.iter_mut().for_each(LinkMonitor::on_link_up);
-            self.measure_links();
-        }
-        self.request_table.link_changed(now, peer, up);
     }
 
     fn on_effect(&mut self, now: Time, effect: Effect) {
-        if let Some(oversight) = &mut self.oversight {
-            match &effect {
-                Effect::LeaderChanged(change) => oversight.leader = change.leader,
-                Effect::Refuse { ticket: 0, .. } => oversight.announcer.on_refusal(now),
-                _ => {}
-            }
-        }
         let is_new = match &effect {
             Effect::LeaderChanged(change) => self.record_leader_change(change),
             _ => true,
@@ -189,17 +128,8 @@ impl GatewayActor {
         }
     }
 
-    /// What the log accepts. If too few acceptors have space, new commands are held back as if the
-    /// disk of this node were almost full.
-    fn log_capacity(&self) -> LogCapacity {
-        match self.router.log_capacity() {
-            LogCapacity::Open if self.no_space => LogCapacity::Short,
-            log_capacity => log_capacity,
-        }
-    }
-
     fn update_request_table(&mut self, now: Time) {
-        self.request_table.set_log_capacity(now, self.log_capacity());
+        self.request_table.set_log_capacity(now, self.router.cluster_capacity());
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
         }
@@ -300,7 +230,7 @@ impl GatewayActor {
     /// safe.
     fn send_responses(&self, peer: NodeId, responses: Vec<ClientResponse>) {
         let peers = self.router.peers.get();
-        let may_be_v1 = self.router.upgrades.required() == FrameworkVersion::V1;
+        let may_be_v1 = self.router.upkeep.status().required == FrameworkVersion::V1;
         for mut response in responses {
             if response.payload_size() > RELAYED_MAX {
                 response = response.too_large();
@@ -373,32 +303,18 @@ impl GatewayActor {
         tracing::info!(target: LOG_TARGET, "leadership changed: {change}");
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
-        self.router.leader_reports.send_modify(|reports| reports.leader = change.leader);
         self.router.load.count_leader_change(change);
-        self.router.upgrades.on_leader_change(change);
-        self.announce();
-        self.upgrade_framework();
         let record = ChangeRecord { at_ms: clock_ms(), change: change.clone() };
         remember(&mut self.leader_changes, record);
         !matches!(change.took, Some(ElectionPhase::Ready(_)))
     }
 
-    fn upgrade_framework(&self) {
-        let Some(peers) = self.router.peers.get() else { return };
-        let now = self.router.clock.now();
-        self.router.upgrades.ask(now, peers);
-        if self.log_capacity() == LogCapacity::Open
-            && let Some(proposal) = self.router.upgrades.propose(now, peers)
-        {
-            self.router.send_local(proposal);
-        }
-    }
-
     fn update_service_version(&mut self) {
         if let Some(peers) = self.router.peers.get() {
-            self.service_version = peers.known().configurations.at(self.next).service_version;
-            self.request_table.set_service_version(self.service_version);
-            self.request_table.set_accepted_encodings(*self.router.health.encodings.lock());
+            let version = peers.known().configurations.at(self.next).service_version;
+            self.request_table.set_service_version(version);
+            let encodings = self.router.upkeep.status().replica.map(|replica| replica.encodings);
+            self.request_table.set_accepted_encodings(encodings);
         }
     }
 
@@ -406,15 +322,11 @@ impl GatewayActor {
         let router = self.router.clone();
         let describe = async move { describe(&router, Some(RoleKind::Election)).await };
         Box::pin(describe.into_actor(self).map(|status, actor, _| {
-            actor.no_space = status.no_space;
+            actor.router.load.no_space.store(status.no_space, Ordering::Relaxed);
             let reach = Unavailable::of(&status);
             let links = || actor.router.peers.get().map(|it| it.links.report()).unwrap_or_default();
             actor.quorum_log.update(actor.router.clock.now(), &reach, links);
             actor.request_table.set_reach(reach);
-            if let Some(peers) = actor.router.peers.get() {
-                let phase1 = peers.known().configurations.at(actor.next).quorums.phase1();
-                actor.request_table.set_phase1(phase1);
-            }
         }))
     }
 }
@@ -455,14 +367,8 @@ impl Actor for GatewayActor {
             actor.request_table.answering(actor.router.load.answering.load(Ordering::Relaxed));
             let now = actor.router.clock.now();
             actor.update_service_version();
-            actor.announce();
-            actor.upgrade_framework();
-            if let (Some(oversight), Some(peers)) = (&mut actor.oversight, actor.router.peers.get())
-            {
-                oversight.tick(&actor.router, peers);
-            }
             actor.update_request_table(now);
-            if actor.router.health.is_blocked() {
+            if actor.router.upkeep.status().is_blocked {
                 actor.request_table.state_machine_blocked(now);
             }
             actor.request_table.tick(now);
@@ -474,7 +380,6 @@ impl Actor for GatewayActor {
                 actor.run_actions(context);
             });
         }
-        context.run_interval(Measurements::INTERVAL, |actor, _| actor.measure_links());
         context.run_interval(CLEANUP_INTERVAL, |actor, _| actor.request_table.drop_disconnected());
         context.spawn(self.update_reach());
         context.run_interval(REACH_INTERVAL, |actor, context| {
@@ -489,13 +394,11 @@ impl Drop for GatewayActor {
     }
 }
 
-impl Handler<PeerDate> for GatewayActor {
+impl Handler<SetPaths> for GatewayActor {
     type Result = ();
 
-    fn handle(&mut self, PeerDate(peer, date): PeerDate, _: &mut Context<Self>) {
-        if let Some(oversight) = &mut self.oversight {
-            oversight.announcer.on_date(self.router.clock.now(), peer, date);
-        }
+    fn handle(&mut self, SetPaths(paths): SetPaths, _: &mut Context<Self>) {
+        self.request_table.set_paths(self.router.clock.now(), *paths);
     }
 }
 
@@ -511,7 +414,7 @@ impl Handler<GatewayInput> for GatewayActor {
                 self.request_table.requests(now, caller, requests)
             }
             GatewayInput::Relayed(from, relay) => self.request_table.relayed(now, from, relay),
-            GatewayInput::LinkChanged(peer, up) => self.on_link_changed(now, peer, up),
+            GatewayInput::LinkChanged(peer, up) => self.request_table.link_changed(now, peer, up),
             GatewayInput::Effects(effects) => {
                 effects.into_iter().for_each(|effect| self.on_effect(now, effect));
             }

@@ -37,7 +37,6 @@ use crate::runtime::router::LogCapacity;
 use batches::Batches;
 use freshness::Freshness;
 use leader_view::{LeaderContact, LeaderView};
-pub(super) use paths::Paths;
 pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
 use queues::RequestQueues;
@@ -187,11 +186,6 @@ impl RequestTable {
     /// Sets how many nodes this node reaches. Refusals include these numbers.
     pub fn set_reach(&mut self, reach: Unavailable) {
         self.leader.set_reach(reach);
-    }
-
-    /// Sets the votes that elect a leader.
-    pub(super) fn set_phase1(&mut self, phase1: u64) {
-        self.transfers.set_phase1(phase1);
     }
 
     /// Handles requests of a client.
@@ -482,12 +476,7 @@ impl RequestTable {
         for pending in requests {
             match pending.call {
                 Call::Transfer { to, .. } if !is_complete(&pending) => {
-                    match self.transfers.refusal(self.leader.reach()) {
-                        Some(refused) => self.finish(pending, Response::Refused(refused)),
-                        None => self
-                            .actions
-                            .push(GatewayAction::Send(self.transfers.start(pending, to))),
-                    }
+                    self.actions.push(GatewayAction::Send(self.transfers.start(pending, to)));
                 }
                 _ => self.finish(pending, Response::Leader { leader }),
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{Envelope, Manifest, Message, NodeId, Slot, SnapshotMessage, StateDigest};
 
 use super::{LOG_TARGET, SnapshotStore};
@@ -139,7 +140,7 @@ fn export(
     let hash = to.into_parts().0.crc;
     // The service may have wrapped the error, or ignored it.
     refusal.map_or(exported, |kind| Err(kind.into()))?;
-    router.health.divergence.lock().on_snapshot(StateDigest::of_hash(end, hash.into()));
+    router.upkeep.send(UpkeepInput::Snapshot(StateDigest::of_hash(end, hash.into())));
     Ok(())
 }
 

@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::service::replica::service_of_snapshot;
+use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
-    AcceptedEncodings, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage,
-    LeaseSetting, Lineage, LocalMessage, LogDigest, Rejection, Replica, RestoreError, Restored,
-    ServiceTypes, ServiceVisitor, Slot, StateDigest, StateMachine, Time, Undecodable, Value,
+    Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage, Lineage, LocalMessage,
+    LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, ServiceVisitor, Slot,
+    StateDigest, StateMachine, Time, Undecodable, Value,
 };
 
 pub use self::logged_command::LoggedCommand;
@@ -152,10 +153,9 @@ pub(crate) trait AnyReplica: Send {
     fn log_bytes(&self) -> Option<u64>;
     fn log_digest(&self) -> LogDigest;
     fn state_digest(&self) -> StateDigest;
-    fn lease(&self) -> LeaseSetting;
+    fn summary(&self) -> ReplicaSummary;
     fn key_limits(&self) -> KeyLimits;
     fn key_usage(&self) -> KeyUsage;
-    fn accepted_encodings(&self) -> AcceptedEncodings;
     fn type_conflict(&self) -> Option<String>;
     fn replayed(&self) -> &[usize];
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
@@ -210,8 +210,8 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         Replica::state_digest(self)
     }
 
-    fn lease(&self) -> LeaseSetting {
-        Replica::lease(self)
+    fn summary(&self) -> ReplicaSummary {
+        ReplicaSummary::of(self)
     }
 
     fn key_limits(&self) -> KeyLimits {
@@ -220,10 +220,6 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn key_usage(&self) -> KeyUsage {
         Replica::key_usage(self)
-    }
-
-    fn accepted_encodings(&self) -> AcceptedEncodings {
-        Replica::accepted_encodings(self)
     }
 
     fn type_conflict(&self) -> Option<String> {

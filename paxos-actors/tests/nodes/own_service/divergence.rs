@@ -198,3 +198,41 @@ async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapsh
     assert!(slots.any(|slot| slots_in(&alarm).contains(&slot)), "{alarm}");
     cluster.stop_all().await;
 }
+
+/// A large state with a field that its snapshots lack.
+#[derive(Default, Serialize, Deserialize)]
+struct Forgetful {
+    padding: String,
+    sum: u64,
+    #[serde(skip)]
+    bonus: u64,
+}
+
+impl StateMachine for Forgetful {
+    /// The growth of the padding, and the next bonus.
+    type Command = (usize, u64);
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, (padding, bonus): (usize, u64)) {
+        self.padding += &"x".repeat(padding);
+        self.sum += std::mem::replace(&mut self.bonus, bonus);
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[actix_rt::test]
+async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
+    let cluster = Cluster::started::<Forgetful>(3).await;
+    for command in [(300_000, 10), (0, 0)] {
+        cluster.run::<Forgetful>(1, command).await;
+        cluster.catch_up().await;
+        for node in 1..=3 {
+            cluster.snapshot(node).await;
+        }
+    }
+    assert_says(cluster.alarm("the states of node").await, &["not deterministic"]);
+    cluster.stop_all().await;
+}

@@ -91,6 +91,12 @@ pub struct Election {
     #[serde(default)]
     measured: Measurements,
     disk: DiskCondition,
+    /// `disk` is also stalled while the service is blocked. The acceptor works then.
+    #[serde(default)]
+    is_log_stalled: bool,
+    /// A transfer was due while no successor could be elected.
+    #[serde(default)]
+    has_deferred_transfer: bool,
     /// The highest version of the service that this program supports.
     service_version: u32,
     /// The earliest time to propose a higher version again.
@@ -153,6 +159,8 @@ impl Election {
             placement: Placement::default(),
             measured: Measurements::default(),
             disk: DiskCondition::Healthy,
+            is_log_stalled: false,
+            has_deferred_transfer: false,
             service_version: 1,
             upgrade_at: now,
             started: now,
@@ -300,6 +308,7 @@ impl Election {
         if self.heartbeat_at <= now {
             self.send_heartbeats(now, out);
             self.upgrade_service(now, out);
+            self.resume_transfer(now, out);
         }
     }
 
@@ -405,6 +414,7 @@ impl Election {
     fn resign_if_missing_slots(&self, now: Time, out: &mut Vec<Effect>) {
         if let Stage::Leading(ballot) = self.stage
             && self.peers.lacks_slots_of_another_candidate(now)
+            && self.obstacle_to_election(now).is_none()
         {
             out.push(self.local(LocalMessage::Resign { ballot }));
         }
@@ -485,7 +495,7 @@ impl Election {
             }
             LocalMessage::Elected { ballot } => self.on_elected(now, ballot, out),
             LocalMessage::Resigned { ballot, reason } => self.on_resigned(now, ballot, reason, out),
-            LocalMessage::Transfer { to } => self.begin_transfer(now, to, out),
+            LocalMessage::Transfer { to } => self.on_transfer(now, to, out),
             LocalMessage::ProposalsChosen { ballot, next } => {
                 if let Some(transfer) = self.transfer.as_mut().filter(|it| it.ballot == ballot) {
                     transfer.proposals_chosen(next);
@@ -534,11 +544,16 @@ impl Role for Election {
             ExtendedInput::Measured(ref measured) => self.on_measured(measured),
             ExtendedInput::Lease(length) => {
                 self.lease = length;
-                self.peers.lease = Some(length);
+                self.peers.set_lease(now, length);
             }
             ExtendedInput::Priority { node, priority, reaches_quorum } => {
                 self.placement.set_priority(node, priority, reaches_quorum);
+                match reaches_quorum {
+                    true => self.peers.cut_off.remove(&node),
+                    false => self.peers.cut_off.insert(node),
+                };
             }
+            ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
             ExtendedInput::LeaseStored => {}
         }
         self.on_time(now, out);

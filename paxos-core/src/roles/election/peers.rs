@@ -2,7 +2,7 @@
 //! when this node may campaign.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,13 @@ pub struct PeerTable {
     #[serde(default)]
     pub(super) gaps: BTreeMap<NodeId, Duration>,
     /// The length of leases; `None`: that of the membership.
-    pub(super) lease: Option<Duration>,
+    lease: Option<Duration>,
+    /// An earlier, longer length, and until when acceptors may still have stored it.
+    #[serde(default)]
+    longer_lease: (Duration, Time),
+    /// The peers that have reported that they reach no quorum.
+    #[serde(default)]
+    pub(super) cut_off: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -59,6 +65,12 @@ struct LastHeartbeat {
     full: bool,
     service_version: u32,
     next: Slot,
+    /// The longest lease that its acceptor may have stored at that time.
+    #[serde(default)]
+    lease: Duration,
+    /// By this time the acceptor of the peer has outwaited the leases of its previous run.
+    #[serde(default)]
+    promises_from: Time,
 }
 
 impl PeerTable {
@@ -76,6 +88,8 @@ impl PeerTable {
             has_proposer: true,
             gaps: BTreeMap::new(),
             lease: None,
+            longer_lease: Default::default(),
+            cut_off: BTreeSet::new(),
         }
     }
 
@@ -86,7 +100,15 @@ impl PeerTable {
         if self.peers.get(&from).is_some_and(|last_heartbeat| last_heartbeat.mark >= mark) {
             return false;
         }
+        let lease = self.stored_lease(now);
+        let promises_from = match self.peers.get(&from) {
+            Some(last) if last.mark.0 == heartbeat.incarnation => last.promises_from,
+            // It has stored the length with which it stopped.
+            last => now.after(last.map_or(lease, |last| last.lease)),
+        };
         let last = LastHeartbeat {
+            lease,
+            promises_from,
             at: now,
             sent: heartbeat.sent,
             mark,
@@ -116,6 +138,19 @@ impl PeerTable {
         let margin = length.saturating_sub(lease::held_duration(self.lease, membership));
         let there = heartbeat.sent.since(last.sent).saturating_sub(here + margin);
         same_run && there.as_micros() > drift
+    }
+
+    /// An acceptor stores a shorter length only after its grants have expired.
+    pub(super) fn set_lease(&mut self, now: Time, length: Duration) {
+        let stored = self.stored_lease(now);
+        self.longer_lease = (stored, now.after(stored));
+        self.lease = Some(length);
+    }
+
+    fn stored_lease(&self, now: Time) -> Duration {
+        let (longer, until) = self.longer_lease;
+        let length = self.lease.unwrap_or(self.membership().lease);
+        if now <= until { length.max(longer) } else { length }
     }
 
     /// Records that a peer has trimmed the slots below `below`, and that some of them are missing
@@ -216,6 +251,15 @@ impl PeerTable {
     pub fn quorum_has_no_leader(&self, now: Time) -> bool {
         let agreeing = self.recent(now, |last_heartbeat| !last_heartbeat.has_leader);
         self.membership().quorums.is_phase1(&agreeing)
+    }
+
+    /// The weight of the acceptors that would promise a new ballot by the time `by`, and the weight
+    /// that an election needs. `counts_me`: the acceptor of this node would.
+    pub(super) fn votes_for_election(&self, now: Time, by: Time, counts_me: bool) -> (u64, u64) {
+        let mut voters = self.recent(now, |last| last.promises_from <= by);
+        voters.retain(|node| counts_me || *node != self.me);
+        let quorums = &self.membership().quorums;
+        (quorums.weight(&voters), quorums.phase1())
     }
 
     /// The number of candidates that rank before this node. `counts` selects the nodes to consider.

@@ -1,5 +1,9 @@
 //! Leadership transfer: the leader waits until its successor has the whole log, then gives up its
 //! ballot and asks the successor to campaign immediately.
+//!
+//! Invariant: a leader gives up its ballot by its own decision only while it hears a phase 1 quorum
+//! that can promise. It may be working with fewer nodes: quorums can be flexible, and an acceptor
+//! that has just started votes but does not promise.
 
 use super::options::ElectionPolicy;
 use super::placement::CatchUpGoal;
@@ -24,7 +28,8 @@ impl Election {
             self.peers.can_node_lead(*node)
                 && may_succeed(*node, self.me, to, self.peers.membership())
         };
-        if self.peers.others(now).iter().any(suits) {
+        self.has_deferred_transfer = self.obstacle_to_election(now).is_some();
+        if !self.has_deferred_transfer && self.peers.others(now).iter().any(suits) {
             let transfer = Transfer::new(ballot, to, now, self.transfer_timeout());
             let until = transfer.until;
             self.transfer = Some(transfer);
@@ -32,6 +37,43 @@ impl Election {
         } else if let Some(to) = to.filter(|to| *to != self.me) {
             let why = format!("{} continues to lead: {to} cannot lead", self.me);
             out.push(LeaderChange::effect(Some(ballot), why));
+        }
+    }
+
+    /// Starts the transfer that an operator asks for, or reports why the leader refuses it.
+    pub(super) fn on_transfer(&mut self, now: Time, to: Option<NodeId>, out: &mut Vec<Effect>) {
+        match (&self.stage, self.obstacle_to_election(now)) {
+            (Stage::Leading(ballot), Some(obstacle)) => {
+                let why = format!("{} continues to lead: {obstacle}", self.me);
+                out.push(LeaderChange::effect(Some(*ballot), why));
+            }
+            _ => self.begin_transfer(now, to, out),
+        }
+    }
+
+    /// Why no other node could be elected now. An acceptor keeps a `Prepare` until it may answer,
+    /// so it counts if that happens within the time of a campaign.
+    pub(super) fn obstacle_to_election(&self, now: Time) -> Option<String> {
+        let by = now.after(self.campaign_time());
+        let would_promise = self.started.after(self.lease) <= by && !self.is_log_stalled;
+        let (reached, needed) = self.peers.votes_for_election(now, by, would_promise);
+        if reached < needed {
+            return Some(format!(
+                "an election needs {needed} votes, and {reached} can be given now. A node that has \
+                 just started gives none for the length of a lease"
+            ));
+        }
+        let mut others = self.peers.membership().candidates().filter(|node| *node != self.me);
+        let is_cut_off = |node| self.peers.cut_off.contains(&node);
+        (others.next().is_some_and(is_cut_off) && others.all(is_cut_off))
+            .then(|| "no other node that can lead reaches a quorum".to_owned())
+    }
+
+    /// Tries again where the reason for a transfer is reported only once.
+    pub(super) fn resume_transfer(&mut self, now: Time, out: &mut Vec<Effect>) {
+        self.leave_if_not_a_member(now, out);
+        if self.has_deferred_transfer && self.is_suspected() {
+            self.begin_transfer(now, None, out);
         }
     }
 
@@ -58,11 +100,13 @@ impl Election {
         }
     }
 
-    /// A leader that is no longer a member transfers leadership to a member, or gives up.
+    /// A leader that is no longer a member transfers leadership to a member, or gives up. It waits
+    /// until the members could elect one.
     pub(super) fn leave_if_not_a_member(&mut self, now: Time, out: &mut Vec<Effect>) {
         if let Stage::Leading(ballot) = self.stage
             && !self.peers.can_lead()
             && self.transfer.is_none()
+            && self.obstacle_to_election(now).is_none()
         {
             self.begin_transfer(now, None, out);
             if self.transfer.is_none() {
@@ -85,7 +129,9 @@ impl Election {
         let awaits_better = !transfer.is_named()
             && self.placement.priority(from) < self.placement.best_priority()
             && self.now.after(self.transfer_timeout() / 2) < transfer.until;
-        if suits && !awaits_better && !self.detector.suspects(from, self.now) {
+        let can_be_elected =
+            !self.peers.cut_off.contains(&from) && self.obstacle_to_election(self.now).is_none();
+        if suits && can_be_elected && !awaits_better && !self.detector.suspects(from, self.now) {
             let ballot = transfer.ballot;
             out.push(self.local(LocalMessage::TransferTo { ballot, to: from }));
         }
@@ -97,10 +143,12 @@ impl Election {
             return;
         };
         let ballot = transfer.ballot;
-        if !self.peers.can_lead() {
+        let obstacle = self.obstacle_to_election(now);
+        if !self.peers.can_lead() && obstacle.is_none() {
             return out.push(self.local(LocalMessage::Resign { ballot }));
         }
-        let why = format!("{} continues to lead: {}", self.me, transfer.failure());
+        let failure = obstacle.unwrap_or_else(|| transfer.failure());
+        let why = format!("{} continues to lead: {failure}", self.me);
         out.push(LeaderChange::effect(Some(ballot), why));
         // A suspicion is reported once. It may have arrived just after the request for a transfer.
         if transfer.is_named() && self.is_suspected() {

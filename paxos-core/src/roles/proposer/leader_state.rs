@@ -41,6 +41,10 @@ pub(crate) struct LeaderState {
     pub(crate) refused_by: BTreeMap<NodeId, Ballot>,
     /// When the first `Nack` arrived.
     pub(crate) refused_since: Option<Time>,
+    /// The acceptors that have answered since then. Recorded only if a leader needs fewer nodes
+    /// than an election.
+    #[serde(default)]
+    pub(crate) answered: BTreeSet<NodeId>,
     pub(crate) prepare_at: Time,
     pub(crate) accept_at: Time,
     pub(crate) rounds: Rounds,
@@ -88,6 +92,7 @@ impl LeaderState {
             in_flight: BTreeMap::new(),
             refused_by: BTreeMap::new(),
             refused_since: None,
+            answered: BTreeSet::new(),
             prepare_at: now,
             accept_at: now,
             rounds: Rounds::new(now),
@@ -125,6 +130,22 @@ impl LeaderState {
                 self.reported.insert(accepted.slot, (accepted.ballot, accepted.value));
             }
         }
+    }
+
+    /// An acceptor has sent `Nack` or `Confirmed`.
+    pub(crate) fn on_answer(&mut self, from: NodeId, quorums: &Quorums) {
+        if self.refused_since.is_some() && self.needs_fewer_than_an_election(quorums) {
+            self.answered.insert(from);
+        }
+    }
+
+    /// Whether this leader works, and a new campaign would lack acceptors.
+    pub(crate) fn is_irreplaceable(&self, quorums: &Quorums) -> bool {
+        self.needs_fewer_than_an_election(quorums) && !quorums.is_phase1(&self.answered)
+    }
+
+    fn needs_fewer_than_an_election(&self, quorums: &Quorums) -> bool {
+        self.elected && quorums.phase2() < quorums.phase1()
     }
 
     /// Where the acceptor's next page begins; `None` if it has reported everything.

@@ -42,7 +42,8 @@ pub struct ProposerOptions {
     pub confirm_every: Duration,
     /// A leader resigns if no quorum has confirmed it for this long. A campaign is given up after
     /// the same time, which doubles with each failed campaign, up to 64 times this value: promises
-    /// wait for disks, and a slow disk must not prevent every election. Default: 300 ms.
+    /// wait for disks, and a slow disk must not prevent every election. The successor in a transfer
+    /// has at least 8 times this value. Default: 300 ms.
     pub quorum_timeout: Duration,
     /// The maximum number of slots in flight. `alpha` of the membership limits them as well.
     /// Default: 64.
@@ -367,6 +368,7 @@ impl Proposer {
         leadership.refused_by.insert(from, promised);
         leadership.refused_since.get_or_insert(now);
         let quorums = &self.configurations.at(self.next).quorums;
+        leadership.on_answer(from, quorums);
         let remaining: Vec<_> =
             quorums.acceptors().filter(|node| !leadership.refused_by.contains_key(node)).collect();
         let lost_phase1 = !leadership.elected && !quorums.is_phase1(&remaining);
@@ -379,11 +381,19 @@ impl Proposer {
     /// current one, but the others still form a quorum. Otherwise these acceptors would reject
     /// every proposal of this node. The proposer waits for the time `quorum_timeout` after the
     /// first `Nack`, because a deposed leader receives its `Nack`s one by one. If it campaigned
-    /// after the first one, it would depose the new leader.
+    /// after the first one, it would depose the new leader. It waits again if too few acceptors
+    /// for an election have answered in that time.
     fn campaign_again(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let Some(leadership) = &self.leadership else { return };
+        let timeout = self.quorum_timeout();
+        let Some(leadership) = &mut self.leadership else { return };
         let Some(promised) = leadership.refused_by.values().max() else { return };
-        if leadership.refused_since.is_some_and(|since| now >= since.after(self.quorum_timeout())) {
+        if leadership.refused_since.is_none_or(|since| now < since.after(timeout)) {
+            return;
+        }
+        if leadership.is_irreplaceable(&self.configurations.at(self.next).quorums) {
+            leadership.refused_since = Some(now);
+            leadership.answered.clear();
+        } else {
             let reason = Resignation::Outvoted(*promised);
             let reads: Vec<_> = leadership.rounds.reads().collect();
             let (ballot, next) = (leadership.ballot, self.next);
@@ -480,7 +490,8 @@ impl Proposer {
 
     /// When the current campaign is given up.
     fn campaign_deadline(&self, leadership: &LeaderState) -> Time {
-        leadership.started.after(self.quorum_timeout() * (1 << self.failures.min(6)))
+        let least = if leadership.given_up.is_some() { SUCCESSOR_DOUBLINGS } else { 0 };
+        leadership.started.after(self.quorum_timeout() * (1 << self.failures.clamp(least, 6)))
     }
 
     /// Performs everything that is due.
@@ -538,6 +549,10 @@ impl Proposer {
 /// A batch that has waited this long for a slot is refused, and its sender decides again. In a
 /// suspended process, it could otherwise outlast the idempotency keys of its commands.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The campaign of a successor lasts as long as one after this many failures. The old leader has
+/// just heard a phase 1 quorum, so missing promises probably wait for a sync.
+const SUCCESSOR_DOUBLINGS: u32 = 3;
 
 /// A leader that misses trimmed slots resigns after this many times `quorum_timeout`.
 const MISSING_SLOTS_TIMEOUTS: u32 = 4;

@@ -126,6 +126,7 @@ impl Proposer {
         else {
             return;
         };
+        leadership.on_answer(from, &self.configurations.at(self.next).quorums);
         let level = ReadLevel::Linearizable;
         for (ticket, next) in leadership.rounds.answer(now, from, RoundId(round), granted) {
             out.push(Effect::ReadReady { ticket, next, level });

@@ -67,6 +67,16 @@ impl VirtualCluster {
         }
     }
 
+    /// A function that does the same later, such as in a listener.
+    pub fn stall_trigger(
+        &self,
+        node: NodeId,
+        duration: Duration,
+    ) -> Option<Box<dyn FnOnce() + Send>> {
+        let next_stall = self.nodes.get(&node)?.next_stall.clone();
+        Some(Box::new(move || *next_stall.lock() = Some(duration)))
+    }
+
     /// Fills the disk of a node, or frees its space. Returns whether this changed anything.
     pub fn fill_disk(&mut self, node: NodeId, full: bool) -> bool {
         let Some(machine) = self.nodes.get(&node).filter(|it| !it.damaged) else { return false };

@@ -1,8 +1,10 @@
 //! Bugs in upgrades of the framework.
 
-use paxos_core::{Configurations, MembershipStatus, NodeId};
+use paxos_core::upkeep::UpkeepInput;
+use paxos_core::{ExtendedMessage, FrameworkVersion};
 
 use super::Detection::Seeds;
+use super::role_bugs::upkeeps;
 use super::{Canary, Property};
 use crate::simulation::{Plan, PlantedBug};
 
@@ -12,16 +14,15 @@ pub(super) const CANARIES: &[Canary] = &[Canary {
     rule: "the version of the framework rises when the programs of all members support it",
     source: "UP1",
     detected_by: Seeds(Plan::with_mixed_frameworks),
-    bug: || Box::new(SwitchesEarly),
+    bug: switches_early,
 }];
 
-/// The leader does not wait for the member with the highest id.
-struct SwitchesEarly;
-
-impl PlantedBug for SwitchesEarly {
-    fn members_for_upgrade(&mut self, _: NodeId, known: &mut MembershipStatus) {
-        let mut membership = known.configurations.newest().1.clone();
-        membership.members.pop_last();
-        known.configurations = Configurations::genesis(membership);
-    }
+/// The leader takes every answer for an offer of the latest version.
+fn switches_early() -> Box<dyn PlantedBug> {
+    upkeeps(|upkeep, readings, mut input, out| {
+        if let UpkeepInput::Message(_, ExtendedMessage::Versions { offered, .. }) = &mut input {
+            *offered = FrameworkVersion::LATEST;
+        }
+        upkeep.handle(readings, input, out);
+    })
 }

@@ -22,6 +22,7 @@ mod rooms;
 mod services;
 mod snapshots;
 mod time;
+mod upkeep;
 mod watches;
 
 use std::panic;
@@ -94,6 +95,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         divergence::CANARIES,
         time::CANARIES,
         late_faults::CANARIES,
+        upkeep::CANARIES,
     ]
     .into_iter()
     .flatten()

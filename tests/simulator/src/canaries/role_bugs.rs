@@ -1,6 +1,9 @@
 //! Functions that plant a bug in one kind of role.
 
-use paxos_core::{Acceptor, Effect, Input, Learner, Membership, NodeId, Proposer, Role, Time};
+use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
+use paxos_core::{
+    Acceptor, Effect, Input, Learner, Membership, NodeId, Proposer, Role, Time, Upkeep,
+};
 pub(super) use paxos_model::role_state::edit;
 
 use crate::simulation::{AnyRole, PlantedBug};
@@ -86,4 +89,28 @@ pub(super) fn effects(
         role.handle(context.now, input, &mut effects);
         out.extend(effects.into_iter().flat_map(|effect| change(context, effect)));
     })
+}
+
+/// A bug between the upkeep of every node and its driver. The function passes on the input.
+pub(super) fn upkeeps(
+    handle: impl FnMut(&mut Upkeep, Readings, UpkeepInput, &mut Vec<UpkeepEffect>) + 'static,
+) -> Box<dyn PlantedBug> {
+    Box::new(UpkeepBug(handle))
+}
+
+struct UpkeepBug<F>(F);
+
+impl<F> PlantedBug for UpkeepBug<F>
+where
+    F: FnMut(&mut Upkeep, Readings, UpkeepInput, &mut Vec<UpkeepEffect>),
+{
+    fn upkeep(
+        &mut self,
+        upkeep: &mut Upkeep,
+        readings: Readings,
+        input: UpkeepInput,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
+        (self.0)(upkeep, readings, input, out);
+    }
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Applied, Ballot, Batch, Effect, LocalMessage, Message, NodeId, Replica, Slot,
-    Time, Undecodable, Value,
+    AcceptorMessage, Applied, Ballot, Batch, Effect, ExtendedMessage, LocalMessage, Message,
+    NodeId, Replica, Slot, Time, Undecodable, Value,
 };
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, latest_framework};
-use super::role_bugs::effects;
+use super::role_bugs::{effects, upkeeps};
 use super::{Canary, Property};
 use crate::simulation::{Comparison, FaultKind, FaultRate, Plan, PlantedBug, Services, Settings};
 
@@ -53,7 +54,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a minority of wrong clocks has no effect on the date",
         source: "the rule of `Announcer`",
         detected_by: Seeds(timers_and_wrong_dates),
-        bug: || Box::new(OwnDate),
+        bug: ignores_dates_of_peers,
     },
 ];
 
@@ -151,10 +152,10 @@ impl PlantedBug for FollowsLateBatches {
     }
 }
 
-struct OwnDate;
-
-impl PlantedBug for OwnDate {
-    fn uses_dates_of_peers(&self) -> bool {
-        false
-    }
+fn ignores_dates_of_peers() -> Box<dyn PlantedBug> {
+    upkeeps(|upkeep, readings, input, out| {
+        if !matches!(input, UpkeepInput::Message(_, ExtendedMessage::Date(_))) {
+            upkeep.handle(readings, input, out);
+        }
+    })
 }

@@ -1,9 +1,10 @@
-//! A minority of wrong clocks has no effect on the date that a leader announces.
+//! A minority of wrong clocks has no effect on the date that a leader announces, and the date that
+//! commands see does not stay behind.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use paxos_core::NodeId;
+use paxos_core::{Ballot, NodeId, Time};
 
 /// The quality of a date that a process has received or read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,5 +50,44 @@ impl Dates {
             return Err(format!("date: {date:?} is announced at {real:?}: {:?}", self.readings));
         }
         Ok(())
+    }
+}
+
+/// Commands may see a date that is behind by this much. Dates of peers arrive up to 3 s late.
+pub const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// A leader corrects a larger lag within this time after it has applied a batch with it.
+const CORRECTED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Checks the date that the commands of one process see.
+#[derive(Debug, Default)]
+pub struct DateLag {
+    /// Since when this leadership knows that the date is behind.
+    known: Option<(Ballot, Time)>,
+}
+
+impl DateLag {
+    /// At the real time `now`, the leader of `ballot` has applied a batch of its own. Its date was
+    /// behind by `lag` at the real time `stamped`.
+    ///
+    /// # Errors
+    /// A description of the violation.
+    pub fn applied(
+        &mut self,
+        now: Time,
+        ballot: Ballot,
+        stamped: Time,
+        lag: Duration,
+        has_commands: bool,
+    ) -> Result<(), String> {
+        self.known.take_if(|(known, _)| *known != ballot || lag <= LAG_MAX);
+        if lag <= LAG_MAX {
+            return Ok(());
+        }
+        let (_, since) = self.known.get_or_insert((ballot, now));
+        match has_commands && stamped.since(*since) > CORRECTED_WITHIN {
+            true => Err(format!("date: commands of {ballot} see a date that is {lag:?} behind")),
+            false => Ok(()),
+        }
     }
 }

@@ -18,6 +18,7 @@ pub mod leases;
 pub mod locks;
 pub mod memberships;
 pub mod memory;
+pub mod outages;
 pub mod positions;
 pub mod recovery;
 pub mod registers;
@@ -35,7 +36,7 @@ pub mod window;
 pub use paxos_model::durability;
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 27] = [
+pub const CHECKERS: [&str; 28] = [
     "agreement",
     "alarms",
     "ancestry",
@@ -51,6 +52,7 @@ pub const CHECKERS: [&str; 27] = [
     "locks",
     "memberships",
     "memory",
+    "outages",
     "progress",
     "recovery",
     "replication",

@@ -23,6 +23,7 @@ pub struct Moment {
     pub stamp: Time,
     /// The slot of the last batch, and the ballot that stamped it.
     pub last_batch: (Slot, Ballot),
+    stamped_at: Option<Time>,
     /// The size of the log since the switch to framework version 2; `None` before it.
     pub log_bytes: Option<u64>,
 }
@@ -65,6 +66,11 @@ impl Timeline {
             }
             _ => {}
         }
+    }
+
+    /// The real time at which the batch of an applied slot was stamped.
+    pub fn stamped_at(&self, slot: Slot) -> Option<Time> {
+        self.after(slot).filter(|moment| moment.last_batch.0 == slot)?.stamped_at
     }
 
     /// The first slot that no node has applied.
@@ -134,6 +140,7 @@ impl Timeline {
         let mut step = batch.stamp.since(moment.stamp);
         moment.stamp = moment.stamp.max(batch.stamp);
         moment.last_batch = (self.next(), batch.by);
+        moment.stamped_at = self.stamped.get(&moment.last_batch).copied();
         let entry = ExtendedEntry::decode(&batch.bytes);
         let announced = match &entry {
             Some(ExtendedEntry::Announce(announcement)) => Some(announcement.date),

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
 use paxos_core::{
-    DiskCondition, ElectionPolicy, Envelope, FrameworkVersion, LocalMessage, Membership, NodeId,
-    Random, ReadLevel, Replica, Time,
+    ElectionPolicy, Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Replica,
+    Time,
 };
 
 use super::client::{Client, ClientOperation, PendingOperation};
@@ -30,7 +30,7 @@ const SCENARIO_PARTITION: u64 = u64::MAX;
 const LEASE: Duration = Duration::from_millis(200);
 
 /// The time after which a log reports a stalled disk.
-const STALL_DETECTION_TIME: Duration = Duration::from_secs(1);
+pub(super) const STALL_DETECTION_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes that wait for a slow link. Further messages are dropped.
 const QUEUE_MAX: u64 = 64 << 10;
@@ -207,21 +207,9 @@ impl Cluster {
     }
 
     /// Stalls the disk of a node: no sync ends before `duration` has passed. The log reports this
-    /// to the election role after 1 s, and reports again when the disk works.
+    /// after 1 s, and reports again when the disk works.
     pub fn stall_disk(&mut self, node: u64, duration: Duration) {
-        let until = self.world.now.after(duration);
-        self.world.conditions.stalled.insert(NodeId(node), until);
-        if duration > STALL_DETECTION_TIME {
-            let conditions = [
-                (STALL_DETECTION_TIME, DiskCondition::Stalled),
-                (duration, DiskCondition::Healthy),
-            ];
-            for (delay, condition) in conditions {
-                let message = paxos_core::Message::Local(LocalMessage::DiskCondition { condition });
-                let (from, to) = (NodeId(node), NodeId(node));
-                self.world.post(delay, Envelope { from, to, message });
-            }
-        }
+        self.world.stall_disk(NodeId(node), duration);
     }
 
     /// Cuts the link between two nodes in both directions.
@@ -372,7 +360,7 @@ impl Cluster {
                 *last ^= 1;
             }
         });
-        running.divergence.on_restored(running.replica.log_digest());
+        running.unreported.restored(running.replica.log_digest());
     }
 
     /// Stops each client after its current operation.
@@ -544,7 +532,7 @@ pub(super) struct Conditions {
     pub(super) ignores_leases: bool,
     pub(super) changed_clocks: bool,
     pub(super) keeps_removed_nodes: bool,
-    stalled: BTreeMap<NodeId, Time>,
+    pub(super) stalled: BTreeMap<NodeId, Time>,
     slow_links: BTreeMap<(NodeId, NodeId), SlowLink>,
 }
 

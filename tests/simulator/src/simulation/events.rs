@@ -5,10 +5,9 @@ use std::collections::BinaryHeap;
 
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
-use super::frameworks::ExtendedEnvelope;
 use super::local_order::HeldMessage;
-use super::oversight::PeerReport;
 use super::plan::FaultKind;
+use super::upkeep::UpkeepEvent;
 
 /// A simulated event.
 #[derive(Debug)]
@@ -17,18 +16,8 @@ pub(super) enum Event {
     Deliver(Box<Envelope>, u64),
     /// A local message that was held back arrives.
     DeliverHeld(Box<HeldMessage>),
-    /// An extended message arrives.
-    DeliverExtended(Box<ExtendedEnvelope>),
-    /// The date and the hashes of a peer arrive.
-    DeliverReport(Box<PeerReport>),
-    /// An incarnation sends its date and its hashes.
-    Oversee(NodeId, u64),
-    /// A node repeats a refused announcement.
-    Announce(NodeId),
-    /// An incarnation measures its links, and informs its roles.
-    Monitor(NodeId, u64),
-    /// The priority of a node arrives.
-    DeliverPriority { from: NodeId, to: NodeId },
+    /// Something happens to the upkeep of an incarnation.
+    Upkeep(NodeId, u64, Box<UpkeepEvent>),
     /// An operator changes the length of leases.
     ChangeLease,
     /// The length of leases that an incarnation has requested reaches its disk.
@@ -37,8 +26,6 @@ pub(super) enum Event {
     LeaseStored(NodeId, u64),
     /// The quiet hours begin if the cluster is idle.
     CheckQuiet,
-    /// The nodes call their upgraders.
-    UpgraderTick,
     /// The timer of a role may have expired.
     Timer(NodeId, RoleKind),
     /// The disk has synced the writes of an incarnation.
@@ -47,8 +34,6 @@ pub(super) enum Event {
     Snapshot(NodeId, u64),
     /// An incarnation with a full disk checks for free space.
     CheckDiskSpace(NodeId, u64),
-    /// An incarnation repeats the condition of its disk.
-    RepeatDiskCondition(NodeId, u64),
     /// A full disk has free space again.
     DiskSpaceFreed(NodeId),
     /// The state machine of an incarnation is no longer busy.

@@ -335,6 +335,8 @@ impl World<'_> {
             self.schedule(delay, Event::Restart(node));
             return Ok(());
         }
+        self.install_framework(node);
+        let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
         // Excluded: a node that goes back to the old program of the service. It would have to stop
         // once the version has risen, so every restart installs the new one.
         host.service_version = match host.service_version {
@@ -363,7 +365,6 @@ impl World<'_> {
         self.apply_chosen_membership();
         self.replication.started(node, running.replica.next());
         self.trace(node, || format!("starts, incarnation {}", running.incarnation()));
-        self.install_framework(node, running.incarnation());
         self.start_roles(node, running)
     }
 
@@ -404,8 +405,7 @@ impl World<'_> {
             self.post(Duration::ZERO, Envelope { from: node, to: node, message });
         }
         self.snapshot_if_due(node)?;
-        self.start_oversight(node);
-        self.schedule_monitor(node);
+        self.start_upkeep(node)?;
         self.report_deadline(node);
         self.input(node, RoleKind::Election, Input::Timeout)
     }

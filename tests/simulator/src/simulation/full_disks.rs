@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{AcceptorMessage, DiskCondition, Envelope, LocalMessage, Message, NodeId};
 
 use super::events::Event;
@@ -10,9 +11,6 @@ use super::world::World;
 
 /// Delay before a write that found no space is retried.
 pub(super) const SPACE_RETRY: Duration = Duration::from_millis(500);
-
-/// How often a process repeats the condition of its disk, once that has been full.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl World<'_> {
     /// Fills the disk of a node. Space becomes available again after `duration`.
@@ -40,38 +38,19 @@ impl World<'_> {
         }
     }
 
-    /// Reports a changed disk condition to the election role. If the disk is full, it also
+    /// Reports a changed disk condition to the upkeep. If the disk is full, it also
     /// schedules the next check for space.
     pub(super) fn report_disk_condition(&mut self, node: NodeId) {
         let Some(running) = self.running.get_mut(&node) else { return };
         let (full, incarnation) = (running.full, running.incarnation());
-        if running.reported_full.unwrap_or(false) == full {
+        if std::mem::replace(&mut running.reported_full, full) == full {
             return;
         }
-        if running.reported_full.replace(full).is_none() {
-            self.schedule(REPEAT_INTERVAL, Event::RepeatDiskCondition(node, incarnation));
-        }
-        self.send_disk_condition(node, full);
+        let condition = if full { DiskCondition::Full } else { DiskCondition::Healthy };
+        self.send_to_upkeep(node, UpkeepInput::Disk(condition));
         if full {
             self.schedule(SPACE_RETRY, Event::CheckDiskSpace(node, incarnation));
         }
-    }
-
-    pub(super) fn repeat_disk_condition(
-        &mut self,
-        node: NodeId,
-        incarnation: u64,
-    ) -> Result<(), String> {
-        if self.runs(node, incarnation) {
-            self.send_disk_condition(node, self.running[&node].full);
-            self.schedule(REPEAT_INTERVAL, Event::RepeatDiskCondition(node, incarnation));
-        }
-        Ok(())
-    }
-
-    fn send_disk_condition(&mut self, node: NodeId, full: bool) {
-        let condition = if full { DiskCondition::Full } else { DiskCondition::Healthy };
-        self.send_local(node, LocalMessage::DiskCondition { condition });
     }
 
     pub(super) fn check_space(&mut self, node: NodeId, incarnation: u64) -> Result<(), String> {

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{
-    Envelope, ExtendedEntry, ExtendedInput, FrameworkVersion, LeaseChange, LocalMessage, NodeId,
-    Proposal, Time, Value,
-};
+use paxos_core::{Envelope, ExtendedEntry, ExtendedInput, LeaseChange, NodeId, Time, Value};
 
 use super::events::Event;
 use super::faults::StopKind;
@@ -26,14 +23,13 @@ impl World<'_> {
         }
     }
 
-    /// An operator asks each node that considers itself the leader for another length.
+    /// An operator asks each node for another length.
     pub(super) fn change_lease(&mut self) -> Result<(), String> {
         if !self.is_in_fault_period() {
             return Ok(());
         }
         self.schedule_lease_change();
-        let nodes = self.running.keys().copied();
-        for leader in nodes.filter(|node| self.may_change_lease(*node)).collect::<Vec<_>>() {
+        for node in self.running.keys().copied().collect::<Vec<_>>() {
             let random = &mut self.adaptation_random;
             let change = match random.below(6) {
                 0 => LeaseChange::Follow,
@@ -41,23 +37,15 @@ impl World<'_> {
                 2 | 3 => LeaseChange::Fix(Duration::from_millis(60 + random.below(340))),
                 _ => LeaseChange::Fix(Duration::from_millis(400 + random.below(1600))),
             };
-            self.propose_lease(leader, change)?;
+            let running = &self.running[&node];
+            let mut status = running.upkeep.status().clone();
+            self.bug.status_for_settings(&mut status);
+            let change = ExtendedEntry::Lease(change);
+            if let Ok(proposal) = status.propose_setting(&change, running.full) {
+                self.send(Envelope::local(node, proposal))?;
+            }
         }
         Ok(())
-    }
-
-    pub(super) fn may_change_lease(&self, node: NodeId) -> bool {
-        self.running.get(&node).is_some_and(|it| it.leads_under().is_some() && !it.full)
-            && self.required_framework(node) >= Some(FrameworkVersion::V2)
-    }
-
-    pub(super) fn propose_lease(
-        &mut self,
-        node: NodeId,
-        change: LeaseChange,
-    ) -> Result<(), String> {
-        let proposal = Proposal::Commands(ExtendedEntry::Lease(change).encode());
-        self.send(Envelope::local(node, LocalMessage::Propose { ticket: 0, proposal }))
     }
 
     /// The first node applies a chosen value.

@@ -88,7 +88,7 @@ impl Links {
     }
 
     pub(super) fn on_arrival(&mut self, envelope: &Envelope, now: Time) {
-        if self.plan.measures() && envelope.from != envelope.to {
+        if envelope.from != envelope.to {
             let link = self.link(envelope.from, envelope.to);
             link.last_arrival = now;
             link.carried_values |= envelope.message.lane() == Lane::Values;

@@ -8,24 +8,25 @@ use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
     self, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk, Snapshots,
 };
+use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
     Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
     Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork,
-    ForkCheck, HostedRoles, Input, Learner, LocalMessage, MemberRole, MembershipStatus, NodeId,
-    Persist, Proposer, Record, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule,
-    SnapshotSync, Status, Time, Undecodable, Value,
+    ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, LocalMessage, MemberRole,
+    MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind,
+    ServiceTypes, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Upkeep, Value,
 };
 
 use super::clock::Clock;
-use super::link_monitor::LinkMonitor;
 use super::old_disks::point_of;
-use super::oversight::Oversight;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
 use super::service_timers::ServiceTimers;
 use super::services::Services;
 use super::snapshots::{DueSnapshot, EncodedState};
 use super::state_machine::{AppliedSlot, StateMachineTask};
+use super::upkeep::UpkeepDriver;
+use crate::checkers::dates::{DateLag, Dates};
 use crate::checkers::leader_reports::LeaderReports;
 
 /// The id of the simulated cluster.
@@ -37,6 +38,10 @@ const EVENTS_MAX: usize = 12;
 
 /// Computed once, because it traces all types of the services.
 static FAMILY: LazyLock<u64> = LazyLock::new(Replica::<Services>::family);
+static TYPES: LazyLock<ServiceTypes> = LazyLock::new(Replica::<Services>::types);
+
+/// A call into the service counts as blocked after this time. It is short, so that some do.
+pub(super) const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// The parts of a node that survive a restart.
 #[derive(Debug)]
@@ -57,6 +62,10 @@ pub struct Host {
     pub forks: Vec<Fork>,
     /// The highest version of the service that its program supports; 0 before the first start.
     pub service_version: u32,
+    /// The highest version of the framework that its program supports.
+    pub release: FrameworkVersion,
+    /// The version that its data directory names.
+    pub format: FrameworkVersion,
     /// Whether its disk was damaged or erased. The node must then refuse to start.
     pub damaged: bool,
     /// Whether the node has stopped permanently.
@@ -83,6 +92,8 @@ impl Host {
             stored_lease: None,
             forks: Vec::new(),
             service_version: 0,
+            release: FrameworkVersion::V1,
+            format: FrameworkVersion::V1,
             damaged,
             lost,
             paused_until,
@@ -92,6 +103,18 @@ impl Host {
     /// Its disk, to inject faults.
     pub fn disk(&self) -> MutexGuard<'_, MemoryDisk> {
         self.disk.lock()
+    }
+
+    fn upkeep_options(&self, incarnation: u64, plan: &Plan) -> UpkeepOptions {
+        let is_first = self.release == FrameworkVersion::V1;
+        let mut options = UpkeepOptions::new(self.me, incarnation, TYPES.clone());
+        (options.stored, options.offered) = (self.format, self.release);
+        options.initial_lease = plan.membership.lease;
+        options.priority = if is_first { 0 } else { plan.adaptation.priority(self.me) };
+        options.has_fixed_timers = is_first || !plan.adaptation.measures();
+        options.suspect_after = plan.settings.election.suspect_after;
+        options.blocked_after = BLOCKED_AFTER;
+        options
     }
 
     /// Starts the node from its disk.
@@ -159,17 +182,23 @@ pub struct Running {
     pub recent_events: EventBuffer,
     /// Whether the state machine is busy. New tasks for it then wait.
     pub busy: bool,
+    /// How often it has been busy.
+    pub(super) slow_calls: u64,
     /// The waiting tasks.
     pub(super) queued_tasks: Vec<StateMachineTask>,
     /// The results of the slots that were applied at the start.
     pub(super) applied_at_start: Vec<(Value, AppliedSlot)>,
-    /// Compares the hashes of the replica with those of its peers.
-    pub divergence: DivergenceCheck,
+    /// Its duties beside the protocol.
+    pub upkeep: Upkeep,
+    pub(super) upkeep_driver: UpkeepDriver,
+    /// The slots that the upkeep does not know yet.
+    pub(super) unreported: AppliedSlots,
     /// Keeps the replica from replacing its history.
     pub forks: ForkCheck,
-    /// `None` with the old release.
-    pub(super) oversight: Option<Oversight>,
-    pub(super) monitor: LinkMonitor,
+    /// False with version 1 of the framework.
+    pub(super) has_extensions: bool,
+    pub(super) dates: Dates,
+    pub(super) date_lag: DateLag,
     pub(super) leader_reports: LeaderReports,
     /// The length in the last `StoreLease`.
     pub(super) requested_lease: Duration,
@@ -190,8 +219,8 @@ pub struct Running {
     log: Log,
     /// Whether its disk is full. The log then accepts no values.
     pub full: bool,
-    /// The last value of `full` that was reported to the election role, if any.
-    pub reported_full: Option<bool>,
+    /// The last value of `full` that was reported to the upkeep.
+    pub reported_full: bool,
     queue: VecDeque<Persist>,
     writing: Vec<Persist>,
     timers: [Timer; 5],
@@ -231,7 +260,8 @@ impl Running {
         let learner = learner.map(|learner| learner.beside_acceptor(hosted.accepts));
         let election = Election::new(me, incarnation, settings.election, initial(), seed, now)
             .with_service_version(host.service_version);
-        let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0);
+        let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0)
+            .with_small_state(plan.direct_snapshots.then_some(u64::MAX));
         let event_options =
             EventBufferOptions { events_max: EVENTS_MAX, ..EventBufferOptions::default() };
         let recent_events = EventBuffer::new(event_options, replica.next());
@@ -246,6 +276,18 @@ impl Running {
         let snapshot_sync = || SnapshotSync::new(me, settings.snapshot_sync.clone());
         let stored_snapshots = snapshots.start_messages();
         let advanced = learner.as_ref().map(Learner::advanced);
+        let mut divergence = DivergenceCheck::new(me, incarnation, *FAMILY);
+        if hosted.learns {
+            divergence.on_restored(replica.log_digest());
+            newest.iter().for_each(|_| divergence.on_snapshot(replica.state_digest()));
+        }
+        let members = membership_status.clone();
+        let upkeep = Upkeep::new(
+            host.upkeep_options(incarnation, plan),
+            members.unwrap_or(MembershipStatus { configurations, settled: true }),
+            divergence,
+            hosted.learns.then(|| ReplicaSummary::of(&replica)),
+        );
         Ok(Running {
             me,
             hosted,
@@ -265,14 +307,18 @@ impl Running {
             restored: BTreeMap::new(),
             log,
             full: false,
-            reported_full: None,
+            reported_full: false,
             busy: false,
+            slow_calls: 0,
             queued_tasks: Vec::new(),
             applied_at_start: Vec::new(),
-            divergence: DivergenceCheck::new(me, incarnation, *FAMILY),
+            upkeep,
+            upkeep_driver: UpkeepDriver::default(),
+            unreported: AppliedSlots::default(),
             forks: ForkCheck::new(me, &host.forks),
-            oversight: None,
-            monitor: LinkMonitor::new(genesis.lease),
+            has_extensions: host.release > FrameworkVersion::V1,
+            dates: Dates::default(),
+            date_lag: DateLag::default(),
             leader_reports: LeaderReports::default(),
             requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),
@@ -286,10 +332,6 @@ impl Running {
     /// Applies the chosen slots that the snapshot of a starting node lacks.
     fn apply_log(&mut self, bug: &mut dyn PlantedBug) -> Result<(), Undecodable> {
         let Some(learner) = &self.learner else { return Ok(()) };
-        self.divergence.on_restored(self.replica.log_digest());
-        if !self.snapshots.stored().is_empty() {
-            self.divergence.on_snapshot(self.replica.state_digest());
-        }
         let chosen = learner.chosen(self.replica.next());
         let chosen = chosen
             .take_while(|(slot, _)| self.forks.replays(*slot))
@@ -309,9 +351,10 @@ impl Running {
         bug: &mut dyn PlantedBug,
     ) -> Result<AppliedSlot, Undecodable> {
         let before = point_of(&self.replica);
+        bug.live_replica(self.me, &mut self.replica);
         let result = bug.apply(self.me, &mut self.replica, slot, value)?;
         self.forks.on_applied(self.replica.lineage(), self.replica.date());
-        self.divergence.on_applied(self.replica.log_digest());
+        self.unreported.add(slot, value, self.replica.log_digest());
         self.recent_events.add(slot, &result.events);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         bug.align(&mut self.snapshot_schedule, self.replica.log_bytes());
@@ -352,7 +395,6 @@ impl Running {
             }
             saved => saved.map_err(|error| error.to_string())?,
         }
-        self.divergence.on_snapshot(state.digest);
         // Excluded: an interval between snapshots that grows with the state. Snapshots stay
         // frequent, and the checker knows their slots.
         self.snapshot_schedule.on_stored(0);

@@ -79,6 +79,8 @@ pub struct Plan {
     pub adaptation: Adaptation,
     /// The faults that follow when the clients have finished.
     pub late_faults: LateFaults,
+    /// Whether an operator takes a step at the end: see [`Plan::with_planned_steps`].
+    pub has_planned_steps: bool,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -248,6 +250,7 @@ impl Plan {
             wrong_dates: minority(&mut third, membership.members.len() as u64),
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
             late_faults: LateFaults::default(),
+            has_planned_steps: false,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,

@@ -8,11 +8,12 @@ use std::time::Duration;
 use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
 use paxos_actors::log::{Disk, MemoryDisk};
+use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
     Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput,
-    FrameworkVersion, Input, Learner, LocalMessage, Membership, MembershipStatus, NodeId, Page,
-    Position, Proposer, Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync,
-    Status, Time, TopicFilter, Undecodable, Value,
+    FrameworkVersion, Input, Learner, LocalMessage, Membership, NodeId, Page, Position, Proposer,
+    Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time,
+    TopicFilter, Undecodable, Upkeep, Value,
 };
 
 use super::services::Services;
@@ -48,8 +49,22 @@ pub trait PlantedBug {
     /// Can change the state of a fetched snapshot before the node restores it.
     fn snapshot(&mut self, _: NodeId, _: &mut Vec<u8>) {}
 
-    /// Can change the members whose versions the upgrader of a node waits for.
-    fn members_for_upgrade(&mut self, _: NodeId, _: &mut MembershipStatus) {}
+    /// Passes an input to the upkeep of a node.
+    fn upkeep(
+        &mut self,
+        upkeep: &mut Upkeep,
+        readings: Readings,
+        input: UpkeepInput,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
+        upkeep.handle(readings, input, out);
+    }
+
+    /// Can change what a node knows when an operator asks it to change a setting.
+    fn status_for_settings(&mut self, _: &mut UpkeepStatus) {}
+
+    /// Can change the live replica before each slot, but none that only rebuilds a snapshot.
+    fn live_replica(&mut self, _: NodeId, _: &mut Replica<Services>) {}
 
     /// Passes an input to a role of a node.
     fn handle(
@@ -82,11 +97,6 @@ pub trait PlantedBug {
     /// The message that asks the proposer for the next batch without commands.
     fn report_deadline_or_tick(&mut self, replica: &mut Replica<Services>) -> Option<LocalMessage> {
         replica.report_deadline_or_tick()
-    }
-
-    /// Whether the announcer of a node receives the dates of its peers.
-    fn uses_dates_of_peers(&self) -> bool {
-        true
     }
 
     /// How long the node blocks its roles after it has applied a slot.

@@ -75,6 +75,10 @@ pub struct Counts {
     pub direct_snapshots: u64,
     /// Reports of hashes that nodes received.
     pub hash_reports: u64,
+    /// Calls into the service that lasted long enough for an alarm.
+    pub blocked_services: u64,
+    /// Planned steps after which the outage was checked.
+    pub planned_steps: u64,
     /// Reports that a leader's port is closed.
     pub closed_ports: u64,
     /// How often batches were stranded in the log of a failed leader.
@@ -98,6 +102,8 @@ impl Counts {
         self.late_batches += other.late_batches;
         self.direct_snapshots += other.direct_snapshots;
         self.hash_reports += other.hash_reports;
+        self.blocked_services += other.blocked_services;
+        self.planned_steps += other.planned_steps;
         self.closed_ports += other.closed_ports;
         self.strandings += other.strandings;
         self.refused_copies += other.refused_copies;

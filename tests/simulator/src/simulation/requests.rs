@@ -35,7 +35,7 @@ impl World<'_> {
 
     pub(super) fn on_refusal(&mut self, node: NodeId, ticket: u64) {
         if ticket == 0 {
-            return self.on_refused_announcement(node);
+            return;
         }
         let (id, attempt) = Client::parse_ticket(ticket);
         if self.clients.get(id).is_some_and(|it| it.attempts == attempt && it.node == node) {

@@ -75,7 +75,7 @@ impl World<'_> {
 
     fn new_deadline(&mut self, node: NodeId) -> Option<LocalMessage> {
         let running = self.running.get_mut(&node).filter(|_| self.plan.service_timers)?;
-        running.service_timers.ticks = running.oversight.is_some() && !running.full;
+        running.service_timers.ticks = running.has_extensions && !running.full;
         match running.service_timers.ticks {
             true => self.bug.report_deadline_or_tick(&mut running.replica),
             false => running.replica.report_deadline(),

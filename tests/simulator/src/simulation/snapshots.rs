@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_actors::log::ChunkResult;
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Envelope, LocalMessage, Manifest, Message, NodeId, Replica, Slot, SnapshotMessage, StateDigest,
     Value,
@@ -60,7 +61,8 @@ impl World<'_> {
             }
             is_current = last.next() == running.replica.next();
         }
-        let is_direct = is_current && self.plan.direct_snapshots;
+        let turn = running.upkeep.status().turn;
+        let is_direct = is_current && running.snapshot_schedule.encodes_live_state(turn);
         self.counts.direct_snapshots += u64::from(is_direct);
         let state = is_direct.then(|| EncodedState::of(&running.replica));
         running.due_snapshot = Some(DueSnapshot { values, state });
@@ -92,7 +94,8 @@ impl World<'_> {
             return Ok(());
         }
         match running.take_snapshot(genesis, self.bug) {
-            Ok(Some(EncodedState { end, bytes, point, .. })) => {
+            Ok(Some(EncodedState { end, bytes, digest, point })) => {
+                self.send_to_upkeep(node, UpkeepInput::Snapshot(digest));
                 self.snapshots_taken += 1;
                 self.trace(node, || format!("saves a snapshot of every slot below {end}"));
                 self.compare_state(node, end, &bytes)?;
@@ -201,11 +204,12 @@ impl World<'_> {
             self.ancestry.restored(node, point_of(&running.replica), point_of(&replica))?;
         }
         running.forks.on_restored(replica.lineage(), replica.date());
-        running.divergence.on_restored(replica.log_digest());
+        running.unreported.restored(replica.log_digest());
         running.recent_events.restored(next);
         running.replica = replica;
         self.restored += 1;
         running.snapshot_schedule.restored();
+        self.report_applied_soon(node);
         self.compare_live_state(node)?;
         self.report_deadline(node);
         self.answer_reads(node)?;

@@ -41,11 +41,17 @@ impl World<'_> {
     /// does not run, has no state machine, or is already busy.
     pub(super) fn block_state_machine(&mut self, node: NodeId, duration: Duration) -> bool {
         let duration = self.random_duration(duration * 2);
+        self.block_state_machine_for(node, duration)
+    }
+
+    /// The same for exactly this time.
+    pub(super) fn block_state_machine_for(&mut self, node: NodeId, duration: Duration) -> bool {
         let running = self.running.get_mut(&node);
         let Some(running) = running.filter(|it| it.next().is_some() && !it.busy) else {
             return false;
         };
         running.busy = true;
+        running.slow_calls += 1;
         let incarnation = running.incarnation();
         self.schedule(duration, Event::StateMachineIdle(node, incarnation));
         true
@@ -111,6 +117,7 @@ impl World<'_> {
         if self.bug.comparison() != Comparison::ByNodes {
             self.watches.applied(*slot, events)?;
             self.compare_time(node, applied)?;
+            self.check_applied_date(node, value, applied)?;
         }
         self.check_service_slot(*slot, value, (outcomes, events))?;
         self.check_lock_events(node, *slot, value, (outcomes, events))
@@ -164,6 +171,7 @@ impl World<'_> {
         let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
         let framework = running.replica.framework_version();
         let lifetime = running.replica.key_limits().lifetime;
+        self.report_applied_soon(node);
         self.check_applied(node, value, &applied)?;
         if slot.0.is_multiple_of(COMPARE_STATES_EVERY) {
             self.compare_live_state(node)?;

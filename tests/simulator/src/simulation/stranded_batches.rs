@@ -67,7 +67,7 @@ impl World<'_> {
     }
 
     /// Fills the window of an isolated leader, and stops it.
-    fn strand_at(
+    pub(super) fn strand_at(
         &mut self,
         leader: NodeId,
         in_session: Option<(String, Operation)>,

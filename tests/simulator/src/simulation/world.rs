@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, LocalMessage,
     Membership, Message, NodeId, Persist, Random, RoleKind, Slot, Synced, Time, receivers,
@@ -258,6 +259,11 @@ impl<'a> World<'a> {
             self.healed = Some(self.now);
             self.run_until_done()?;
         }
+        if self.plan.has_planned_steps {
+            self.take_planned_steps()?;
+            self.healed = Some(self.now);
+            self.run_until_done()?;
+        }
         self.finish()
     }
 
@@ -345,12 +351,8 @@ impl<'a> World<'a> {
         let node = match &event {
             Event::Deliver(envelope, _) => envelope.to,
             Event::DeliverHeld(held) => held.node,
-            Event::DeliverExtended(envelope) => envelope.to,
-            Event::DeliverReport(report) => report.to,
-            Event::Oversee(node, _) | Event::Announce(node) => *node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
-            Event::Monitor(node, _) | Event::LeaseStored(node, _) => *node,
-            Event::DeliverPriority { to, .. } => *to,
+            Event::Upkeep(node, ..) | Event::LeaseStored(node, _) => *node,
             _ => return Some(event),
         };
         match self.hosts.get(&node) {
@@ -366,15 +368,10 @@ impl<'a> World<'a> {
         match event {
             Event::Deliver(envelope, incarnation) => self.deliver(*envelope, incarnation),
             Event::DeliverHeld(held) => self.deliver_held(*held),
-            Event::DeliverExtended(envelope) => {
-                self.deliver_extended(*envelope);
-                Ok(())
+            Event::Upkeep(node, incarnation, event) if self.runs(node, incarnation) => {
+                self.on_upkeep_event(node, *event)
             }
-            Event::DeliverReport(report) => self.deliver_report(*report),
-            Event::Oversee(node, incarnation) => self.oversee(node, incarnation),
-            Event::Announce(node) => self.announce(node),
-            Event::Monitor(node, incarnation) => self.monitor(node, incarnation),
-            Event::DeliverPriority { from, to } => self.deliver_priority(from, to),
+            Event::Upkeep(..) => Ok(()),
             Event::ChangeLease => self.change_lease(),
             Event::WriteLease(node, incarnation) => {
                 self.write_lease(node, incarnation);
@@ -385,12 +382,10 @@ impl<'a> World<'a> {
                 self.check_quiet();
                 Ok(())
             }
-            Event::UpgraderTick => self.tick_upgraders(),
             Event::Timer(node, kind) => self.on_timer_event(node, kind),
             Event::Synced(node, incarnation) => self.synced(node, incarnation),
             Event::Snapshot(node, incarnation) => self.take_snapshot(node, incarnation),
             Event::CheckDiskSpace(node, incarnation) => self.check_space(node, incarnation),
-            Event::RepeatDiskCondition(node, run) => self.repeat_disk_condition(node, run),
             Event::DiskSpaceFreed(node) => self.free_disk(node),
             Event::StateMachineIdle(node, incarnation) => {
                 self.on_state_machine_idle(node, incarnation)
@@ -546,6 +541,22 @@ impl<'a> World<'a> {
     }
 
     fn perform(&mut self, node: NodeId, effect: Effect) -> Result<(), String> {
+        match &effect {
+            Effect::LeaderChanged(change) => {
+                self.trace(node, || match change.leader {
+                    Some(ballot) => format!("the leader is {ballot}: {}", change.why),
+                    None => format!("no leader: {}", change.why),
+                });
+                self.leaders.extend(change.leader);
+                self.record_leader_report(node, change);
+            }
+            Effect::MembershipChanged(status) => self.on_membership_status(node, status.clone())?,
+            _ => {}
+        }
+        let effect = match UpkeepInput::of_effect(effect) {
+            Ok(input) => return self.upkeep_input(node, input),
+            Err(effect) => effect,
+        };
         match effect {
             Effect::Send(envelope) => self.send(envelope),
             Effect::Persist(persist) => self.write(node, persist),
@@ -573,27 +584,13 @@ impl<'a> World<'a> {
             Effect::WriteChunk { snapshot, offset, bytes } => {
                 self.write_chunk(node, &snapshot, offset, &bytes)
             }
-            Effect::Proposed { .. } => Ok(()),
             Effect::Refuse { ticket, .. } => {
                 self.on_refusal(node, ticket);
                 Ok(())
             }
             Effect::ReadReady { ticket, next, level } => self.read_ready(node, ticket, next, level),
-            Effect::LeaderChanged(change) => {
-                self.trace(node, || match change.leader {
-                    Some(ballot) => format!("the leader is {ballot}: {}", change.why),
-                    None => format!("no leader: {}", change.why),
-                });
-                self.leaders.extend(change.leader);
-                self.record_leader_report(node, &change);
-                self.report_leader_to_upgrader(node, &change);
-                self.report_leader_to_announcer(node, change.leader)
-            }
-            Effect::MembershipChanged(membership_status) => {
-                self.on_membership_status(node, membership_status)
-            }
             Effect::Alarm(why) if self.has_all_votes() => Err(format!("alarms: {why}")),
-            Effect::Alarm(_) => Ok(()),
+            _ => Ok(()),
         }
     }
 

@@ -1,25 +1,13 @@
 //! Adapts the timeouts and windows of a request table to the network.
 
-use paxos_core::{LinkMeasurement, NodeId, Time};
+use paxos_core::Time;
+use paxos_core::upkeep::Paths;
 
 use super::RequestTable;
 
-/// The links that the requests of a gateway wait for.
-#[derive(Debug, Default)]
-pub(crate) struct Paths {
-    /// The link that completes the nearest quorum.
-    pub(crate) quorum: LinkMeasurement,
-    /// The link to the leader.
-    pub(crate) leader: LinkMeasurement,
-    /// The slowest link that an election can need.
-    pub(crate) slowest: LinkMeasurement,
-    /// This node and the peers with working links, if they are no quorum.
-    pub(crate) minority: Option<Vec<NodeId>>,
-}
-
 impl RequestTable {
     pub(crate) fn set_paths(&mut self, now: Time, paths: Paths) {
-        let Paths { quorum, leader, slowest, minority } = paths;
+        let Paths { quorum, leader, slowest, minority, .. } = paths;
         self.batches.set_quorum_link(quorum);
         self.reads.set_far(quorum.is_far() || leader.is_far());
         // A relay crosses to the leader and then to a quorum, and can lose a packet on each way.

@@ -1,7 +1,7 @@
 //! Requests to transfer leadership.
 
 use paxos_core::{ElectionPhase, LeaderChange, LocalMessage, NodeId};
-use paxos_net::protocol::{Call, Refused, Response, Unavailable};
+use paxos_net::protocol::{Call, Refused, Response};
 
 use crate::actors::gateway::pending::Pending;
 
@@ -9,27 +9,9 @@ use crate::actors::gateway::pending::Pending;
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
     started: Vec<Pending>,
-    /// The votes that elect a leader.
-    phase1: u64,
 }
 
 impl Transfers {
-    pub(super) fn set_phase1(&mut self, phase1: u64) {
-        self.phase1 = phase1;
-    }
-
-    /// With flexible quorums, a leader can work with fewer nodes than an election needs. If it gave
-    /// up its ballot then, the cluster would stop.
-    pub(super) fn refusal(&self, reach: Unavailable) -> Option<Refused> {
-        let Unavailable { reached, needed, .. } = reach;
-        (needed..self.phase1).contains(&reached).then(|| Refused::TransferFailed {
-            why: format!(
-                "an election needs {} votes, and the leader reaches {reached}",
-                self.phase1
-            ),
-        })
-    }
-
     /// Starts a transfer to the successor `to`. Returns the message for the roles.
     pub(super) fn start(&mut self, pending: Pending, to: Option<NodeId>) -> LocalMessage {
         self.started.push(pending);

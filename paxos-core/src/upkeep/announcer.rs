@@ -13,7 +13,7 @@ use crate::value::Proposal;
 const TOLERANCE: Duration = Duration::from_millis(500);
 
 /// After a refusal, the next proposal waits this long.
-const RETRY: Duration = Duration::from_millis(10);
+pub(super) const RETRY: Duration = Duration::from_millis(10);
 
 /// The part of a node that proposes [`ExtendedEntry::Announce`]. The driver calls
 /// [`propose`](Self::propose) when the node is elected, before any command, and then periodically.
@@ -28,6 +28,9 @@ pub struct Announcer {
     /// The ballot and the version of the service at the last proposal, and its date.
     proposed: Option<((Ballot, u32), Reading)>,
     retry_at: Time,
+    /// The lag of the applied date that was corrected last, and when. `None` once it is gone.
+    correction: Option<(Duration, Time)>,
+    must_correct: bool,
 }
 
 /// A date, and the local time at which it was current.
@@ -46,7 +49,14 @@ impl Reading {
 impl Announcer {
     /// The announcer of a program with these types.
     pub fn new(types: ServiceTypes) -> Self {
-        Announcer { types, peers: BTreeMap::new(), proposed: None, retry_at: Time(0) }
+        Announcer {
+            types,
+            peers: BTreeMap::new(),
+            proposed: None,
+            retry_at: Time(0),
+            correction: None,
+            must_correct: false,
+        }
     }
 
     /// A peer has sent [`ExtendedMessage::Date`](crate::ExtendedMessage::Date).
@@ -59,7 +69,23 @@ impl Announcer {
         self.peers.retain(|peer, _| peers.contains(peer));
     }
 
-    /// The proposer has refused a proposal with the ticket 0.
+    /// The replica of a leader has applied a batch, and has the date `applied`. The own clock shows
+    /// `date`. The applied date falls behind if a late batch of an old leader is chosen, or if an
+    /// announcement waits for its slot.
+    ///
+    /// The time to choose and apply a batch looks like a lag too. So a lag that remains after a
+    /// correction does not cause the next one at once, and a slow cluster can become idle.
+    pub fn on_applied(&mut self, now: Time, date: Duration, applied: Duration) {
+        let lag = self.median(now, date).saturating_sub(applied);
+        let is_new = |(last, at): (Duration, Time)| lag.max(now.since(at)) > last.saturating_mul(2);
+        if lag <= TOLERANCE {
+            self.correction = None;
+        } else if self.correction.is_none_or(is_new) {
+            (self.correction, self.must_correct) = (Some((lag, now)), true);
+        }
+    }
+
+    /// The proposer has refused the last announcement.
     pub fn on_refusal(&mut self, now: Time) {
         self.proposed = None;
         self.retry_at = now.after(RETRY);
@@ -74,19 +100,24 @@ impl Announcer {
         date: Duration,
         version: u32,
     ) -> Option<LocalMessage> {
-        let mut dates: Vec<_> =
-            self.peers.values().map(|peer| peer.date_at(now)).chain([date]).collect();
-        dates.sort();
-        let date = dates[(dates.len() - 1) / 2];
+        let date = self.median(now, date);
         let last = self.proposed.filter(|(under, _)| *under == (ballot, version));
         let is_current =
             last.is_some_and(|(_, last)| last.date_at(now).abs_diff(date) <= TOLERANCE);
-        if is_current || now < self.retry_at {
+        if (is_current && !self.must_correct) || now < self.retry_at {
             return None;
         }
+        self.must_correct = false;
         self.proposed = Some(((ballot, version), Reading { date, at: now }));
         let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());
         let entry = ExtendedEntry::Announce(Announcement { date, types });
         Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
+    }
+
+    fn median(&self, now: Time, own: Duration) -> Duration {
+        let mut dates: Vec<_> =
+            self.peers.values().map(|peer| peer.date_at(now)).chain([own]).collect();
+        dates.sort();
+        dates[(dates.len() - 1) / 2]
     }
 }

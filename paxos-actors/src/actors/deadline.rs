@@ -1,0 +1,34 @@
+//! The one timer of an actor that runs a pure state machine.
+
+use actix::{Actor, AsyncContext, Context, SpawnHandle};
+use paxos_core::Time;
+
+use crate::runtime::clock::Clock;
+
+/// Fires no later than a deadline. If it fires too early, the actor sets it again, which is cheaper
+/// than moving it with every message.
+#[derive(Default)]
+pub(super) struct DeadlineTimer(Option<(Time, SpawnHandle)>);
+
+impl DeadlineTimer {
+    /// `on_timer` must call [`clear`](Self::clear) first.
+    pub(super) fn arm<A: Actor<Context = Context<A>>>(
+        &mut self,
+        deadline: Time,
+        clock: &Clock,
+        context: &mut Context<A>,
+        on_timer: fn(&mut A, &mut Context<A>),
+    ) {
+        if let Some((armed, handle)) = self.0 {
+            if armed <= deadline {
+                return;
+            }
+            context.cancel_future(handle);
+        }
+        self.0 = Some((deadline, context.run_later(clock.until(deadline), on_timer)));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0 = None;
+    }
+}

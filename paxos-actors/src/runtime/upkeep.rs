@@ -1,0 +1,83 @@
+//! How the other parts of a node reach its [`Upkeep`](paxos_core::Upkeep), and what they know of it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use actix::{Message, Recipient};
+use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
+use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement};
+use tokio::sync::watch;
+
+/// To the upkeep actor.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) enum ForUpkeep {
+    Input(UpkeepInput),
+    Shutdown,
+}
+
+/// To a role.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ExtendedRoleInput(pub(crate) Arc<ExtendedInput>);
+
+/// To the gateway.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SetPaths(pub(crate) Box<Paths>);
+
+/// To the log: see [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct StoreLease(pub(crate) Duration);
+
+/// To the log: mark the data directory with the format of this version.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct RaiseFormat(pub(crate) FrameworkVersion);
+
+/// The mailbox and the status of the upkeep actor.
+pub(crate) struct UpkeepHandle {
+    pub(crate) mailbox: Recipient<ForUpkeep>,
+    /// It wakes its receivers only if the leader or its first batch has changed.
+    pub(crate) status: watch::Sender<UpkeepStatus>,
+    /// Counts the steps of the apply actor. It is odd while the actor works.
+    steps: AtomicU64,
+}
+
+impl UpkeepHandle {
+    pub(crate) fn new(mailbox: Recipient<ForUpkeep>, status: UpkeepStatus) -> Self {
+        UpkeepHandle { mailbox, status: watch::Sender::new(status), steps: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn send(&self, input: UpkeepInput) {
+        self.mailbox.do_send(ForUpkeep::Input(input));
+    }
+
+    /// The status. The actor cannot replace it until the result is dropped.
+    pub(crate) fn status(&self) -> watch::Ref<'_, UpkeepStatus> {
+        self.status.borrow()
+    }
+
+    /// The link with the longest timeout.
+    pub(crate) fn slowest_link(&self) -> LinkMeasurement {
+        let measured = &self.status().links;
+        measured.slowest(measured.links().keys().copied())
+    }
+
+    /// The apply actor begins an input, a slot or a query. No other thread writes the counter.
+    pub(crate) fn begin_step(&self) {
+        self.steps.store((self.steps.load(Ordering::Relaxed) | 1) + 2, Ordering::Relaxed);
+    }
+
+    /// The apply actor has handled an input, or begins work that may take any time.
+    pub(crate) fn become_idle(&self) {
+        self.steps.store(self.steps.load(Ordering::Relaxed) & !1, Ordering::Relaxed);
+    }
+
+    /// The number of the step that the apply actor is in; `None` if it is idle.
+    pub(crate) fn step(&self) -> Option<u64> {
+        Some(self.steps.load(Ordering::Relaxed)).filter(|steps| steps & 1 == 1)
+    }
+}

@@ -1,0 +1,102 @@
+//! What follows from the measured links: priorities, timers, and the length of leases.
+
+use super::Upkeep;
+use super::routing::{Duty, Readings, UpkeepEffect};
+use crate::effect::ExtendedInput;
+use crate::extension::{ExtendedEntry, ExtendedMessage};
+use crate::ids::NodeId;
+use crate::measurements::{LinkMeasurement, Measurements};
+use crate::version::FrameworkVersion;
+
+/// The links that the requests of a gateway wait for.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Paths {
+    /// The link that completes the nearest quorum.
+    pub quorum: LinkMeasurement,
+    /// The link to the leader.
+    pub leader: LinkMeasurement,
+    /// The slowest link that an election can need.
+    pub slowest: LinkMeasurement,
+    /// This node and the peers with working links, if they are no quorum.
+    pub minority: Option<Vec<NodeId>>,
+}
+
+impl Upkeep {
+    pub(super) fn on_measured(
+        &mut self,
+        readings: Readings,
+        measured: Measurements,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
+        let me = self.options.me;
+        let quorums = &self.members.configurations.at(self.next()).quorums;
+        let working = measured.links().iter().filter(|(_, link)| self.works(link));
+        let reached: Vec<_> = working.map(|(peer, _)| *peer).chain([me]).collect();
+        let reaches_quorum = quorums.is_phase1(&reached) && quorums.is_phase2(&reached);
+        if !self.options.has_fixed_timers {
+            let leader = self.status.leader.map(|ballot| ballot.node);
+            let quorum = measured.to_quorum(me, quorums);
+            out.push(UpkeepEffect::Paths(Box::new(Paths {
+                quorum: quorum.unwrap_or_default(),
+                leader: leader.map(|leader| measured.link(leader)).unwrap_or_default(),
+                slowest: measured.slowest(quorums.acceptors().chain(leader)),
+                minority: (!reaches_quorum).then_some(reached),
+            })));
+            out.push(UpkeepEffect::RolesIfIdle(ExtendedInput::Measured(measured.clone())));
+            self.tune_lease(readings, quorum, out);
+        }
+        self.status.links = measured;
+        let peers: Vec<_> = self.peers().collect();
+        self.announcer.retain(&peers);
+        self.divergence.retain(&peers);
+        if std::mem::replace(&mut self.reaches_quorum, reaches_quorum) != reaches_quorum {
+            self.report_priority(out);
+        }
+    }
+
+    /// Tells the roles and all peers how much this node is preferred as leader.
+    pub(super) fn report_priority(&self, out: &mut Vec<UpkeepEffect>) {
+        let (node, priority) = (self.options.me, self.options.priority);
+        let reaches_quorum = self.reaches_quorum;
+        let input = ExtendedInput::Priority { node, priority, reaches_quorum };
+        out.push(UpkeepEffect::RolesIfIdle(input));
+        out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, self.priority())));
+    }
+
+    pub(super) fn priority(&self) -> ExtendedMessage {
+        let (priority, reaches_quorum) = (self.options.priority, self.reaches_quorum);
+        ExtendedMessage::Priority { priority, reaches_quorum }
+    }
+
+    /// Passes the length of leases from the replica to the roles.
+    pub(super) fn pass_on_lease(&mut self, out: &mut Vec<UpkeepEffect>) {
+        let Some(replica) = self.status.replica else { return };
+        let length = replica.lease.length.unwrap_or(self.options.initial_lease);
+        if std::mem::replace(&mut self.status.lease, length) != length {
+            out.push(UpkeepEffect::Roles(ExtendedInput::Lease(length)));
+        }
+    }
+
+    /// A silent link does not work, unless its round trip explains the silence.
+    fn works(&self, link: &LinkMeasurement) -> bool {
+        let floor = self.options.suspect_after.max(4 * Measurements::INTERVAL);
+        link.silence < floor.max(link.heartbeat_gap(Measurements::INTERVAL))
+    }
+
+    fn tune_lease(
+        &mut self,
+        readings: Readings,
+        quorum: Option<LinkMeasurement>,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
+        let Some(replica) = self.status.replica else { return };
+        let may_propose = self.proposes_under(readings).is_some()
+            && self.upgrader.required() >= FrameworkVersion::V2;
+        let quorum = quorum.filter(|_| may_propose);
+        if let Some(change) = self.tuner.propose(readings.now, replica.lease, quorum) {
+            let proposal = Duty::Setting.propose(ExtendedEntry::Lease(change).encode());
+            out.push(UpkeepEffect::Local(proposal));
+        }
+    }
+}

@@ -1,0 +1,383 @@
+//! The duties of a node beside the protocol. [`Upkeep`] has all their rules, and its drivers none.
+//!
+//! | duty | inputs | effects |
+//! |---|---|---|
+//! | dates | own clock, dates of peers, applied date | date to peers; announcement |
+//! | hashes | digests of the replica, of snapshots and of peers | digests to peers; alarm |
+//! | priorities | measurements, priorities of peers | priority to peers and roles |
+//! | timers and lease | measurements, replicated lease | both to the roles; change of the lease |
+//! | framework version | offers of peers, applied version | question; switch; format of the log |
+//! | blocked service | current call, condition of the disk | condition to the election; alarm |
+//! | first batch | leader, applied batches | a batch without commands |
+//! | settings of operators | [`UpkeepStatus::propose_setting`] | proposal or refusal |
+
+mod announcer;
+mod condition;
+mod lease_tuner;
+mod links;
+mod replica_report;
+pub mod routing;
+mod status;
+mod upgrader;
+
+pub use announcer::Announcer;
+pub use lease_tuner::LeaseTuner;
+pub use links::Paths;
+pub use replica_report::{AppliedSlots, ReplicaReport, ReplicaSummary};
+pub use routing::{Readings, UpkeepEffect, UpkeepInput};
+pub use status::{SettingRefusal, UpkeepStatus};
+pub use upgrader::Upgrader;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use self::condition::Condition;
+use self::routing::Duty;
+use crate::announcement::ServiceTypes;
+use crate::divergence::DivergenceCheck;
+use crate::effect::{ExtendedInput, LeaderChange, MembershipStatus};
+use crate::extension::ExtendedMessage;
+use crate::ids::{Ballot, NodeId, Slot, Time};
+use crate::local::{DiskCondition, LocalMessage};
+use crate::service::snapshot_schedule::Turn;
+use crate::version::FrameworkVersion;
+
+/// How often a node sends its date, hashes, history and priority, and repeats its condition.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A leader that has applied no batch of its own for this long proposes an empty one, because its
+/// fencing number needs it. From version 2 on, the announcement is usually that batch.
+const FIRST_BATCH_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_BATCH_TIMEOUT_V1: Duration = Duration::from_millis(250);
+
+/// The settings of an [`Upkeep`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct UpkeepOptions {
+    /// The node.
+    pub me: NodeId,
+    /// How often it has started.
+    pub incarnation: u64,
+    /// The types of its service.
+    pub types: ServiceTypes,
+    /// The version that its data directory names. Default: the latest.
+    pub stored: FrameworkVersion,
+    /// The highest version to which it agrees to switch. Default: the latest.
+    pub offered: FrameworkVersion,
+    /// The lease with which the cluster was created. Default: none.
+    pub initial_lease: Duration,
+    /// Nodes with a higher number are preferred as leaders. Default: 0.
+    pub priority: u8,
+    /// Whether timers and leases ignore the measurements. Default: false.
+    pub has_fixed_timers: bool,
+    /// A link that is silent for this long does not work. Default: 250 ms.
+    pub suspect_after: Duration,
+    /// A call into the service that lasts this long raises an alarm. Default: 5 s.
+    pub blocked_after: Duration,
+}
+
+impl UpkeepOptions {
+    /// The defaults for one run of a node.
+    pub fn new(me: NodeId, incarnation: u64, types: ServiceTypes) -> Self {
+        UpkeepOptions {
+            me,
+            incarnation,
+            types,
+            stored: FrameworkVersion::LATEST,
+            offered: FrameworkVersion::LATEST,
+            initial_lease: Duration::ZERO,
+            priority: 0,
+            has_fixed_timers: false,
+            suspect_after: Duration::from_millis(250),
+            blocked_after: Duration::from_secs(5),
+        }
+    }
+}
+
+/// The pure state machine for the [duties](self) of one node. Like a [`Role`](crate::Role), it
+/// takes inputs, returns effects and has one deadline. [`routing`] says where they come from and go.
+#[derive(Clone, Debug)]
+pub struct Upkeep {
+    options: UpkeepOptions,
+    status: UpkeepStatus,
+    members: MembershipStatus,
+    announcer: Announcer,
+    divergence: DivergenceCheck,
+    tuner: LeaseTuner,
+    upgrader: Upgrader,
+    condition: Condition,
+    unreadable_snapshot: Option<String>,
+    reaches_quorum: bool,
+    /// The highest own ballot of which a batch is applied, and the slot of the first one.
+    own_batch: Option<(Ballot, Slot)>,
+    /// When this leadership proposes an empty batch, if it still needs one.
+    first_batch_at: Option<Time>,
+    report_at: Time,
+    /// When a refused announcement is repeated.
+    retry_at: Option<Time>,
+}
+
+impl Upkeep {
+    /// The upkeep of a starting node. `divergence` has the hashes of the slots that it has applied
+    /// from its disk, and `replica` is their result; `None` on a witness.
+    pub fn new(
+        options: UpkeepOptions,
+        members: MembershipStatus,
+        divergence: DivergenceCheck,
+        replica: Option<ReplicaSummary>,
+    ) -> Self {
+        let UpkeepOptions { me, incarnation, stored, offered, initial_lease, .. } = options;
+        let mut upgrader = Upgrader::new(me, incarnation, offered, stored);
+        replica.iter().for_each(|replica| upgrader.on_applied(replica.framework));
+        let mut status = UpkeepStatus::new(me, stored, initial_lease);
+        status.holds_upgrade = upgrader.holds();
+        status.replica = replica;
+        Upkeep {
+            status,
+            members,
+            announcer: Announcer::new(options.types.clone()),
+            divergence,
+            tuner: LeaseTuner::new(initial_lease),
+            upgrader,
+            condition: Condition::new(options.blocked_after),
+            unreadable_snapshot: None,
+            reaches_quorum: false,
+            own_batch: None,
+            first_batch_at: None,
+            report_at: Time(0),
+            retry_at: None,
+            options,
+        }
+    }
+
+    /// Handles one input, performs all that is due, and appends the effects to `out`. The first
+    /// input is [`UpkeepInput::Measured`], which names the peers.
+    ///
+    /// Invariant: [`UpkeepEffect::Leader`] follows the announcement of a new leadership, so that
+    /// its first command has the date.
+    pub fn handle(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
+        let for_gateway = match &input {
+            UpkeepInput::Leader(change) => Some(UpkeepEffect::Leader(change.clone())),
+            _ => None,
+        };
+        self.on_input(readings, input, out);
+        let reports = self.report_at <= readings.now;
+        if reports {
+            self.report(readings, out);
+        }
+        self.condition.update(readings, reports, out);
+        if std::mem::replace(&mut self.status.is_blocked, self.condition.is_blocked())
+            != self.status.is_blocked
+        {
+            self.list_alarms();
+        }
+        self.pass_on_lease(out);
+        self.announce(readings, out);
+        self.upgrade_framework(readings, out);
+        self.propose_first_batch(readings, out);
+        out.extend(for_gateway);
+    }
+
+    /// When the driver must call [`handle`](Self::handle) with [`UpkeepInput::Timeout`].
+    pub fn next_deadline(&self) -> Time {
+        self.retry_at.into_iter().chain(self.first_batch_at).fold(self.report_at, Time::min)
+    }
+
+    /// What the other parts of the node need to know.
+    pub fn status(&self) -> &UpkeepStatus {
+        &self.status
+    }
+
+    fn on_input(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
+        match input {
+            UpkeepInput::Timeout => {}
+            UpkeepInput::Measured(measured) => self.on_measured(readings, measured, out),
+            // The first election and the first leader need these before the next report.
+            UpkeepInput::LinkUp(peer) => out.extend([
+                UpkeepEffect::Send(peer, ExtendedMessage::Date(readings.date)),
+                UpkeepEffect::ReportHistory(peer),
+                UpkeepEffect::Send(peer, self.priority()),
+            ]),
+            UpkeepInput::Message(from, message) => self.on_message(readings, from, message, out),
+            UpkeepInput::Leader(change) => self.on_leader_change(readings.now, &change),
+            UpkeepInput::Members(members) => {
+                self.members = members;
+                self.find_turn();
+            }
+            UpkeepInput::Refused(ticket) if ticket == Duty::Date.ticket() => {
+                self.announcer.on_refusal(readings.now);
+                self.retry_at = Some(readings.now.after(announcer::RETRY));
+            }
+            // The other duties repeat their proposals anyway.
+            UpkeepInput::Refused(_) => {}
+            UpkeepInput::Applied(report) => self.on_applied(readings, *report),
+            UpkeepInput::Keys(usage) => self.status.keys = Some(*usage),
+            UpkeepInput::Snapshot(digest) => self.divergence.on_snapshot(digest),
+            UpkeepInput::UnreadableSnapshot(why) => {
+                self.unreadable_snapshot = why;
+                self.list_alarms();
+            }
+            UpkeepInput::Disk(condition) => {
+                self.condition.disk = condition;
+                let is_stalled = condition == DiskCondition::Stalled;
+                out.push(UpkeepEffect::Roles(ExtendedInput::LogStalled(is_stalled)));
+            }
+            UpkeepInput::FormatStored(version) => self.status.stored = version,
+        }
+    }
+
+    fn on_message(
+        &mut self,
+        readings: Readings,
+        from: NodeId,
+        message: ExtendedMessage,
+        out: &mut Vec<UpkeepEffect>,
+    ) {
+        match message {
+            ExtendedMessage::Date(date) => self.announcer.on_date(readings.now, from, date),
+            ExtendedMessage::Digests(digests) => {
+                let found = self.divergence.on_report(from, &digests);
+                out.extend(found.into_iter().map(UpkeepEffect::Diverged));
+                self.list_alarms();
+            }
+            ExtendedMessage::Priority { priority, reaches_quorum } => {
+                let input = ExtendedInput::Priority { node: from, priority, reaches_quorum };
+                out.push(UpkeepEffect::RolesIfIdle(input));
+            }
+            ExtendedMessage::AskVersions { .. } | ExtendedMessage::Versions { .. } => {
+                let answer = self.upgrader.on_message(from, &message);
+                out.extend(answer.map(|answer| UpkeepEffect::Send(from, answer)));
+            }
+            ExtendedMessage::History(_) => {}
+        }
+    }
+
+    fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
+        self.upgrader.on_leader_change(change);
+        if std::mem::replace(&mut self.status.leader, change.leader) != change.leader {
+            let is_first = self.upgrader.required() == FrameworkVersion::V1;
+            let timeout = if is_first { FIRST_BATCH_TIMEOUT_V1 } else { FIRST_BATCH_TIMEOUT };
+            self.first_batch_at = Some(now.after(timeout));
+            self.find_first_batch();
+            self.find_turn();
+        }
+    }
+
+    fn on_applied(&mut self, readings: Readings, report: ReplicaReport) {
+        let ReplicaReport { slots, summary } = report;
+        slots.restored.into_iter().for_each(|digest| self.divergence.on_restored(digest));
+        slots.digests.into_iter().for_each(|digest| self.divergence.on_applied(digest));
+        self.upgrader.on_applied(summary.framework);
+        self.status.replica = Some(summary);
+        let run = (self.options.me, self.options.incarnation);
+        for (by, slot) in &slots.batches {
+            if (by.node, by.incarnation) == run && self.own_batch.is_none_or(|(own, _)| own < *by) {
+                self.own_batch = Some((*by, *slot));
+            }
+        }
+        self.find_first_batch();
+        // Earlier batches have the dates of earlier leaders.
+        if self.status.first_batch.is_some()
+            && !slots.batches.is_empty()
+            && let Some(applied) = summary.date
+        {
+            self.announcer.on_applied(readings.now, readings.date, applied);
+        }
+    }
+
+    fn report(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
+        self.report_at = readings.now.after(REPORT_INTERVAL);
+        self.list_alarms();
+        let digests = self.divergence.report().map(ExtendedMessage::Digests);
+        for peer in self.peers() {
+            out.push(UpkeepEffect::Send(peer, ExtendedMessage::Date(readings.date)));
+            out.push(UpkeepEffect::ReportHistory(peer));
+            out.extend(digests.clone().map(|digests| UpkeepEffect::Send(peer, digests)));
+        }
+        self.report_priority(out);
+    }
+
+    fn announce(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
+        self.retry_at.take_if(|at| *at <= readings.now);
+        if let Some(ballot) = self.proposes_under(readings)
+            && self.upgrader.required() >= FrameworkVersion::V2
+        {
+            let version = self.members.configurations.at(self.next()).service_version;
+            let due = self.announcer.propose(readings.now, ballot, readings.date, version);
+            out.extend(due.map(|message| with_ticket(message, Duty::Date)));
+        }
+    }
+
+    fn upgrade_framework(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
+        if let Some(question) = self.upgrader.ask(readings.now, &self.members) {
+            out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, question.clone())));
+        }
+        if self.proposes_under(readings).is_some() {
+            let due = self.upgrader.propose(readings.now, &self.members);
+            out.extend(due.map(|message| with_ticket(message, Duty::Framework)));
+        }
+        let required = self.upgrader.required();
+        if std::mem::replace(&mut self.status.required, required) < required {
+            self.status.holds_upgrade = self.upgrader.holds();
+            out.push(UpkeepEffect::RaiseFormat(required));
+        }
+    }
+
+    fn propose_first_batch(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
+        let is_due = self.first_batch_at.take_if(|at| *at <= readings.now).is_some();
+        if is_due && self.leads_under().is_some() && self.status.first_batch.is_none() {
+            self.first_batch_at = Some(readings.now.after(FIRST_BATCH_TIMEOUT));
+            if !readings.is_log_full {
+                out.push(UpkeepEffect::Local(Duty::FirstBatch.propose(Bytes::new())));
+            }
+        }
+    }
+
+    fn find_first_batch(&mut self) {
+        let current = self.own_batch.filter(|(ballot, _)| Some(*ballot) == self.status.leader);
+        self.status.first_batch = current.map(|(_, slot)| slot);
+    }
+
+    fn find_turn(&mut self) {
+        let replicas = self.members.configurations.newest().1.replicas();
+        self.status.turn = self.status.leader.and_then(|leader| {
+            let followers: Vec<_> = replicas.filter(|node| *node != leader.node).collect();
+            let place = followers.iter().position(|node| *node == self.options.me)?;
+            Some(Turn { place: place as u64, followers: followers.len() as u64 })
+        });
+    }
+
+    fn list_alarms(&mut self) {
+        let alarms = self.divergence.found().map(ToString::to_string);
+        let blocked = self.status.is_blocked.then(|| UpkeepStatus::BLOCKED.to_owned());
+        self.status.alarms =
+            alarms.chain(self.unreadable_snapshot.clone()).chain(blocked).collect();
+    }
+
+    fn leads_under(&self) -> Option<Ballot> {
+        self.status.leader.filter(|ballot| ballot.node == self.options.me)
+    }
+
+    /// The ballot of this node, if it leads and its log has room.
+    fn proposes_under(&self, readings: Readings) -> Option<Ballot> {
+        self.leads_under().filter(|_| !readings.is_log_full)
+    }
+
+    /// The first slot that is not applied.
+    fn next(&self) -> Slot {
+        self.status.replica.map_or(Slot::FIRST, |replica| replica.next)
+    }
+
+    fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.status.links.links().keys().copied()
+    }
+}
+
+/// [`Announcer`] and [`Upgrader`] also work alone, and use the ticket 0.
+fn with_ticket(mut message: LocalMessage, duty: Duty) -> UpkeepEffect {
+    if let LocalMessage::Propose { ticket, .. } = &mut message {
+        *ticket = duty.ticket();
+    }
+    UpkeepEffect::Local(message)
+}

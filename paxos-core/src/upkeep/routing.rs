@@ -1,0 +1,161 @@
+//! The inputs and effects of [`Upkeep`](super::Upkeep), and the table that connects it to the other
+//! parts of a node. [`receivers`](crate::receivers) is the table for the roles.
+//!
+//! | from | what | to |
+//! |---|---|---|
+//! | a role | an effect for which [`UpkeepInput::of_effect`] succeeds | upkeep |
+//! | a peer | an extended message for which [`UpkeepInput::of_message`] succeeds | upkeep |
+//! | a peer | the other one, [`ExtendedMessage::History`] | the fork check, at once |
+//! | replica, snapshot store, log, links | the other inputs | upkeep |
+//! | upkeep | each [`UpkeepEffect`] | the part that its variant names |
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::links::Paths;
+use super::replica_report::ReplicaReport;
+use crate::ancestry::HistoryReport;
+use crate::divergence::{Divergence, StateDigest};
+use crate::effect::{Effect, ExtendedInput, LeaderChange, MembershipStatus};
+use crate::extension::ExtendedMessage;
+use crate::ids::{NodeId, Time};
+use crate::key_limits::KeyUsage;
+use crate::local::{DiskCondition, LocalMessage};
+use crate::measurements::Measurements;
+use crate::value::Proposal;
+use crate::version::FrameworkVersion;
+
+/// What a driver reads just before each call of [`Upkeep::handle`](super::Upkeep::handle).
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Readings {
+    /// The clock of the roles.
+    pub now: Time,
+    /// The time since 1970 by the clock of the host.
+    pub date: Duration,
+    /// Whether the log has no room for new values, here or on too many acceptors.
+    pub is_log_full: bool,
+    /// A number for the current call into the service; `None` while there is none.
+    pub service_call: Option<u64>,
+    /// Whether the node has stopped serving at a fork.
+    pub has_stopped: bool,
+}
+
+impl Readings {
+    /// The readings of an idle node without a problem.
+    pub fn at(now: Time, date: Duration) -> Self {
+        Readings { now, date, ..Self::default() }
+    }
+}
+
+/// An input of [`Upkeep`](super::Upkeep).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum UpkeepInput {
+    /// The deadline has come. An early call is harmless.
+    Timeout,
+    /// The links to all peers, every [`Measurements::INTERVAL`] and after each `LinkUp`.
+    Measured(Measurements),
+    /// The link to a peer has come up.
+    LinkUp(NodeId),
+    /// A message of a peer. It may be dropped, because the peer repeats it.
+    Message(NodeId, ExtendedMessage),
+    /// The election role reports its leader.
+    Leader(LeaderChange),
+    /// The learner reports its memberships.
+    Members(MembershipStatus),
+    /// The proposer has refused the proposal with this ticket.
+    Refused(u64),
+    /// The replica has advanced.
+    Applied(Box<ReplicaReport>),
+    /// The idempotency keys of the replica.
+    Keys(Box<KeyUsage>),
+    /// The node has stored a snapshot of its own, or has read the same state again.
+    Snapshot(StateDigest),
+    /// Why the node lacks a readable snapshot; `None` if it has one again.
+    UnreadableSnapshot(Option<String>),
+    /// The condition of the log has changed.
+    Disk(DiskCondition),
+    /// The data directory names this version now.
+    FormatStored(FrameworkVersion),
+}
+
+impl UpkeepInput {
+    /// The input for an effect of a role.
+    ///
+    /// # Errors
+    /// The effect itself, if another part of the node performs it.
+    #[inline]
+    #[allow(clippy::result_large_err, reason = "a box would cost an allocation for each effect")]
+    pub fn of_effect(effect: Effect) -> Result<Self, Effect> {
+        match effect {
+            Effect::LeaderChanged(change) => Ok(Self::Leader(change)),
+            Effect::MembershipChanged(members) => Ok(Self::Members(members)),
+            Effect::Refuse { ticket, .. } if ticket >= Duty::FIRST_TICKET => {
+                Ok(Self::Refused(ticket))
+            }
+            other => Err(other),
+        }
+    }
+
+    /// The input for a message of a peer.
+    ///
+    /// # Errors
+    /// A report for the [`ForkCheck`](crate::ForkCheck). It must arrive there before the roles get
+    /// the next message of that peer.
+    pub fn of_message(from: NodeId, message: ExtendedMessage) -> Result<Self, HistoryReport> {
+        match message {
+            ExtendedMessage::History(report) => Err(report),
+            other => Ok(Self::Message(from, other)),
+        }
+    }
+}
+
+/// An action that [`Upkeep`](super::Upkeep) requests. The driver performs them in order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum UpkeepEffect {
+    /// To a peer.
+    Send(NodeId, ExtendedMessage),
+    /// To the roles that [`receivers`](crate::receivers) names.
+    Local(LocalMessage),
+    /// To every role.
+    Roles(ExtendedInput),
+    /// To every role that has room for it. A newer input of the same kind follows soon.
+    RolesIfIdle(ExtendedInput),
+    /// To the gateway. A new leader has already proposed what must precede its first command.
+    Leader(LeaderChange),
+    /// To the gateway.
+    Paths(Box<Paths>),
+    /// To the log: mark the data directory with the format of this version.
+    RaiseFormat(FrameworkVersion),
+    /// To the fork check: forget removed nodes, and send the report to this peer.
+    ReportHistory(NodeId),
+    /// To the operator: this node and a peer differ.
+    Diverged(Divergence),
+    /// To the operator: a call into the service does not return, or has returned at last.
+    Blocked(bool),
+}
+
+/// The duties that propose. Their tickets are the highest ones, which no gateway reaches.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Duty {
+    Date,
+    Framework,
+    Setting,
+    FirstBatch,
+}
+
+impl Duty {
+    const FIRST_TICKET: u64 = u64::MAX - Duty::FirstBatch as u64;
+
+    pub(super) fn ticket(self) -> u64 {
+        Self::FIRST_TICKET + self as u64
+    }
+
+    pub(super) fn propose(self, bytes: Bytes) -> LocalMessage {
+        let proposal = Proposal::Commands(bytes);
+        LocalMessage::Propose { ticket: self.ticket(), proposal }
+    }
+}
