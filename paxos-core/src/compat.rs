@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::membership::ChangeError;
+use crate::cluster::membership::ChangeError;
 use crate::roles::election::detector::external::External;
 use crate::roles::election::peers::PeerTable;
 use crate::service::sessions::Sessions;

@@ -90,89 +90,89 @@
 //!
 //! # Reading order
 //!
-//! `ids`, `value`, `message`, `effect`, `quorums`, `roles/acceptor`, `roles/proposer`,
-//! `roles/learner`. Paragraphs that begin with "Invariant:" state the rules that safety depends on.
+//! `base/ids`, `cluster/quorums`, then `value`, `message` and `effect` in `protocol`, then
+//! `acceptor`, `proposer` and `learner` in `roles`. Paragraphs that begin with "Invariant:" state
+//! the rules that safety depends on.
 
-mod ancestry;
-mod announcement;
+pub mod ancestry;
+pub mod base;
+pub mod cluster;
 mod compat;
-mod divergence;
-pub mod duration;
-pub mod effect;
 pub mod encoding;
-mod extension;
-pub mod ids;
-mod key_limits;
-mod lease_setting;
-pub mod local;
-mod measurements;
-pub mod membership;
-pub mod message;
-pub mod migrated;
-pub mod payload;
-pub mod quorums;
-pub mod random;
-pub mod record;
-mod role_kind;
+pub mod extension;
+pub mod protocol;
 pub mod roles;
-mod round_id;
-pub mod routing;
 pub mod service;
-pub mod status;
-mod trace;
 pub mod upkeep;
-pub mod value;
-mod version;
 
-pub use ancestry::{Fork, ForkCheck, HistoryReport, Lineage, LostData, RunAncestry};
-pub use announcement::{Announcement, ServiceTypes};
-pub use divergence::{Digests, DivergedPart, Divergence, DivergenceCheck, LogDigest, StateDigest};
-pub use duration::{format_duration, parse_duration};
-pub use effect::{
-    Effect, ElectionPhase, ExtendedEffect, ExtendedInput, Input, LeaderChange, MembershipStatus,
-    Persist, Refusal, Role,
+pub use base::ids::{Ballot, NodeId, Slot, Time};
+pub use encoding::Encoding;
+pub use protocol::effect::{Effect, Input, Role};
+pub use roles::acceptor::Acceptor;
+pub use roles::election::Election;
+pub use roles::learner::Learner;
+pub use roles::proposer::Proposer;
+pub use roles::snapshot_sync::SnapshotSync;
+pub use service::replica::Replica;
+pub use service::state_machine::{Context, StateMachine};
+pub use upkeep::Upkeep;
+
+// Shorter paths to items that the modules above document.
+#[doc(hidden)]
+pub use {
+    ancestry::{Fork, ForkCheck, HistoryReport, Lineage, LostData, RunAncestry},
+    base::duration::{format_duration, parse_duration},
+    base::ids::{ClusterId, IdempotencyKey, Manifest, Origin, SessionId},
+    base::random::Random,
+    base::{FrameworkVersion, VersionEnvelope},
+    base::{duration, ids, payload, random},
+    cluster::membership::hosted_roles::HostedRoles,
+    cluster::membership::{
+        Configurations, Member, MemberRole, Membership, Reconfigure, SessionLimits,
+    },
+    cluster::quorums::Quorums,
+    cluster::status::Status,
+    cluster::{LeaseChange, LeaseSetting},
+    cluster::{LinkMeasurement, Measurements},
+    cluster::{membership, quorums, status},
+    encoding::EncodingError,
+    extension::migrated,
+    extension::{Announcement, ServiceTypes},
+    extension::{Digests, LogDigest, StateDigest},
+    extension::{ExtendedEntry, ExtendedMessage},
+    extension::{KeyLimits, KeyLimitsChange, KeyUsage},
+    protocol::RoundId,
+    protocol::effect::{
+        ElectionPhase, ExtendedEffect, ExtendedInput, LeaderChange, MembershipStatus, Persist,
+        Refusal,
+    },
+    protocol::local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored},
+    protocol::message::{
+        AcceptorMessage, ElectionMessage, Heartbeat, LearnerMessage, Promise, ProposerMessage,
+        SnapshotMessage,
+    },
+    protocol::record::{PeerRun, Record, Recovered, Synced},
+    protocol::routing::{Envelope, Lane, Message, RoleKind, receivers},
+    protocol::value::{Batch, Proposal, Value},
+    protocol::{effect, local, message, record, routing, value},
+    roles::acceptor::AcceptorOptions,
+    roles::election::detector::Detector,
+    roles::election::detector::phi::PhiOptions,
+    roles::election::{CampaignOrder, DetectorChoice, ElectionOptions, ElectionPolicy},
+    roles::learner::LearnerOptions,
+    roles::proposer::ProposerOptions,
+    roles::snapshot_sync::SnapshotSyncOptions,
+    service::batch::Operation,
+    service::batch::Undecodable,
+    service::event_buffer::{EventBuffer, EventBufferOptions, Page},
+    service::events::{Event, Position, TopicFilter},
+    service::rejection::Rejection,
+    service::replica::{AcceptedEncodings, Applied, Outcome},
+    service::snapshot_schedule::SnapshotSchedule,
+    service::state_machine::{RestoreError, ServiceVisitor, newest_version},
+    upkeep::{Announcer, LeaseTuner, Upgrader},
+    upkeep::{DivergedPart, Divergence, DivergenceCheck},
 };
-pub use encoding::{Encoding, EncodingError};
-pub use extension::{ExtendedEntry, ExtendedMessage};
-pub use ids::{Ballot, ClusterId, IdempotencyKey, Manifest, NodeId, Origin, SessionId, Slot, Time};
-pub use key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
-pub use lease_setting::{LeaseChange, LeaseSetting};
-pub use local::{DiskCondition, LocalMessage, ReadLevel, Resignation, Restored};
-pub use measurements::{LinkMeasurement, Measurements};
-pub use membership::hosted_roles::HostedRoles;
-pub use membership::{Configurations, Member, MemberRole, Membership, Reconfigure, SessionLimits};
-pub use message::{
-    AcceptorMessage, ElectionMessage, Heartbeat, LearnerMessage, Promise, ProposerMessage,
-    SnapshotMessage,
-};
-pub use quorums::Quorums;
-pub use random::Random;
-pub use record::{PeerRun, Record, Recovered, Synced};
-pub use roles::acceptor::{Acceptor, AcceptorOptions};
-pub use roles::election::detector::Detector;
-pub use roles::election::detector::phi::PhiOptions;
-pub use roles::election::{
-    CampaignOrder, DetectorChoice, Election, ElectionOptions, ElectionPolicy,
-};
-pub use roles::learner::{Learner, LearnerOptions};
-pub use roles::proposer::{Proposer, ProposerOptions};
-pub use roles::snapshot_sync::{SnapshotSync, SnapshotSyncOptions};
-pub use round_id::RoundId;
-pub use routing::{Envelope, Lane, Message, RoleKind, receivers};
-pub use service::batch::Operation;
-pub use service::batch::Undecodable;
-pub use service::event_buffer::{EventBuffer, EventBufferOptions, Page};
-pub use service::events::{Event, Position, TopicFilter};
-pub use service::rejection::Rejection;
-pub use service::replica::{AcceptedEncodings, Applied, Outcome, Replica};
-pub use service::snapshot_schedule::SnapshotSchedule;
-pub use service::state_machine::{
-    Context, RestoreError, ServiceVisitor, StateMachine, newest_version,
-};
-pub use status::Status;
-pub use upkeep::{Announcer, LeaseTuner, Upgrader, Upkeep};
-pub use value::{Batch, Proposal, Value};
-pub use version::{FrameworkVersion, VersionEnvelope};
 
 #[doc(hidden)]
 pub use compat::*;

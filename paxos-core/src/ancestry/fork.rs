@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NodeId, Slot};
+use crate::base::ids::{NodeId, Slot};
 
 /// A node has stopped serving, because it would have to give up slots that it has applied. It
 /// prints as the text of an alarm.

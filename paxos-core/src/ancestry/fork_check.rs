@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::fork::{Fork, ForkEvidence};
 use super::lineage::{Descent, Lineage, Tip};
-use crate::ids::{NodeId, Slot};
-use crate::membership::Membership;
-use crate::value::Value;
+use crate::base::ids::{NodeId, Slot};
+use crate::cluster::membership::Membership;
+use crate::protocol::value::Value;
 
 /// A witness takes at most this many forks from a report. A replica has one for each member.
 const MIRRORED_MAX: usize = 256;

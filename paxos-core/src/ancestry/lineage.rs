@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-use crate::ids::{Ballot, Slot};
-use crate::value::Value;
-use crate::version::VersionEnvelope;
+use crate::base::ids::{Ballot, Slot};
+use crate::base::version::VersionEnvelope;
+use crate::protocol::value::Value;
 
 /// The number of epochs that a lineage keeps. A change of leader usually adds two or three.
 pub(super) const EPOCHS_MAX: usize = 16_384;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::{PeerRun, Synced};
+use crate::protocol::record::{PeerRun, Synced};
 
 /// The number of runs that a node remembers.
 pub(super) const RUNS_MAX: usize = 128;

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Persist, Role};
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::LocalMessage;
-use crate::message::{AcceptedValue, AcceptorMessage, LearnerMessage, Promise, ProposerMessage};
-use crate::record::{Record, Recovered, Synced};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::status::Status;
+use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Persist, Role};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::message::{
+    AcceptedValue, AcceptorMessage, LearnerMessage, Promise, ProposerMessage,
+};
+use crate::protocol::record::{Record, Recovered, Synced};
+use crate::protocol::round_id::RoundId;
+use crate::protocol::routing::{Envelope, Message};
+use crate::protocol::value::Value;
 use crate::roles::lease::GrantedLease;
-use crate::round_id::RoundId;
-use crate::routing::{Envelope, Message};
-use crate::status::Status;
-use crate::value::Value;
 
 /// Options of an acceptor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -60,9 +60,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, NodeId, Time};
-use crate::membership::Membership;
-use crate::quorums::Quorums;
+use crate::base::ids::{Ballot, NodeId, Time};
+use crate::cluster::membership::Membership;
+use crate::cluster::quorums::Quorums;
 
 /// The lease that an acceptor has granted. It is not stored on disk. Instead, an acceptor that
 /// restarts sends no `Promise` for the stored length of a lease.

@@ -17,14 +17,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ExtendedInput, Input, Role};
-use crate::ids::Manifest;
-use crate::ids::{NodeId, Slot, Time};
-use crate::local::LocalMessage;
-use crate::measurements::{LinkMeasurement, Measurements};
-use crate::message::SnapshotMessage;
-use crate::routing::{Envelope, Message};
-use crate::status::Status;
+use crate::base::ids::Manifest;
+use crate::base::ids::{NodeId, Slot, Time};
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
+use crate::cluster::status::Status;
+use crate::protocol::effect::{Effect, ExtendedInput, Input, Role};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::message::SnapshotMessage;
+use crate::protocol::routing::{Envelope, Message};
 
 /// A chunk for a far peer keeps the link busy for this many round trips, since the link is idle for
 /// one after each chunk.

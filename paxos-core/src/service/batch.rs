@@ -6,9 +6,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::base::ids::{IdempotencyKey, Origin, SessionId, Slot};
+use crate::base::payload::{self, Payload};
 use crate::encoding::compact;
-use crate::ids::{IdempotencyKey, Origin, SessionId, Slot};
-use crate::payload::{self, Payload};
 
 /// The maximum size of a command in bytes. All other limits leave room for a batch with one such
 /// command.
@@ -181,7 +181,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::NodeId;
+    use crate::base::ids::NodeId;
 
     #[test]
     fn a_batch_has_the_expected_encoding() {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Slot;
-use crate::payload;
+use crate::base::ids::Slot;
+use crate::base::payload;
 use crate::service::event_index::{EventIndex, Place};
 use crate::service::events::{Event, Position, TopicFilter};
 

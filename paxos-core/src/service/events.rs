@@ -5,8 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Slot;
-use crate::payload;
+use crate::base::ids::Slot;
+use crate::base::payload;
 
 /// The position of an event: the same on every node, ordered by slot, then by index.
 #[derive(

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ids::{IdempotencyKey, Time};
-use crate::payload;
+use crate::base::ids::{IdempotencyKey, Time};
+use crate::base::payload;
 use crate::service::rejection::Rejection;
 
 /// How long a reply is kept, in replicated time.

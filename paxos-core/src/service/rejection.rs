@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::ids::{IdempotencyKey, SessionId};
-use crate::membership::ChangeError;
+use crate::base::ids::{IdempotencyKey, SessionId};
+use crate::cluster::membership::ChangeError;
 
 /// Why an operation was rejected. This copy of it had no effect, but another one
 /// [may have](Rejection::may_have_run).

@@ -23,16 +23,18 @@ use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
 use crate::ancestry::Lineage;
-use crate::announcement::Announcement;
-use crate::divergence::LogDigest;
+use crate::base::ids::{Ballot, Origin, SessionId, Slot, Time};
+use crate::base::payload;
+use crate::base::version::FrameworkVersion;
+use crate::cluster::lease_setting::LeaseSetting;
+use crate::cluster::membership::{Configurations, Reconfigure};
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, marks};
 use crate::extension::ExtendedEntry;
-use crate::ids::{Ballot, Origin, SessionId, Slot, Time};
-use crate::lease_setting::LeaseSetting;
-use crate::local::{LocalMessage, Restored};
-use crate::membership::{Configurations, Reconfigure};
-use crate::payload;
+use crate::extension::announcement::Announcement;
+use crate::extension::digests::LogDigest;
+use crate::protocol::local::{LocalMessage, Restored};
+use crate::protocol::value::{Batch, Value};
 use crate::service::batch::{Commands, Decoded, Undecodable, encode};
 use crate::service::events::Event;
 use crate::service::key_table::KeyTable;
@@ -42,8 +44,6 @@ use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
 use crate::service::state_machine::{Context, StateMachine};
 use crate::service::values::{decode_request, encode_result};
-use crate::value::{Batch, Value};
-use crate::version::FrameworkVersion;
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///

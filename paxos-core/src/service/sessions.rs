@@ -10,9 +10,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use slab::Slab;
 use twox_hash::XxHash3_64;
 
-use crate::ids::{SessionId, Time};
-use crate::migrated;
-use crate::payload;
+use crate::base::ids::{SessionId, Time};
+use crate::base::payload;
+use crate::extension::migrated;
 use crate::service::rejection::Rejection;
 
 /// The open sessions. They are part of the replicated state.

@@ -7,9 +7,9 @@
 //! Such a snapshot shows nothing about the live state, so some snapshots are encoded from that:
 //! see [`SnapshotSchedule::encodes_live_state`].
 
-use crate::ids::Slot;
-use crate::membership::Configurations;
-use crate::value::Value;
+use crate::base::ids::Slot;
+use crate::cluster::membership::Configurations;
+use crate::protocol::value::Value;
 
 /// Counted for each slot in addition to the size of its value, in bytes.
 const SLOT_BYTES: u64 = 16;
@@ -197,10 +197,10 @@ impl SnapshotSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::NodeId;
-    use crate::ids::Origin;
-    use crate::membership::Membership;
-    use crate::membership::Reconfigure;
+    use crate::base::ids::NodeId;
+    use crate::base::ids::Origin;
+    use crate::cluster::membership::Membership;
+    use crate::cluster::membership::Reconfigure;
 
     fn genesis() -> Configurations {
         let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));

@@ -8,10 +8,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use crate::base::ids::SessionId;
+use crate::base::ids::{Slot, Time};
 use crate::encoding::{Encoding, compact, marks};
-use crate::ids::SessionId;
-use crate::ids::{Slot, Time};
-use crate::migrated::StoredPart;
+use crate::extension::migrated::StoredPart;
 use crate::service::default_restore;
 use crate::service::events::{Event, Position};
 
@@ -217,7 +217,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 
     /// Converts bytes that release 24bdc03 stored into the form of version 1 of the service; `None`
     /// if they cannot be decoded. Only a service whose types have changed since then needs this:
-    /// see [`migrated::convert`](crate::migrated::convert). Default: keeps the bytes.
+    /// see [`migrated::convert`](crate::extension::migrated::convert). Default: keeps the bytes.
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
         let _ = part;
         Some(bytes.to_vec())

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::announcement::{Announcement, ServiceTypes};
+use crate::base::ids::{Ballot, NodeId, Time};
 use crate::extension::ExtendedEntry;
-use crate::ids::{Ballot, NodeId, Time};
-use crate::local::LocalMessage;
-use crate::value::Proposal;
+use crate::extension::announcement::{Announcement, ServiceTypes};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::value::Proposal;
 
 /// The date is announced again if it is off by more than this.
 const TOLERANCE: Duration = Duration::from_millis(500);

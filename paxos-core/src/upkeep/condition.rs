@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::routing::{Readings, UpkeepEffect};
-use crate::ids::Time;
-use crate::local::{DiskCondition, LocalMessage};
+use crate::base::ids::Time;
+use crate::protocol::local::{DiskCondition, LocalMessage};
 
 /// A longer time between two readings is a pause of the whole process, and not the service's fault.
 const READING_GAP_MAX: Duration = Duration::from_millis(250);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::ids::Time;
-use crate::lease_setting::{LeaseChange, LeaseSetting};
-use crate::measurements::LinkMeasurement;
+use crate::base::ids::Time;
+use crate::cluster::lease_setting::{LeaseChange, LeaseSetting};
+use crate::cluster::measurements::LinkMeasurement;
 
 /// Measured lengths are multiples of this number of milliseconds.
 const STEP_MS: u64 = 50;

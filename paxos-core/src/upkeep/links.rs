@@ -2,11 +2,11 @@
 
 use super::Upkeep;
 use super::routing::{Duty, Readings, UpkeepEffect};
-use crate::effect::ExtendedInput;
+use crate::base::ids::NodeId;
+use crate::base::version::FrameworkVersion;
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::extension::{ExtendedEntry, ExtendedMessage};
-use crate::ids::NodeId;
-use crate::measurements::{LinkMeasurement, Measurements};
-use crate::version::FrameworkVersion;
+use crate::protocol::effect::ExtendedInput;
 
 /// The links that the requests of a gateway wait for.
 #[derive(Clone, Debug, Default)]

@@ -13,6 +13,7 @@
 
 mod announcer;
 mod condition;
+mod divergence;
 mod lease_tuner;
 mod links;
 mod replica_report;
@@ -21,6 +22,7 @@ mod status;
 mod upgrader;
 
 pub use announcer::Announcer;
+pub use divergence::{DivergedPart, Divergence, DivergenceCheck};
 pub use lease_tuner::LeaseTuner;
 pub use links::Paths;
 pub use replica_report::{AppliedSlots, ReplicaReport, ReplicaSummary};
@@ -34,14 +36,13 @@ use bytes::Bytes;
 
 use self::condition::Condition;
 use self::routing::Duty;
-use crate::announcement::ServiceTypes;
-use crate::divergence::DivergenceCheck;
-use crate::effect::{ExtendedInput, LeaderChange, MembershipStatus};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::version::FrameworkVersion;
 use crate::extension::ExtendedMessage;
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::{DiskCondition, LocalMessage};
+use crate::extension::announcement::ServiceTypes;
+use crate::protocol::effect::{ExtendedInput, LeaderChange, MembershipStatus};
+use crate::protocol::local::{DiskCondition, LocalMessage};
 use crate::service::snapshot_schedule::Turn;
-use crate::version::FrameworkVersion;
 
 /// How often a node sends its date, hashes, history and priority, and repeats its condition.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

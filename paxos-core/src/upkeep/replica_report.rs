@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use crate::divergence::LogDigest;
-use crate::ids::{Ballot, Slot};
-use crate::lease_setting::LeaseSetting;
+use crate::base::ids::{Ballot, Slot};
+use crate::base::version::FrameworkVersion;
+use crate::cluster::lease_setting::LeaseSetting;
+use crate::extension::digests::LogDigest;
+use crate::protocol::value::Value;
 use crate::service::replica::{AcceptedEncodings, Replica};
 use crate::service::state_machine::StateMachine;
-use crate::value::Value;
-use crate::version::FrameworkVersion;
 
 /// The replicated settings after some slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,15 +16,16 @@ use bytes::Bytes;
 use super::links::Paths;
 use super::replica_report::ReplicaReport;
 use crate::ancestry::HistoryReport;
-use crate::divergence::{Divergence, StateDigest};
-use crate::effect::{Effect, ExtendedInput, LeaderChange, MembershipStatus};
+use crate::base::ids::{NodeId, Time};
+use crate::base::version::FrameworkVersion;
+use crate::cluster::measurements::Measurements;
 use crate::extension::ExtendedMessage;
-use crate::ids::{NodeId, Time};
-use crate::key_limits::KeyUsage;
-use crate::local::{DiskCondition, LocalMessage};
-use crate::measurements::Measurements;
-use crate::value::Proposal;
-use crate::version::FrameworkVersion;
+use crate::extension::digests::StateDigest;
+use crate::extension::key_limits::KeyUsage;
+use crate::protocol::effect::{Effect, ExtendedInput, LeaderChange, MembershipStatus};
+use crate::protocol::local::{DiskCondition, LocalMessage};
+use crate::protocol::value::Proposal;
+use crate::upkeep::divergence::Divergence;
 
 /// What a driver reads just before each call of [`Upkeep::handle`](super::Upkeep::handle).
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,14 +6,14 @@ use thiserror::Error;
 
 use super::replica_report::ReplicaSummary;
 use super::routing::Duty;
+use crate::base::ids::{Ballot, NodeId, Slot};
+use crate::base::version::FrameworkVersion;
+use crate::cluster::lease_setting::{LeaseChange, LeaseSetting};
+use crate::cluster::measurements::Measurements;
 use crate::extension::ExtendedEntry;
-use crate::ids::{Ballot, NodeId, Slot};
-use crate::key_limits::KeyUsage;
-use crate::lease_setting::{LeaseChange, LeaseSetting};
-use crate::local::LocalMessage;
-use crate::measurements::Measurements;
+use crate::extension::key_limits::KeyUsage;
+use crate::protocol::local::LocalMessage;
 use crate::service::snapshot_schedule::Turn;
-use crate::version::FrameworkVersion;
 
 /// See [`Upkeep::status`](super::Upkeep::status).
 #[derive(Clone, Debug, PartialEq, Eq)]

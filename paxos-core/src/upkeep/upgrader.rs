@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::effect::{ElectionPhase, LeaderChange, MembershipStatus};
+use crate::base::ids::{Ballot, NodeId, Time};
+use crate::base::version::FrameworkVersion;
 use crate::extension::{ExtendedEntry, ExtendedMessage};
-use crate::ids::{Ballot, NodeId, Time};
-use crate::local::LocalMessage;
-use crate::value::Proposal;
-use crate::version::FrameworkVersion;
+use crate::protocol::effect::{ElectionPhase, LeaderChange, MembershipStatus};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::value::Proposal;
 
 /// The length of a round, and the time between two proposals. It must exceed every round trip.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -167,7 +167,7 @@ fn needed(known: &MembershipStatus) -> BTreeSet<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::{Configurations, Membership};
+    use crate::cluster::membership::{Configurations, Membership};
 
     const V1: FrameworkVersion = FrameworkVersion::V1;
     const V2: FrameworkVersion = FrameworkVersion::V2;

@@ -168,7 +168,10 @@ fn planted_cycles_are_found_behind_re_exports_and_between_folders() {
 
 #[test]
 fn no_library_has_an_import_cycle() {
-    assert!(imports(&modules("paxos-core"))["crate::roles::acceptor"].contains("crate::effect"));
+    assert!(
+        imports(&modules("paxos-core"))["crate::roles::acceptor"]
+            .contains("crate::protocol::effect")
+    );
     let mut found = Vec::new();
     for library in LIBRARIES {
         let files = imports(&modules(library));

@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::detector::Detector;
 use super::successor::Transfer;
 use super::{Election, Stage};
-use crate::effect::{Effect, LeaderChange};
-use crate::ids::{NodeId, Time};
-use crate::local::{DiskCondition, LocalMessage};
-use crate::message::{ElectionMessage, Heartbeat};
-use crate::routing::{Envelope, Message};
+use crate::base::ids::{NodeId, Time};
+use crate::protocol::effect::{Effect, LeaderChange};
+use crate::protocol::local::{DiskCondition, LocalMessage};
+use crate::protocol::message::{ElectionMessage, Heartbeat};
+use crate::protocol::routing::{Envelope, Message};
 
 impl Election {
     pub(super) fn send_heartbeats(&mut self, now: Time, out: &mut Vec<Effect>) {

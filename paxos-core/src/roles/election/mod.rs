@@ -23,23 +23,23 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ElectionPhase, ExtendedInput, Input, LeaderChange, Role};
-use crate::ids::{Ballot, NodeId, Origin, Slot, Time};
-use crate::local::{DiskCondition, LocalMessage, Resignation};
-use crate::measurements::Measurements;
-use crate::membership::{Configurations, Membership, Reconfigure};
-use crate::message::ElectionMessage;
-use crate::random::Random;
-use crate::record::Synced;
+use crate::base::ids::{Ballot, NodeId, Origin, Slot, Time};
+use crate::base::random::Random;
+use crate::cluster::measurements::Measurements;
+use crate::cluster::membership::{Configurations, Membership, Reconfigure};
+use crate::cluster::status::Status;
+use crate::protocol::effect::{Effect, ElectionPhase, ExtendedInput, Input, LeaderChange, Role};
+use crate::protocol::local::{DiskCondition, LocalMessage, Resignation};
+use crate::protocol::message::ElectionMessage;
+use crate::protocol::record::Synced;
+use crate::protocol::routing::Message;
+use crate::protocol::value::Proposal;
 use crate::roles::election::detector::Detector;
 use crate::roles::election::detector::custom::CustomDetector;
 use crate::roles::election::options::ConfiguredDetector;
 use crate::roles::election::peers::PeerTable;
 use crate::roles::election::placement::Placement;
 use crate::roles::election::successor::{Transfer, successors};
-use crate::routing::Message;
-use crate::status::Status;
-use crate::value::Proposal;
 
 /// The election role of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -597,7 +597,7 @@ impl Role for Election {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::Membership;
+    use crate::cluster::membership::Membership;
 
     #[test]
     fn a_suspicion_of_this_node_survives_a_membership_change() {

@@ -12,8 +12,8 @@ use super::detector::custom::CustomDetector;
 use super::detector::external::External;
 use super::detector::fixed::Fixed;
 use super::detector::phi::{Phi, PhiOptions};
-use crate::duration;
-use crate::ids::{NodeId, Time};
+use crate::base::duration;
+use crate::base::ids::{NodeId, Time};
 
 /// How a failed leader is detected, and which node campaigns next.
 ///

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NodeId, Slot, Time};
-use crate::membership::{Configurations, Membership};
-use crate::message::Heartbeat;
+use crate::base::ids::{NodeId, Slot, Time};
+use crate::cluster::membership::{Configurations, Membership};
+use crate::cluster::status::Status;
+use crate::protocol::message::Heartbeat;
 use crate::roles::lease;
-use crate::status::Status;
 
 /// A node that lags by more slots than this ranks after all others in an election. Heartbeats
 /// report the progress of a node up to one interval late, so the limit is higher than the number of

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NodeId, Slot, Time};
-use crate::message::Heartbeat;
+use crate::base::ids::{NodeId, Slot, Time};
+use crate::protocol::message::Heartbeat;
 
 /// How long a node must be steady before the first hand-back. Each hand-back doubles this time.
 const PROBATION: Duration = Duration::from_secs(5);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::membership::Membership;
-use crate::message::Heartbeat;
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::membership::Membership;
+use crate::protocol::message::Heartbeat;
 
 /// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Election;
-use crate::ids::{NodeId, Time};
-use crate::measurements::{LinkMeasurement, Measurements};
+use crate::base::ids::{NodeId, Time};
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
 
 impl Election {
     pub(super) fn on_measured(&mut self, measured: &Measurements) {

@@ -9,10 +9,10 @@ use super::options::ElectionPolicy;
 use super::placement::CatchUpGoal;
 use super::successor::{Transfer, may_succeed};
 use super::{Election, Stage};
-use crate::effect::{Effect, LeaderChange};
-use crate::ids::{Ballot, NodeId, Time};
-use crate::local::LocalMessage;
-use crate::message::Heartbeat;
+use crate::base::ids::{Ballot, NodeId, Time};
+use crate::protocol::effect::{Effect, LeaderChange};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::message::Heartbeat;
 use crate::roles::election::detector::Detector;
 
 impl Election {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NodeId, Slot, Time};
-use crate::measurements::{LinkMeasurement, Measurements};
+use crate::base::ids::{NodeId, Slot, Time};
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
 
 /// What a learner knows about the values on its links. It stays empty without measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

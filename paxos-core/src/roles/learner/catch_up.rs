@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::effect::{Effect, Role};
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::LocalMessage;
-use crate::message::LearnerMessage;
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::protocol::effect::{Effect, Role};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::message::LearnerMessage;
+use crate::protocol::value::Value;
 use crate::roles::learner::{Fetching, Learner, PendingSlot};
-use crate::value::Value;
 
 /// How long a learner keeps asking a peer that sends values, but no answer.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ExtendedInput, Input, MembershipStatus, Persist, Role};
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::{LocalMessage, Restored};
-use crate::membership::Configurations;
-use crate::message::{AcceptorMessage, ElectionMessage, LearnerMessage};
-use crate::record::{Record, Recovered};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::membership::Configurations;
+use crate::cluster::status::Status;
+use crate::protocol::effect::{Effect, ExtendedInput, Input, MembershipStatus, Persist, Role};
+use crate::protocol::local::{LocalMessage, Restored};
+use crate::protocol::message::{AcceptorMessage, ElectionMessage, LearnerMessage};
+use crate::protocol::record::{Record, Recovered};
+use crate::protocol::routing::{Envelope, Message};
+use crate::protocol::value::Value;
 use crate::roles::learner::arrivals::ValueArrivals;
-use crate::routing::{Envelope, Message};
-use crate::status::Status;
-use crate::value::Value;
 
 /// Limits and timeouts of a learner. On slow links, [`Measurements`](crate::Measurements) raise the
 /// timeouts and `fill_values`.

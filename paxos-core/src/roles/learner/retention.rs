@@ -1,11 +1,11 @@
 //! Retention: which chosen values a learner stores, and which slots may be trimmed from the logs
 //! because enough replicas have them in snapshots.
 
-use crate::effect::{Effect, Persist};
-use crate::ids::{NodeId, Slot};
-use crate::local::LocalMessage;
-use crate::membership::Membership;
-use crate::record::Record;
+use crate::base::ids::{NodeId, Slot};
+use crate::cluster::membership::Membership;
+use crate::protocol::effect::{Effect, Persist};
+use crate::protocol::local::LocalMessage;
+use crate::protocol::record::Record;
 use crate::roles::learner::Learner;
 
 impl Learner {

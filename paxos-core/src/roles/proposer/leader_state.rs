@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::membership::Configurations;
-use crate::message::Promise;
-use crate::quorums::Quorums;
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::membership::Configurations;
+use crate::cluster::quorums::Quorums;
+use crate::protocol::message::Promise;
+use crate::protocol::round_id::RoundId;
+use crate::protocol::value::Value;
 use crate::roles::lease::HeldLease;
-use crate::round_id::RoundId;
-use crate::value::Value;
 
 /// The state of a proposer under one ballot, from the start of its campaign until it gives the
 /// ballot up.
@@ -338,7 +338,7 @@ impl Rounds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::Membership;
+    use crate::cluster::membership::Membership;
 
     /// `count` open rounds; the first one has read 7.
     fn open_rounds(count: usize) -> Rounds {

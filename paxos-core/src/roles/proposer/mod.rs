@@ -17,18 +17,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{Effect, ExtendedInput, Input, Refusal, Role};
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::{LocalMessage, ReadLevel, Resignation};
-use crate::membership::Configurations;
-use crate::message::{AcceptorMessage, Promise, ProposerMessage};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::version::VersionEnvelope;
+use crate::cluster::membership::Configurations;
+use crate::cluster::status::Status;
+use crate::protocol::effect::{Effect, ExtendedInput, Input, Refusal, Role};
+use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
+use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
+use crate::protocol::round_id::RoundId;
+use crate::protocol::routing::{Envelope, Message};
+use crate::protocol::value::{Proposal, Value};
 use crate::roles::proposer::leader_state::{InFlight, LeaderState};
 use crate::roles::proposer::timers::ProposerTimers;
-use crate::round_id::RoundId;
-use crate::routing::{Envelope, Message};
-use crate::status::Status;
-use crate::value::{Proposal, Value};
-use crate::version::VersionEnvelope;
 
 /// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::Measurements) raise
 /// `retransmit` and `quorum_timeout`.

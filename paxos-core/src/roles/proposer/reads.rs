@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::effect::{Effect, Refusal};
-use crate::ids::{Ballot, NodeId, Time};
-use crate::local::ReadLevel;
+use crate::base::ids::{Ballot, NodeId, Time};
+use crate::protocol::effect::{Effect, Refusal};
+use crate::protocol::local::ReadLevel;
+use crate::protocol::round_id::RoundId;
 use crate::roles::lease;
-use crate::round_id::RoundId;
 
 use super::{Proposer, WaitingRead};
 

@@ -5,9 +5,9 @@
 use bytes::Bytes;
 
 use super::{NextTimer, Proposer};
-use crate::ids::{Slot, Time};
+use crate::base::ids::{Slot, Time};
+use crate::protocol::value::{Batch, Value};
 use crate::roles::proposer::leader_state::LeaderState;
-use crate::value::{Batch, Value};
 
 impl Proposer {
     /// The replica has applied the slots below `next`, and its next timer is due at `at`.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Proposer;
-use crate::measurements::{LinkMeasurement, Measurements};
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
 
 /// What a proposer has derived from the last measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

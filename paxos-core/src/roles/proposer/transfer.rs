@@ -1,11 +1,11 @@
 //! Leadership transfer in the proposer. The leader stops accepting commands and waits until its
 //! proposals are chosen. Then it gives up its ballot and sends `TimeoutNow` to the successor.
 
-use crate::effect::{Effect, Refusal};
-use crate::ids::{Ballot, NodeId, Time};
-use crate::local::{LocalMessage, Resignation};
-use crate::message::ElectionMessage;
-use crate::routing::{Envelope, Message};
+use crate::base::ids::{Ballot, NodeId, Time};
+use crate::protocol::effect::{Effect, Refusal};
+use crate::protocol::local::{LocalMessage, Resignation};
+use crate::protocol::message::ElectionMessage;
+use crate::protocol::routing::{Envelope, Message};
 
 use super::Proposer;
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use twox_hash::XxHash3_128;
 
 use self::queue::{Fingerprint, ReplyQueue, StoredReply};
-use crate::ids::{IdempotencyKey, Time};
-use crate::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
+use crate::base::ids::{IdempotencyKey, Time};
+use crate::extension::key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
 use crate::service::rejection::Rejection;
 
 /// What a key takes in the index, in bytes: 8 in a node of a B-tree that is two thirds full.

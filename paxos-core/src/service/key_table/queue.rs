@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ids::Time;
-use crate::payload;
+use crate::base::ids::Time;
+use crate::base::payload;
 
 /// A block takes further replies while it has fewer bytes, so each offset fits into 16 bits.
 const BLOCK_BYTES: usize = 1 << 16;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Time};
-use crate::value::Batch;
+use crate::base::ids::{Ballot, Time};
+use crate::protocol::value::Batch;
 
 /// What separates the highest stamp from replicated time and from the date.
 ///

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::Replica;
+use crate::base::ids::{IdempotencyKey, SessionId, Slot};
+use crate::base::version::FrameworkVersion;
 use crate::encoding::Encoding;
-use crate::ids::{IdempotencyKey, SessionId, Slot};
-use crate::key_limits::{KeyLimits, KeyUsage};
+use crate::extension::key_limits::{KeyLimits, KeyUsage};
+use crate::protocol::value::Batch;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::value::Batch;
-use crate::version::FrameworkVersion;
 
 impl<S: StateMachine> Replica<S> {
     /// The limits on idempotency keys that the applied slots have set.

@@ -1,13 +1,13 @@
 //! Replays a batch of release 24bdc03 by the rules of that release.
 
 use super::{Applied, Replica};
+use crate::base::ids::Slot;
 use crate::encoding::Encoding;
-use crate::ids::Slot;
-use crate::migrated::{MigratedBatch, MigratedOperation};
+use crate::extension::migrated::{MigratedBatch, MigratedOperation};
+use crate::protocol::value::Batch;
 use crate::service::batch::{Undecodable, decode};
 use crate::service::sessions::Admission;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::value::Batch;
 
 impl<S: StateMachine> Replica<S> {
     /// The result has no outcomes: the gateway that waited for them has stopped.

@@ -9,16 +9,16 @@ use super::snapshot::Snapshot;
 use super::types::{CompactData, LACKS_ENCODING, check_state_layout};
 use super::{Applied, Replica};
 use crate::ancestry::Lineage;
+use crate::base::ids::{Ballot, Slot};
+use crate::base::version::FrameworkVersion;
+use crate::cluster::lease_setting::LeaseSetting;
+use crate::cluster::membership::Configurations;
 use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
-use crate::ids::{Ballot, Slot};
-use crate::lease_setting::LeaseSetting;
-use crate::membership::Configurations;
+use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
 use crate::service::default_restore;
 use crate::service::state_machine::{RestoreError, StateMachine, newest_version};
-use crate::value::Value;
-use crate::version::FrameworkVersion;
 
 impl<S: StateMachine> Replica<S> {
     /// Encodes the whole replicated state. Equal states give equal bytes.

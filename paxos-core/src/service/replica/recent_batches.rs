@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Slot, Time};
-use crate::value::Batch;
+use crate::base::ids::{Ballot, Slot, Time};
+use crate::protocol::value::Batch;
 
 /// The batches and expiries of the last `alpha` slots, from
 /// [`FrameworkVersion::V3`](crate::FrameworkVersion::V3) on.

@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::clock::StampOffsets;
 use super::recent_batches::RecentBatches;
 use crate::ancestry::Lineage;
-use crate::announcement::ServiceTypes;
+use crate::base::ids::{Ballot, Slot, Time};
+use crate::base::version::{FrameworkVersion, VersionEnvelope};
+use crate::cluster::lease_setting::LeaseSetting;
+use crate::cluster::membership::Configurations;
 use crate::encoding::layout::TypeLayout;
-use crate::ids::{Ballot, Slot, Time};
-use crate::lease_setting::LeaseSetting;
-use crate::membership::Configurations;
+use crate::extension::announcement::ServiceTypes;
 use crate::service::batch::encode;
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::sessions::Sessions;
 use crate::service::state_machine::RestoreError;
-use crate::version::{FrameworkVersion, VersionEnvelope};
 
 /// The name of the service that has written a snapshot, and the version in whose form the state is
 /// encoded.

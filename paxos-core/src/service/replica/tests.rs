@@ -1,8 +1,8 @@
 use super::*;
 use crate::RestoreError;
-use crate::ids::IdempotencyKey;
-use crate::ids::NodeId;
-use crate::membership::{ChangeError, Membership};
+use crate::base::ids::IdempotencyKey;
+use crate::base::ids::NodeId;
+use crate::cluster::membership::{ChangeError, Membership};
 use crate::service::batch::{Entry, Operation};
 use crate::service::keyed_replies::KEY_LIFETIME;
 

@@ -1,9 +1,9 @@
 //! Compares the types of this program with those that have written the log and the snapshots.
 
 use super::Replica;
-use crate::announcement::ServiceTypes;
 use crate::encoding::Encoding;
 use crate::encoding::layout::{FieldCounts, TypeLayout};
+use crate::extension::announcement::ServiceTypes;
 use crate::service::batch::decode;
 use crate::service::rejection::Rejection;
 use crate::service::state_machine::{RestoreError, StateMachine};

@@ -5,9 +5,9 @@ use twox_hash::XxHash3_64;
 
 use super::Replica;
 use super::snapshot::Snapshot;
-use crate::divergence::StateDigest;
 use crate::encoding::survey::Survey;
 use crate::encoding::{Encoding, compact, marks, self_describing};
+use crate::extension::digests::StateDigest;
 use crate::service::state_machine::{RestoreError, StateMachine};
 
 impl<S: StateMachine> Replica<S> {

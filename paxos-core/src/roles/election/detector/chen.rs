@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Detector;
-use crate::ids::{NodeId, Time};
+use crate::base::ids::{NodeId, Time};
 
 /// The number of recent heartbeats from which the next arrival is estimated.
 const WINDOW: usize = 100;

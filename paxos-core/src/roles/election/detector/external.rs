@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Detector;
-use crate::ids::{NodeId, Time};
+use crate::base::ids::{NodeId, Time};
 
 /// The reason for a suspicion is truncated to this many characters.
 pub const EVIDENCE_MAX: usize = 200;

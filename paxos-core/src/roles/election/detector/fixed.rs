@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Detector;
-use crate::ids::{NodeId, Time};
+use crate::base::ids::{NodeId, Time};
 
 /// Suspects a peer that has sent no heartbeat for a fixed time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ pub mod phi;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::ids::{NodeId, Time};
+use crate::base::ids::{NodeId, Time};
 
 /// A failure detector of one node for all its peers.
 /// [`Election::with_detector`](crate::Election::with_detector) takes one of your own.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Detector, normal};
-use crate::duration;
-use crate::ids::{NodeId, Time};
+use crate::base::duration;
+use crate::base::ids::{NodeId, Time};
 
 /// Longer intervals between heartbeats count as this one, so that sums of squares stay exact.
 const SAMPLE_MAX: Duration = Duration::from_secs(60);

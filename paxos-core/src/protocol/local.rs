@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Manifest, NodeId, Slot, Time};
-use crate::membership::Configurations;
-use crate::record::Synced;
-use crate::value::Proposal;
+use crate::base::ids::{Ballot, Manifest, NodeId, Slot, Time};
+use crate::cluster::membership::Configurations;
+use crate::protocol::record::Synced;
+use crate::protocol::value::Proposal;
 
 /// Messages between the roles of one node. They are lost only if the process crashes. They can
 /// overtake each other, and reach their receivers at different times.

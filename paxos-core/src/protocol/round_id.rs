@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::lease_setting::LeaseSetting;
+use crate::cluster::lease_setting::LeaseSetting;
 
 const NUMBER_BITS: u32 = 48;
 const MILLIS_MASK: u64 = (1 << 14) - 1;

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Slot, Time};
-use crate::payload;
-use crate::record::Synced;
-use crate::value::Value;
+use crate::base::ids::{Ballot, Slot, Time};
+use crate::base::payload;
+use crate::protocol::record::Synced;
+use crate::protocol::value::Value;
 
 #[doc(hidden)]
-pub use crate::compat::in_message::*;
+pub use crate::base::ids::Manifest;
 #[doc(hidden)]
-pub use crate::ids::Manifest;
+pub use crate::compat::in_message::*;
 
 /// Messages to an acceptor. The proposer repeats all of them after a timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -5,12 +5,12 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, Time};
+use crate::base::ids::{Ballot, Time};
 
 #[doc(hidden)]
-pub use crate::membership::Reconfigure;
+pub use crate::base::payload;
 #[doc(hidden)]
-pub use crate::payload;
+pub use crate::cluster::membership::Reconfigure;
 
 /// The value of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -100,9 +100,9 @@ impl Proposal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::NodeId;
-    use crate::ids::{Origin, Slot};
-    use crate::membership::Membership;
+    use crate::base::ids::NodeId;
+    use crate::base::ids::{Origin, Slot};
+    use crate::cluster::membership::Membership;
 
     #[test]
     fn the_size_of_a_membership_change_is_close_to_its_encoded_length() {

@@ -46,7 +46,7 @@ pub fn format_duration(duration: Duration) -> String {
     SpanPrinter::new().spacing(Spacing::None).duration_to_string(&signed)
 }
 
-/// Serializes as text, for `#[serde(with = "crate::duration")]`.
+/// Serializes as text, for `#[serde(with = "crate::base::duration")]`.
 pub(crate) fn serialize<S: Serializer>(value: &Duration, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(&format_duration(*value))
 }
@@ -55,7 +55,7 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration
     parse_duration(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
 
-/// For `#[serde(with = "crate::duration::optional")]`.
+/// For `#[serde(with = "crate::base::duration::optional")]`.
 pub(crate) mod optional {
     use super::{Deserialize, Deserializer, Duration, Serializer, format_duration, parse_duration};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, NodeId, Slot};
-use crate::value::Value;
+use crate::base::ids::{Ballot, NodeId, Slot};
+use crate::protocol::value::Value;
 
 /// One record of the log on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use twox_hash::XxHash3_64;
 
-use crate::ids::{NodeId, Origin, Slot};
-use crate::quorums::{Quorums, QuorumsError};
+use crate::base::ids::{NodeId, Origin, Slot};
+use crate::cluster::quorums::{Quorums, QuorumsError};
 
 /// The members, their quorums and all other settings that the nodes must agree on. It is replicated
 /// and changes only through the log. Settings that a node may choose alone are in its own file.

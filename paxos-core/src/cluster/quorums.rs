@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 
 /// The quorums of one membership: the weight of each acceptor and the weight that each phase needs.
 ///

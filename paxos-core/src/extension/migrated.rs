@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::SessionId;
+use crate::base::ids::SessionId;
 
 /// A part of a service's data that release 24bdc03 stored. See
 /// [`StateMachine::migrate`](crate::StateMachine::migrate).

@@ -5,17 +5,19 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::effect::{Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist};
-use crate::ids::Manifest;
-use crate::ids::{Ballot, Slot, Time};
-use crate::local::{LocalMessage, ReadLevel, Resignation};
-use crate::message::{
+use crate::base::ids::Manifest;
+use crate::base::ids::{Ballot, Slot, Time};
+use crate::protocol::effect::{
+    Effect, ElectionPhase, Input, LeaderChange, MembershipStatus, Persist,
+};
+use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
+use crate::protocol::message::{
     AcceptedValue, AcceptorMessage, ElectionMessage, Heartbeat, LearnerMessage, Promise,
     ProposerMessage, SnapshotMessage,
 };
-use crate::record::{PeerRun, Record, Synced};
-use crate::round_id::RoundId;
-use crate::routing::{Envelope, Message};
+use crate::protocol::record::{PeerRun, Record, Synced};
+use crate::protocol::round_id::RoundId;
+use crate::protocol::routing::{Envelope, Message};
 
 /// Formats items as `[a, b, c]`.
 struct List<I>(I);
@@ -368,8 +370,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::ids::{Ballot, NodeId};
-    use crate::value::{Batch, Value};
+    use crate::base::ids::{Ballot, NodeId};
+    use crate::protocol::value::{Batch, Value};
 
     #[test]
     fn effects_messages_and_records_are_formatted() {
@@ -408,8 +410,8 @@ mod tests {
         assert_eq!(Input::Message(NodeId(1), seen).to_string(), "from n1: promised none");
         assert_eq!(Input::Timeout.to_string(), "timeout");
         let voters = [(NodeId(1), String::new())];
-        let membership = crate::membership::Membership::of_voters(voters).unwrap();
-        let configurations = crate::membership::Configurations::genesis(membership);
+        let membership = crate::cluster::membership::Membership::of_voters(voters).unwrap();
+        let configurations = crate::cluster::membership::Configurations::genesis(membership);
         let advanced = |clock| LocalMessage::Advanced {
             next: Slot(3),
             configurations: configurations.clone(),

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
-use crate::local::LocalMessage;
-use crate::message::{
+use crate::base::ids::NodeId;
+pub use crate::cluster::role_kind::RoleKind;
+use crate::protocol::local::LocalMessage;
+use crate::protocol::message::{
     AcceptorMessage, ElectionMessage, LearnerMessage, ProposerMessage, SnapshotMessage,
 };
-pub use crate::role_kind::RoleKind;
 
 /// A message with its sender and receiver. Roles of one node use envelopes too, with the same node
 /// as sender and receiver.
@@ -128,9 +128,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::ids::{Ballot, Manifest, Slot, Time};
-    use crate::message::{AcceptedValue, Heartbeat, Promise};
-    use crate::value::Value;
+    use crate::base::ids::{Ballot, Manifest, Slot, Time};
+    use crate::protocol::message::{AcceptedValue, Heartbeat, Promise};
+    use crate::protocol::value::Value;
 
     #[test]
     fn only_messages_with_values_use_the_values_lane() {

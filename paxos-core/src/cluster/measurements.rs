@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
-use crate::quorums::Quorums;
+use crate::base::ids::NodeId;
+use crate::cluster::quorums::Quorums;
 
 /// The links of one node, by peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Ballot, NodeId, Slot};
+use crate::base::ids::{Ballot, NodeId, Slot};
 
 /// What one node knows at one moment. Each role fills in its own fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,18 +3,24 @@
 //! [`Message`](crate::Message) and [`Value`](crate::Value) are frozen. These enums grow instead. A
 //! new variant goes to the end and names its version in `since`. A released variant never changes.
 
+pub(crate) mod announcement;
+pub(crate) mod digests;
+pub(crate) mod key_limits;
+pub mod migrated;
+
+pub use announcement::{Announcement, ServiceTypes};
+pub use digests::{Digests, LogDigest, StateDigest};
+pub use key_limits::{KeyLimits, KeyLimitsChange, KeyUsage};
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::ancestry::HistoryReport;
-use crate::announcement::Announcement;
-use crate::divergence::Digests;
-use crate::key_limits::KeyLimitsChange;
-use crate::lease_setting::LeaseChange;
-use crate::migrated::MigratedBatch;
-use crate::version::{FrameworkVersion, VersionEnvelope};
+use crate::base::version::{FrameworkVersion, VersionEnvelope};
+use crate::cluster::lease_setting::LeaseChange;
+use crate::extension::migrated::MigratedBatch;
 
 /// A message between nodes. A link drops it if the peer does not support it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

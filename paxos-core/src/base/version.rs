@@ -123,7 +123,7 @@ fn read_header<'de, D: Deserializer<'de>>(from: D) -> Result<FrameworkVersion, D
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::random::Random;
+    use crate::base::random::Random;
 
     #[test]
     fn a_connection_uses_the_highest_common_version() {

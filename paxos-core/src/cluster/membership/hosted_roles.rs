@@ -1,8 +1,8 @@
 //! The roles that one process hosts.
 
-use crate::ids::{NodeId, Slot};
-use crate::membership::{Configurations, MemberRole};
-use crate::role_kind::RoleKind;
+use crate::base::ids::{NodeId, Slot};
+use crate::cluster::membership::{Configurations, MemberRole};
+use crate::cluster::role_kind::RoleKind;
 
 /// The roles that one process hosts in addition to the election role, which every process has. They
 /// follow from the memberships and from the role for which the disk of the node was formatted.
@@ -60,8 +60,8 @@ fn may_be_needed(node: NodeId, known: &Configurations) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Origin;
-    use crate::membership::{Membership, Reconfigure};
+    use crate::base::ids::Origin;
+    use crate::cluster::membership::{Membership, Reconfigure};
 
     fn three() -> Configurations {
         let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));

@@ -1,7 +1,7 @@
 //! Tests of memberships and membership changes.
 
 use super::*;
-use crate::ids::Origin;
+use crate::base::ids::Origin;
 
 #[test]
 fn the_initial_membership_is_in_effect_in_every_slot() {

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::ids::Manifest;
-use crate::ids::{Ballot, NodeId, Slot, Time};
-use crate::local::{LocalMessage, ReadLevel};
-use crate::measurements::Measurements;
-use crate::membership::Configurations;
-use crate::record::Record;
-use crate::routing::{Envelope, Message};
-use crate::status::Status;
-use crate::value::Value;
+use crate::base::ids::Manifest;
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::cluster::measurements::Measurements;
+use crate::cluster::membership::Configurations;
+use crate::cluster::status::Status;
+use crate::protocol::local::{LocalMessage, ReadLevel};
+use crate::protocol::record::Record;
+use crate::protocol::routing::{Envelope, Message};
+use crate::protocol::value::Value;
 
 #[doc(hidden)]
 pub use crate::compat::in_effect::*;

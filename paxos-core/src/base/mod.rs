@@ -1,0 +1,9 @@
+//! Ids, time, random numbers, payloads and the version of the framework.
+
+pub mod duration;
+pub mod ids;
+pub mod payload;
+pub mod random;
+pub(crate) mod version;
+
+pub use version::{FrameworkVersion, VersionEnvelope};

@@ -1,0 +1,11 @@
+//! What describes a cluster: its members and quorums, its lease, its links and its status.
+
+pub(crate) mod lease_setting;
+pub(crate) mod measurements;
+pub mod membership;
+pub mod quorums;
+pub(crate) mod role_kind;
+pub mod status;
+
+pub use lease_setting::{LeaseChange, LeaseSetting};
+pub use measurements::{LinkMeasurement, Measurements};
