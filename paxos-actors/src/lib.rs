@@ -75,50 +75,80 @@
 
 mod actors;
 mod compat;
-mod config;
-mod database;
+pub mod config;
+pub mod database;
 mod graph;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod log;
-mod node;
+pub mod node;
 mod runtime;
 
-pub use actors::gateway;
-pub use config::cluster_file;
-pub use node::bootstrap;
-pub use runtime::{clock, messages};
+pub use database::{DiskStateMachine, OnDisk};
+pub use node::bootstrap::init;
+pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle};
+pub use paxos_core::{Context, Encoding, NodeId, StateMachine, Time};
+pub use paxos_net::Client;
 
-pub use bootstrap::{
-    CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
-    create_node_folder, create_node_folder_at, init, init_from, init_from_file, init_from_with,
-    init_with, node_folder,
+/// What a service needs besides [`StateMachine`] and [`Context`].
+pub mod service {
+    pub use paxos_core::{
+        EncodingError, Event, IdempotencyKey, Position, Rejection, RestoreError, SessionId,
+        SessionLimits, Slot, migrated,
+    };
+}
+
+/// What a program needs to call a cluster with a [`Client`].
+pub mod client {
+    pub use paxos_core::{ReadLevel, TopicFilter};
+    pub use paxos_net::{
+        ClientConfig, ClientError, CongestionControl, Credentials, Read, ReadSource, Watched,
+        Watcher,
+    };
+}
+
+/// Who leads, and how a failed leader is detected and replaced.
+pub mod election {
+    pub use paxos_core::{
+        Ballot, CampaignOrder, Detector, DetectorChoice, Election, ElectionOptions, ElectionPolicy,
+        LeaderChange, PhiOptions,
+    };
+
+    pub use crate::runtime::leadership::Leadership;
+}
+
+/// For tests and tools that replace the surroundings of a node, observe it, or wrap a role.
+pub mod driver {
+    pub use paxos_core::{
+        Effect, Envelope, ExtendedEffect, ExtendedInput, HostedRoles, Input, LocalMessage,
+        MemberRole, Message, Role, Status,
+    };
+
+    pub use crate::actors::gateway;
+    pub use crate::runtime::environment::{Environment, NodeStep, Observer, Writes};
+    pub use crate::runtime::{clock, messages};
+}
+
+// Shorter paths to items that the modules above document.
+#[doc(hidden)]
+pub use {
+    client::*,
+    config::cluster_file::{self, ClusterFile, ClusterFileError},
+    config::{NodeSettings, PublicUrl, StartError, TimerMode, WebOrigin},
+    database::{Database, DatabaseError},
+    driver::*,
+    election::*,
+    node::bootstrap::{
+        self, CLUSTER_FILE, ExtendedInitOptions, InitError, InitOptions, LEASE_LIMITS, Preset,
+        create_node_folder, create_node_folder_at, init_from, init_from_file, init_from_with,
+        init_with, node_folder,
+    },
+    node::{
+        ExternalDetector, Failure, LoggedCommand, Migration, MigrationError, MigrationReport,
+        NotExternal, Published,
+    },
+    service::*,
 };
-pub use cluster_file::{ClusterFile, ClusterFileError};
-pub use config::public_url::{PublicUrl, WebOrigin};
-pub use config::settings::{NodeSettings, TimerMode};
-pub use config::start_error::StartError;
-pub use database::{Database, DatabaseError, DiskStateMachine, OnDisk};
-pub use node::legacy::{Migration, MigrationError, MigrationReport};
-pub use node::{
-    ExternalDetector, Node, NodeBuilder, NodeConfig, NodeHandle, NotExternal, Published,
-};
-pub use paxos_core::migrated;
-pub use paxos_core::{
-    Ballot, CampaignOrder, Context, Detector, DetectorChoice, Effect, Election, ElectionOptions,
-    ElectionPolicy, Encoding, EncodingError, Envelope, Event, ExtendedEffect, ExtendedInput,
-    HostedRoles, IdempotencyKey, Input, LeaderChange, LocalMessage, MemberRole, Message, NodeId,
-    PhiOptions, Position, ReadLevel, Rejection, RestoreError, Role, SessionId, SessionLimits, Slot,
-    StateMachine, Status, Time, TopicFilter,
-};
-pub use paxos_net::{
-    Client, ClientConfig, ClientError, CongestionControl, Credentials, Read, ReadSource, Watched,
-    Watcher,
-};
-pub use runtime::environment::{Environment, NodeStep, Observer, Writes};
-pub use runtime::failure::Failure;
-pub use runtime::leadership::Leadership;
-pub use runtime::service::LoggedCommand;
 
 #[doc(hidden)]
 pub use compat::*;

@@ -62,33 +62,34 @@
 pub mod client;
 mod compat;
 pub mod endpoint;
-mod pki;
-mod transport;
-mod wire;
+pub mod pki;
+pub mod transport;
+pub mod wire;
 
-pub use endpoint::dial::link;
-pub use endpoint::state::{counts, service};
-pub use pki::{authority, certs, credentials, identity};
-pub use transport::{dial, https, limits, network, tls};
-pub use wire::{codec, frame, protocol};
+pub use client::{Client, ClientConfig, ClientError, Read, Watched, Watcher};
+pub use pki::credentials::Credentials;
 
-pub use client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
-pub use endpoint::dial::link::{AddressSource, Link, Links};
-pub use endpoint::state::counts::EndpointReport;
-pub use endpoint::state::service::{Caller, Replies, Service};
-pub use endpoint::{BindError, Endpoint, EndpointConfig, TransportOptions};
-pub use pki::authority::Authority;
-pub use pki::certs::{CertsError, Leaf};
-pub use pki::credentials::{CertificateReport, Credentials, CredentialsError, Serial};
-pub use pki::host_name::{HostName, InvalidHostName};
-pub use pki::identity::{Identity, IdentityError, IdentityRole, is_admin};
-pub use transport::congestion::CongestionControl;
-pub use transport::limits::Limits;
-pub use transport::network::{Entropy, Network, Sockets};
-pub use wire::codec::{Codec, Protocol};
-pub use wire::extension::{
-    CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
-    ReceivedHeartbeat, Versions,
+// Shorter paths to items that the modules above document.
+#[doc(hidden)]
+pub use {
+    client::ReadSource,
+    endpoint::counts::{self, EndpointReport},
+    endpoint::link::{self, AddressSource, Link, Links},
+    endpoint::service::{self, Caller, Replies, Service},
+    endpoint::{BindError, Endpoint, EndpointConfig, TransportOptions},
+    pki::authority::{self, Authority},
+    pki::certs::{self, CertsError, Leaf},
+    pki::credentials::{self, CertificateReport, CredentialsError, Serial},
+    pki::identity::{self, Identity, IdentityError, IdentityRole, is_admin},
+    pki::{HostName, InvalidHostName},
+    transport::limits::{self, Limits},
+    transport::network::{self, Entropy, Network, Sockets},
+    transport::{CongestionControl, dial, https, tls},
+    wire::codec::{self, Codec, Protocol},
+    wire::{
+        CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
+        ReceivedHeartbeat, Versions, frame, protocol,
+    },
 };
 
 #[doc(hidden)]

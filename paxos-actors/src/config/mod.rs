@@ -9,3 +9,7 @@ pub(crate) mod public_url;
 pub(crate) mod setting_ranges;
 pub(crate) mod settings;
 pub(crate) mod start_error;
+
+pub use public_url::{PublicUrl, WebOrigin};
+pub use settings::{NodeSettings, TimerMode};
+pub use start_error::StartError;

@@ -24,13 +24,15 @@ pub use self::builder::NodeBuilder;
 pub use self::config::NodeConfig;
 pub use self::external_detector::{ExternalDetector, NotExternal};
 pub use self::handle::NodeHandle;
+pub use self::legacy::{Migration, MigrationError, MigrationReport};
 use self::running::RunningNode;
 pub use self::subscriptions::Published;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::environment::Environment;
-use crate::runtime::failure::Failure;
+pub use crate::runtime::failure::Failure;
 use crate::runtime::service::AnyService;
+pub use crate::runtime::service::LoggedCommand;
 
 /// A running node of a service. It runs on the actix `System` on which it was started. Dropping it
 /// stops it at once; prefer [`Node::stop`], which transfers leadership first.

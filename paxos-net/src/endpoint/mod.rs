@@ -22,7 +22,9 @@ use self::state::Shared;
 use self::state::counts::EndpointReport;
 
 pub use self::bind::{BindError, EndpointConfig, TransportOptions};
+pub use self::dial::link;
 pub use self::state::certificate::EndpointCertificate;
+pub use self::state::{counts, service};
 
 /// Time limit for each of the two steps of [`Endpoint::close`].
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,3 +7,5 @@ pub mod credentials;
 pub(crate) mod host_name;
 pub mod identity;
 mod leaf;
+
+pub use host_name::{HostName, InvalidHostName};

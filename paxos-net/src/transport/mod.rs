@@ -11,3 +11,5 @@ pub(crate) mod packets;
 pub(crate) mod round_trips;
 mod system;
 pub mod tls;
+
+pub use congestion::CongestionControl;

@@ -7,3 +7,8 @@ pub(crate) mod extension;
 pub mod frame;
 pub mod protocol;
 pub(crate) mod receipts;
+
+pub use extension::{
+    CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
+    ReceivedHeartbeat, Versions,
+};
