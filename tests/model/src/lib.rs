@@ -11,7 +11,6 @@ pub mod bug;
 pub mod change;
 pub mod compaction;
 pub mod configuration;
-pub mod durability;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;
@@ -19,7 +18,6 @@ pub mod node;
 pub mod planted;
 mod planted_changes;
 pub mod properties;
-pub mod role_state;
 pub mod system;
 pub mod verdict;
 

@@ -20,8 +20,8 @@ use super::planted_changes::{
     TakesEffectAtOnce,
 };
 use super::properties::Rule;
-use super::role_state::edit;
 use super::verdict::{Verdict, check};
+use paxos_probes::role_state::edit;
 
 /// A planted bug.
 pub struct BugSearch {

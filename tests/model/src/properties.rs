@@ -19,9 +19,9 @@ use super::compaction::properties::{
     has_fetched, has_resumed, has_trimmed, leads_behind_trim, restartable, states, survival,
 };
 use super::configuration::Configuration;
-use super::durability;
 use super::node::{CommandState, NodeFacts};
 use super::system::{State, System};
+use paxos_probes::durability;
 
 /// A rule that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,5 +6,3 @@
 pub mod canaries;
 pub mod checkers;
 pub mod simulation;
-
-pub use paxos_model as model;

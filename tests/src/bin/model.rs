@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use paxos_core::RoleKind;
-use paxos_simulator::model::{
+use paxos_model::{
     BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, Rule, Verdict, Violation, check,
 };
 // The allocator of the apps.

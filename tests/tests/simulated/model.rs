@@ -4,8 +4,8 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use paxos_simulator::model::leases::LeaseVerdict;
-use paxos_simulator::model::{
+use paxos_model::leases::LeaseVerdict;
+use paxos_model::{
     BugSearch, Compaction, Configuration, Goal, LeaseBug, LeaseLengths, Leases, LengthBug, NoBug,
     Rule, check,
 };

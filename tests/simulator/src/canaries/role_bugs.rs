@@ -4,7 +4,7 @@ use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
     Acceptor, Effect, Input, Learner, Membership, NodeId, Proposer, Role, Time, Upkeep,
 };
-pub(super) use paxos_model::role_state::edit;
+pub(super) use paxos_probes::role_state::edit;
 
 use crate::simulation::{AnyRole, PlantedBug};
 

@@ -33,7 +33,7 @@ pub mod tokens;
 pub mod watches;
 pub mod window;
 
-pub use paxos_model::durability;
+pub use paxos_probes::durability;
 
 /// The names with which the error messages of the checkers begin.
 pub const CHECKERS: [&str; 28] = [

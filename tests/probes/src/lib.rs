@@ -1,0 +1,4 @@
+//! What the simulator and the model check both use to look at the roles.
+
+pub mod durability;
+pub mod role_state;
