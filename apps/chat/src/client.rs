@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime};
 use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
+use crate::compat::pages::across_gaps;
 use crate::machine::{Answer, Chat, ChatError, Command, MessageIds, Query, RoomSummary};
 use crate::message::Line;
-use crate::room::{CONSECUTIVE_LIMIT, Digest, RoomPage, Span};
+use crate::room::{Digest, RoomPage, Span};
 
 impl Line {
     /// A line with the current time of this machine.
@@ -44,8 +45,7 @@ pub async fn history(
     (span, limit): (Span, u64),
     level: ReadLevel,
 ) -> Result<Read<RoomPage>, ClientError> {
-    // A higher limit gives a page of the same size, which continues across a gap.
-    let limit = if limit == CONSECUTIVE_LIMIT { limit + 1 } else { limit };
+    let limit = across_gaps(limit);
     let query = Query::History { room: room.to_owned(), span, limit };
     match client.query_as::<Chat>(&query, level).await? {
         Read { answer: Answer::History(answer), source } => Ok(Read { answer, source }),

@@ -8,9 +8,6 @@ use thiserror::Error;
 use crate::message::{CHAIN_BEGINS, ChatMessage, RESTORED_ID_MIN};
 use crate::room::{PAGE_MESSAGES_MAX, RoomPage, Span};
 
-#[doc(hidden)]
-pub use crate::compat::in_cursor::*;
-
 /// What a follower receives from a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoomUpdate {
@@ -208,6 +205,9 @@ impl Cursor {
         *self = Cursor { next_slot, ..Cursor::before(1) };
     }
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_cursor::*;
 
 #[cfg(test)]
 mod tests {

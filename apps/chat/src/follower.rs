@@ -13,9 +13,6 @@ use crate::cursor::{Cursor, OutOfOrder, RoomUpdate};
 use crate::machine::{Chat, ChatEvent, topic};
 use crate::room::{RoomPage, Span};
 
-#[doc(hidden)]
-pub use crate::compat::in_follower::*;
-
 /// After this time without an event, the follower reads from the node to check that it still works.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -304,3 +301,6 @@ fn is_disconnected(behind_ms: Option<u64>, round_trip: Duration) -> bool {
     let limit = DISCONNECTED_AFTER.max(6 * round_trip);
     behind_ms.is_none_or(|behind| Duration::from_millis(behind) > limit)
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_follower::*;

@@ -23,9 +23,6 @@ use crate::cursor::RoomUpdate;
 use crate::follower::{Follower, FollowerEvent, Start};
 use crate::message::{ChatMessage, Line};
 
-#[doc(hidden)]
-pub use crate::compat::in_load::*;
-
 /// Running clients that write to a room, each with its own certificate. Dropping this value aborts
 /// them.
 pub struct Writers {
@@ -279,6 +276,9 @@ impl fmt::Display for DeliveryCheck {
         Ok(())
     }
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_load::*;
 
 #[cfg(test)]
 mod tests {

@@ -1,25 +1,28 @@
 //! The chat service: rooms as a deterministic state machine.
 
-mod legacy;
-mod service;
+#[cfg(test)]
+mod delete_tests;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, NodeId, ServiceVisitor, StateMachine};
+use paxos_core::{Context, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::compat;
 use crate::limits::DELETED_ROOMS_MAX;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
-use crate::room::{CONSECUTIVE_LIMIT, Digest, Room, RoomPage, Span};
-
-pub use self::service::{ChatCommand, ChatService};
+use crate::room::{Digest, Room, RoomPage, Span};
 
 pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
 
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
+/// The chat service. Since version 3, a new room begins above the ids of all forgotten rooms.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ChatService(pub(crate) Chat);
 
 /// Rooms by name. The first message to a room creates it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +32,8 @@ pub struct Chat {
 
 /// A command that changes the rooms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
+#[non_exhaustive]
+pub enum ChatCommand {
     /// Adds messages to a room: all of them, with consecutive ids, or none.
     Say {
         /// The name of the room.
@@ -48,6 +52,12 @@ pub enum Command {
         node: NodeId,
         /// The message.
         line: Line,
+    },
+    /// Deletes a room with its messages. The reply has their ids; `first` exceeds `last` if there
+    /// were none. A new room of this name continues with higher ids. Since version 2.
+    Delete {
+        /// The name of the room.
+        room: String,
     },
 }
 
@@ -71,8 +81,8 @@ pub enum Query {
         /// Which messages.
         span: Span,
         /// Maximum number of messages. With [`Span::After`] and exactly 500, a page ends before ids
-        /// that a restore has skipped, and the next page reports them as deleted. Clients of
-        /// release 056cc99 need that; [`crate::client::history`] avoids it.
+        /// that a restore has skipped, and the next page reports them as deleted.
+        /// [`crate::client::history`] avoids that.
         limit: u64,
     },
     /// All rooms, ordered by name; the answer is [`Answer::Rooms`].
@@ -180,45 +190,47 @@ pub fn topic(room: &str) -> String {
     format!("room/{room}")
 }
 
-impl StateMachine for Chat {
+impl StateMachine for ChatService {
     const NAME: &'static str = "chat";
-    type Command = Command;
+    const VERSION: u32 = 3;
+    type Command = ChatCommand;
     type Reply = Result<MessageIds, ChatError>;
     type Query = Query;
     type Answer = Answer;
 
-    fn apply(
-        &mut self,
-        context: &mut Context<'_>,
-        command: Command,
-    ) -> Result<MessageIds, ChatError> {
+    fn introduced_in(command: &ChatCommand) -> u32 {
+        if matches!(command, ChatCommand::Delete { .. }) { 2 } else { 1 }
+    }
+
+    fn apply(&mut self, context: &mut Context<'_>, command: ChatCommand) -> Self::Reply {
         match command {
-            Command::Say { room, lines } => {
-                self.say(context, &room, ChatMessage::author_of(context.identity), lines)
+            ChatCommand::Say { room, lines } => {
+                self.0.say(context, &room, ChatMessage::author_of(context.identity), lines)
             }
-            Command::SayByHttp { room, name, node, line } => {
+            ChatCommand::SayByHttp { room, name, node, line } => {
                 let author = ChatMessage::http_author(context.identity, &name, node);
-                self.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
+                self.0.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
             }
+            ChatCommand::Delete { room } => self.0.delete(&room),
         }
     }
 
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        legacy::migrate(part, bytes)
+    fn query(&self, query: Query) -> Answer {
+        self.0.answer(query)
     }
 
-    fn query(&self, query: Query) -> Answer {
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        compat::migration::migrate(part, bytes)
+    }
+}
+
+impl Chat {
+    pub(crate) fn answer(&self, query: Query) -> Answer {
         match query {
             Query::History { room, span, limit } => {
-                let page = self.rooms.get(&room).map(|room| match span {
-                    Span::After(id) if limit == CONSECUTIVE_LIMIT => room.consecutive_page(id),
-                    _ => room.page(span, limit),
-                });
-                Answer::History(page.unwrap_or(RoomPage {
-                    first: 1,
-                    last: 0,
-                    messages: Vec::new(),
-                }))
+                let page = self.rooms.get(&room).map(|room| compat::pages::page(room, span, limit));
+                let empty = RoomPage { first: 1, last: 0, messages: Vec::new() };
+                Answer::History(page.unwrap_or(empty))
             }
             Query::Rooms => Answer::Rooms(self.summaries()),
             Query::Digest { room, upto } => {
@@ -228,12 +240,6 @@ impl StateMachine for Chat {
         }
     }
 
-    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
-        visitor.visit::<ChatService>()
-    }
-}
-
-impl Chat {
     fn say(
         &mut self,
         context: &mut Context<'_>,
@@ -310,170 +316,6 @@ impl Chat {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::message::CHAIN_BEGINS;
-    use paxos_testkit::Local;
-    use proptest::prelude::*;
-
-    fn say(room: &str, texts: &[&str]) -> Command {
-        let line = |text: &&str| Line { said_at: 7, text: (*text).to_owned() };
-        Command::Say { room: room.to_owned(), lines: texts.iter().map(line).collect() }
-    }
-
-    fn history(chat: &Local<Chat>, room: &str, span: Span, limit: u64) -> RoomPage {
-        match chat.query(Query::History { room: room.to_owned(), span, limit }) {
-            Answer::History(page) => page,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn messages_are_numbered_per_room_and_carry_the_name_in_the_certificate() {
-        let mut chat = Local::<Chat>::new();
-        let said = |first, last| Ok(MessageIds { first, last });
-        assert_eq!(chat.execute_as("client/ada", say("tea", &["hi", "you"])), said(1, 2));
-        assert_eq!(chat.execute_as("client/bob", say("tea", &["ho"])), said(3, 3));
-        assert_eq!(chat.execute_as("client/bob", say("coffee", &["ha"])), said(1, 1));
-        let page = history(&chat, "tea", Span::After(0), 9);
-        let told: Vec<_> = page
-            .messages
-            .iter()
-            .map(|message| (message.id, message.author.as_str(), message.text.as_str()))
-            .collect();
-        assert_eq!(told, [(1, "ada", "hi"), (2, "ada", "you"), (3, "bob", "ho")]);
-    }
-
-    #[test]
-    fn watchers_receive_the_messages_of_a_room() {
-        let mut chat = Local::<Chat>::new();
-        let said = chat.execute(say("tea", &["hi", "you"]));
-        assert_eq!(said, Ok(MessageIds { first: 1, last: 2 }));
-        let events = chat.take_events(&topic("tea")).into_iter();
-        let told: Vec<_> = events.map(|ChatEvent::Said(message)| message).collect();
-        assert_eq!(told, history(&chat, "tea", Span::After(0), 9).messages);
-        assert!(chat.execute(say("tea", &["fine", ""])).is_err());
-        assert_eq!(chat.driver().events, []);
-    }
-
-    #[test]
-    fn replicas_agree() {
-        paxos_testkit::check::<Chat>()
-            .commands(|random, _| say(random.pick(["tea", "coffee", ""]).unwrap(), &["hi", "you"]))
-            .queries(|_, _| Query::Rooms)
-            .invariant(|chat| chat.rooms.values().all(|room| room.last() % 2 == 0))
-            .seeds(0..20)
-            .run();
-    }
-
-    #[test]
-    fn a_command_adds_all_of_its_messages_or_none() {
-        let mut chat = Local::<Chat>::new();
-        let long = "x".repeat(TEXT_MAX + 1);
-        let refused = [
-            (say("tea", &["fine", ""]), ChatError::TextLength { bytes: 0 }),
-            (say("tea", &["fine", &long]), ChatError::TextLength { bytes: long.len() as u64 }),
-            (say("tea", &[]), ChatError::Count { count: 0 }),
-            (say("tea", &["x"; LINES_MAX + 1]), ChatError::Count { count: LINES_MAX as u64 + 1 }),
-            (say("", &["x"]), ChatError::NameLength { bytes: 0 }),
-            (say("a b", &["x"]), ChatError::NameCharacters),
-            (say("a\u{1b}", &["x"]), ChatError::NameCharacters),
-            (say(&long, &["x"]), ChatError::NameLength { bytes: long.len() as u64 }),
-        ];
-        for (command, refusal) in refused {
-            assert_eq!(chat.execute_as("client/ada", command), Err(refusal));
-        }
-        assert_eq!(*chat.state(), Chat::default(), "a rejected command changes nothing");
-    }
-
-    #[test]
-    fn the_number_of_rooms_is_limited() {
-        let mut chat = Local::<Chat>::new();
-        for number in 0..ROOMS_MAX {
-            chat.execute_as("client/ada", say(&format!("r{number:02}"), &["x"])).unwrap();
-        }
-        let one_more = chat.execute_as("client/ada", say("more", &["x"]));
-        assert_eq!(one_more, Err(ChatError::TooMany));
-        assert!(chat.execute_as("client/ada", say("r00", &["x"])).is_ok());
-        let Answer::Rooms(rooms) = chat.query(Query::Rooms) else { panic!("no rooms") };
-        assert_eq!(rooms.len(), ROOMS_MAX);
-        let first = RoomSummary { room: "r00".to_owned(), first: 1, last: 2, said_at: 7 };
-        assert_eq!(rooms[0], first);
-    }
-
-    #[test]
-    fn queries_about_a_missing_room_return_empty_answers() {
-        let chat = Local::<Chat>::new();
-        let nothing = RoomPage { first: 1, last: 0, messages: vec![] };
-        assert_eq!(history(&chat, "tea", Span::Before(9), 9), nothing);
-        let query = Query::Digest { room: "tea".to_owned(), upto: 0 };
-        let digest = Digest { first: 1, last: 0, chain: Some(CHAIN_BEGINS) };
-        assert_eq!(chat.query(query), Answer::Digest(digest));
-    }
-
-    fn any_command() -> impl Strategy<Value = Command> {
-        let line = (any::<u64>(), "[a-z\u{1b}\u{202e}]{0,3}")
-            .prop_map(|(said_at, text)| Line { said_at, text });
-        let lines = proptest::collection::vec(line, 0..5);
-        ("[a-c ]{0,2}", lines).prop_map(|(room, lines)| Command::Say { room, lines })
-    }
-
-    fn any_query() -> impl Strategy<Value = Query> {
-        let id = || prop_oneof![0u64..40, any::<u64>()];
-        let span = prop_oneof![id().prop_map(Span::After), id().prop_map(Span::Before)];
-        let room = || "[a-c ]{0,2}";
-        prop_oneof![
-            (room(), span, id()).prop_map(|(room, span, limit)| Query::History {
-                room,
-                span,
-                limit
-            }),
-            Just(Query::Rooms),
-            (room(), id()).prop_map(|(room, upto)| Query::Digest { room, upto }),
-        ]
-    }
-
-    proptest! {
-        #[test]
-        fn the_state_matches_any_commands_and_survives_a_snapshot(
-            commands in proptest::collection::vec((any_command(), "client/[ab]"), 0..40),
-            queries in proptest::collection::vec(any_query(), 0..40),
-        ) {
-            let mut chat = Local::<Chat>::new();
-            let mut said: BTreeMap<String, Vec<(String, Line)>> = BTreeMap::new();
-            for (command, identity) in commands {
-                let (room, lines) = match command.clone() {
-                    Command::Say { room, lines } => (room, lines),
-                    Command::SayByHttp { room, line, .. } => (room, vec![line]),
-                };
-                let before = chat.state().clone();
-                let heard = said.get(&room).map_or(0, Vec::len) as u64;
-                match chat.execute_as(&identity, command) {
-                    Ok(told) => {
-                        prop_assert_eq!(told.first, heard + 1);
-                        prop_assert_eq!(told.last, heard + lines.len() as u64);
-                        let author = ChatMessage::author_of(&identity).to_owned();
-                        let lines = lines.into_iter().map(|line| (author.clone(), line));
-                        said.entry(room).or_default().extend(lines);
-                    }
-                    Err(_) => prop_assert_eq!(chat.state(), &before),
-                }
-            }
-            for (room, lines) in &said {
-                let (mut chain, page) = (CHAIN_BEGINS, history(&chat, room, Span::After(0), 500));
-                prop_assert_eq!(page.messages.len(), lines.len());
-                for (message, (author, line)) in page.messages.iter().zip(lines) {
-                    prop_assert_eq!((&message.author, &message.text), (author, &line.text));
-                    prop_assert!(message.continues(chain));
-                    chain = message.chain;
-                }
-            }
-            let restored = Chat::restore(&chat.state().snapshot(1), 1).unwrap();
-            prop_assert_eq!(&restored, chat.state());
-            for query in queries {
-                prop_assert_eq!(chat.query(query.clone()), restored.query(query));
-            }
-        }
-    }
-}
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+pub use crate::compat::v1::Command;

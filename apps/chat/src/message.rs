@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::AUTHOR_MAX;
 
-#[doc(hidden)]
-pub use crate::compat::in_message::*;
-
 /// Maximum length of the text of a message, in bytes.
 pub const TEXT_MAX: usize = 4096;
 
@@ -97,6 +94,9 @@ fn fnv1a(hash: u64, bytes: &[u8]) -> u64 {
     let prime = 0x0000_0100_0000_01b3;
     bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(prime))
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_message::*;
 
 #[cfg(test)]
 mod tests {

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::{CHAIN_BEGINS, ChatMessage, Line, RESTORED_ID_MIN, chained};
 
-#[doc(hidden)]
-pub use crate::compat::in_room::*;
-
 /// Maximum number of messages in a room. Beyond it, the oldest ones are deleted.
 pub const ROOM_MESSAGES_MAX: usize = 100_000;
 
@@ -21,9 +18,6 @@ pub const PAGE_MESSAGES_MAX: usize = 500;
 
 /// Maximum size of a page in bytes, by [`ChatMessage::size`]. A single message always fits.
 pub const PAGE_BYTES_MAX: u64 = 256 << 10;
-
-/// The limit with which `tail` and `verify` of release 056cc99 read. They fail at a gap in a page.
-pub(crate) const CONSECUTIVE_LIMIT: u64 = 500;
 
 /// A room with its newest messages.
 ///
@@ -155,19 +149,6 @@ impl Room {
         RoomPage { first: self.first, last: self.last(), messages }
     }
 
-    /// The page after an id for [`CONSECUTIVE_LIMIT`]. It ends before a gap, and the next page
-    /// presents the gap as deleted messages.
-    pub(crate) fn consecutive_page(&self, after: u64) -> RoomPage {
-        let mut page = self.page(Span::After(after), CONSECUTIVE_LIMIT);
-        let Some(start) = page.messages.first().map(|oldest| oldest.id) else { return page };
-        let consecutive = page.messages.iter().zip(start..).take_while(|(it, id)| it.id == *id);
-        page.messages.truncate(consecutive.count());
-        if start - 1 > after {
-            page.first = start;
-        }
-        page
-    }
-
     /// The hash of all messages up to `upto`.
     pub fn digest(&self, upto: u64) -> Digest {
         let chain = (self.first - 1..=self.last()).contains(&upto).then(|| {
@@ -199,6 +180,9 @@ fn fitting<'a>(messages: impl Iterator<Item = &'a ChatMessage>, limit: usize) ->
     }
     taken
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_room::*;
 
 #[cfg(test)]
 mod tests {
@@ -317,9 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_release_056cc99_get_no_gap_within_a_page() {
+    fn a_page_of_500_has_no_gap() {
         let room = restored(2);
-        let pages = [0, 2, JUMP, u64::MAX].map(|after| room.consecutive_page(after));
+        let pages = [0, 2, JUMP, u64::MAX]
+            .map(|after| crate::compat::pages::page(&room, Span::After(after), 500));
         let expected =
             [(1, vec![1, 2]), (JUMP, vec![JUMP, JUMP + 1]), (1, vec![JUMP + 1]), (1, vec![])];
         assert_eq!(pages.map(|page| (page.first, ids(&page))), expected);

@@ -2,30 +2,11 @@
 
 use load::CountingService;
 
-use crate::machine::{Answer, Command, CounterError, Counters, Query};
-use crate::machine::{CounterCommand, CounterService};
+use crate::machine::{Answer, CounterCommand, CounterError, CounterService, Query};
 
 impl CountingService for CounterService {
     fn increment(counter: &str) -> CounterCommand {
         CounterCommand::Incr { name: counter.to_owned(), by: 1 }
-    }
-
-    fn new_value(reply: Result<u64, CounterError>) -> Option<u64> {
-        Counters::new_value(reply)
-    }
-
-    fn read(counter: &str) -> Query {
-        Counters::read(counter)
-    }
-
-    fn read_value(answer: Answer) -> Option<u64> {
-        Counters::read_value(answer)
-    }
-}
-
-impl CountingService for Counters {
-    fn increment(counter: &str) -> Command {
-        Command::Incr { name: counter.to_owned(), by: 1 }
     }
 
     fn new_value(reply: Result<u64, CounterError>) -> Option<u64> {

@@ -1,20 +1,19 @@
 //! The counter service: named counters as a deterministic state machine.
 
-mod legacy;
-mod service;
+#[cfg(test)]
+mod delete_tests;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, ServiceVisitor, StateMachine};
+use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::service::{CounterCommand, CounterService};
-
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
+use crate::compat;
 
 /// Maximum length of a counter name, in bytes.
 pub const NAME_MAX: usize = 256;
@@ -25,6 +24,11 @@ pub const COUNTERS_MAX: usize = 1_000_000;
 /// Maximum number of counters in one answer to [`Query::List`].
 pub const PAGE_MAX: usize = 1_000;
 
+/// The counter service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct CounterService(pub(crate) Counters);
+
 /// Named counters. A counter that does not exist yet has the value 0. Each change publishes one
 /// event: its topic is the counter's name, its content the new value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +38,8 @@ pub struct Counters {
 
 /// A command that changes a counter. The reply is the new value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
+#[non_exhaustive]
+pub enum CounterCommand {
     /// Adds to a counter.
     Incr {
         /// The counter.
@@ -48,6 +53,14 @@ pub enum Command {
         name: String,
         /// The new value.
         value: u64,
+        /// If given, the command applies only while the counter has this value.
+        if_value: Option<u64>,
+    },
+    /// Deletes a counter, which then has the value 0 like every other name. The reply is its last
+    /// value. Since version 2.
+    Delete {
+        /// The counter.
+        name: String,
         /// If given, the command applies only while the counter has this value.
         if_value: Option<u64>,
     },
@@ -131,40 +144,47 @@ pub fn check_name(name: &str) -> Result<(), CounterNameError> {
     Ok(())
 }
 
-impl StateMachine for Counters {
+impl StateMachine for CounterService {
     const NAME: &'static str = "counter";
-    type Command = Command;
+    const VERSION: u32 = 2;
+    type Command = CounterCommand;
     type Reply = Result<u64, CounterError>;
     type Query = Query;
     type Answer = Answer;
 
-    fn apply(&mut self, context: &mut Context<'_>, command: Command) -> Result<u64, CounterError> {
-        match command {
-            Command::Incr { name, by } => {
-                let present = self.value(&name);
-                let sum = present.checked_add(by).ok_or(CounterError::Overflow { present, by })?;
-                self.store(context, name, sum)
-            }
-            Command::Set { name, value, if_value } => {
-                self.value_if(&name, if_value)?;
-                self.store(context, name, value)
-            }
-        }
+    fn introduced_in(command: &CounterCommand) -> u32 {
+        if matches!(command, CounterCommand::Delete { .. }) { 2 } else { 1 }
     }
 
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        legacy::migrate(part, bytes)
+    fn apply(&mut self, context: &mut Context<'_>, command: CounterCommand) -> Self::Reply {
+        let counters = &mut self.0;
+        match command {
+            CounterCommand::Incr { name, by } => {
+                let present = counters.value(&name);
+                let sum = present.checked_add(by).ok_or(CounterError::Overflow { present, by })?;
+                counters.store(context, name, sum)
+            }
+            CounterCommand::Set { name, value, if_value } => {
+                counters.value_if(&name, if_value)?;
+                counters.store(context, name, value)
+            }
+            CounterCommand::Delete { name, if_value } => counters.delete(context, &name, if_value),
+        }
     }
 
     fn query(&self, query: Query) -> Answer {
-        match query {
-            Query::Get { name } => Answer::Value(self.value(&name)),
-            Query::List { after } => Answer::Page(self.page(after.as_deref())),
-        }
+        self.0.answer(query)
     }
 
-    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
-        visitor.visit::<CounterService>()
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        compat::migration::migrate(part, bytes)
+    }
+}
+
+impl CounterService {
+    /// The counters.
+    pub fn counters(&self) -> &Counters {
+        &self.0
     }
 }
 
@@ -172,6 +192,13 @@ impl Counters {
     /// The value of a counter.
     pub fn value(&self, name: &str) -> u64 {
         self.values.get(name).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn answer(&self, query: Query) -> Answer {
+        match query {
+            Query::Get { name } => Answer::Value(self.value(&name)),
+            Query::List { after } => Answer::Page(self.page(after.as_deref())),
+        }
     }
 
     /// Removes a counter, and returns its last value.
@@ -231,126 +258,6 @@ impl Counters {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use paxos_testkit::Local;
-    use proptest::prelude::*;
-
-    fn incr(name: &str, by: u64) -> Command {
-        Command::Incr { name: name.to_owned(), by }
-    }
-
-    fn set(name: &str, value: u64, if_value: Option<u64>) -> Command {
-        Command::Set { name: name.to_owned(), value, if_value }
-    }
-
-    #[test]
-    fn increments_add_up_and_a_new_counter_is_0() {
-        let mut counters = Local::<Counters>::new();
-        assert_eq!(counters.state().value("hits"), 0);
-        assert_eq!(counters.execute(incr("hits", 2)), Ok(2));
-        assert_eq!(counters.execute(incr("hits", 3)), Ok(5));
-        assert_eq!(counters.query(Query::Get { name: "hits".into() }), Answer::Value(5));
-        assert_eq!(counters.query(Query::Get { name: "other".into() }), Answer::Value(0));
-    }
-
-    #[test]
-    fn an_overflow_is_rejected_and_changes_nothing() {
-        let mut counters = Local::<Counters>::new();
-        counters.execute(set("x", u64::MAX, None)).unwrap();
-        let error = CounterError::Overflow { present: u64::MAX, by: 1 };
-        assert_eq!(counters.execute(incr("x", 1)), Err(error));
-        assert_eq!(counters.execute(incr("x", 0)), Ok(u64::MAX));
-    }
-
-    #[test]
-    fn set_checks_the_expected_value() {
-        let mut counters = Local::<Counters>::new();
-        assert_eq!(counters.execute(set("x", 5, Some(0))), Ok(5));
-        let error = Err(CounterError::Differs { present: 5 });
-        assert_eq!(counters.execute(set("x", 9, Some(4))), error);
-        assert_eq!(counters.execute(set("x", 9, Some(5))), Ok(9));
-        assert_eq!(counters.execute(set("x", 1, None)), Ok(1));
-    }
-
-    #[test]
-    fn each_change_publishes_one_event() {
-        let mut counters = Local::<Counters>::new();
-        for command in [incr("x", 2), incr("x", 0), set("x", 2, None), set("x", 9, Some(1))] {
-            let _ = counters.execute(command);
-        }
-        counters.execute(set("x", 1, None)).unwrap();
-        assert_eq!(counters.take_events::<u64>("x"), [2, 1]);
-        assert_eq!(counters.driver().events, []);
-    }
-
-    #[test]
-    fn invalid_names_are_rejected() {
-        let mut counters = Local::<Counters>::new();
-        let long = "x".repeat(NAME_MAX + 1);
-        let refused = CounterError::Name(CounterNameError::Length { bytes: NAME_MAX as u64 + 1 });
-        assert_eq!(counters.execute(incr(&long, 1)), Err(refused));
-        assert!(counters.execute(incr(&long[1..], 1)).is_ok());
-        assert!(counters.execute(incr("", 1)).is_err());
-        assert_eq!(counters.execute(incr("a\nb", 1)), Err(CounterNameError::Control.into()));
-        assert_eq!(counters.state().page(None).len(), 1);
-    }
-
-    #[test]
-    fn list_returns_pages_ordered_by_name() {
-        let mut counters = Local::<Counters>::new();
-        for number in 0..PAGE_MAX + 2 {
-            counters.execute(incr(&format!("c{number:06}"), 1)).unwrap();
-        }
-        let first = counters.state().page(None);
-        assert_eq!(first.len(), PAGE_MAX);
-        let second = counters.state().page(first.last().map(|(name, _)| name.as_str()));
-        assert_eq!(second[0].0, format!("c{PAGE_MAX:06}"));
-        assert_eq!(second.len(), 2);
-        assert!(counters.state().page(Some("d")).is_empty());
-    }
-
-    fn any_command() -> impl Strategy<Value = Command> {
-        let name = || "[a-c]{0,2}";
-        prop_oneof![
-            (name(), any::<u64>()).prop_map(|(name, by)| Command::Incr { name, by }),
-            (name(), 0u64..9, proptest::option::of(0u64..9))
-                .prop_map(|(name, value, if_value)| Command::Set { name, value, if_value }),
-        ]
-    }
-
-    proptest! {
-        #[test]
-        fn a_snapshot_restores_the_state_after_any_commands(
-            commands in proptest::collection::vec(any_command(), 0..40)
-        ) {
-            let mut counters = Local::<Counters>::new();
-            for command in commands {
-                if let Ok(value) = counters.execute(command.clone()) {
-                    let (Command::Incr { name, .. } | Command::Set { name, .. }) = command;
-                    prop_assert_eq!(counters.state().value(&name), value);
-                }
-            }
-            let before = counters.state().clone();
-            counters.restart();
-            prop_assert_eq!(counters.state(), &before);
-        }
-    }
-
-    #[test]
-    fn replicas_agree() {
-        paxos_testkit::check::<Counters>()
-            .commands(|random, counters| {
-                let name = random.pick(["a", "b", ""]).unwrap();
-                match random.below(2) {
-                    0 => incr(name, random.draw()),
-                    _ => set(name, random.below(9), Some(counters.value(name))),
-                }
-            })
-            .queries(|_, _| Query::List { after: None })
-            .invariant(|counters| counters.values.keys().all(|name| check_name(name).is_ok()))
-            .seeds(0..40)
-            .run();
-    }
-}
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+pub use crate::compat::v1::Command;

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{LockSession, Token};
 use crate::locks::LockMode;
 
-#[doc(hidden)]
-pub use crate::compat::in_event::*;
-
 /// A change of a lock or of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockEvent {
@@ -62,3 +59,6 @@ pub fn lock_topic(name: &str) -> String {
 pub fn session_topic(session: LockSession) -> String {
     format!("session/{session}")
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_event::*;

@@ -3,18 +3,16 @@
 //! The state machine reads no clock. A session expires when replicated time reaches its deadline.
 //! Its locks become free in the same step on every node.
 
-mod legacy;
-mod service;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, ServiceVisitor, StateMachine, Time};
+use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::client_info::ClientInfo;
+use crate::compat::migration;
 use crate::error::LockServiceError;
 use crate::event::{LockEvent, lock_topic, session_topic};
 use crate::ids::{LockSession, Token};
@@ -22,11 +20,6 @@ use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name
 use crate::session_times::SessionTimes;
 use crate::sessions::{NAMES_MAX, SessionEntry, SessionTable};
 use crate::starts::{CurrentGrant, LastStart, StartRequest, StartTable};
-
-pub use self::service::{LockCommand, LockServiceV2};
-
-#[doc(hidden)]
-pub use crate::compat::in_machine::*;
 
 /// Maximum number of locks or waiting sessions in one answer.
 pub const PAGE_MAX: usize = 256;
@@ -36,7 +29,8 @@ pub const HOLDERS_SHOWN_MAX: usize = 16;
 /// A command of the lock service. Every successful command except `Close` renews the session that
 /// it names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
+#[non_exhaustive]
+pub enum LockCommand {
     /// Opens a session.
     Open {
         /// The ttl and the grace period of the session.
@@ -84,6 +78,15 @@ pub enum Command {
     Close {
         /// The session to close.
         session: LockSession,
+    },
+    /// Renews a session with other settings. Since version 2.
+    Amend {
+        /// The session.
+        session: LockSession,
+        /// Its new ttl. A shorter one does not take back time that an earlier renewal has granted.
+        ttl: Option<Duration>,
+        /// Its new [`ClientInfo::command`].
+        command: Option<String>,
     },
 }
 
@@ -190,66 +193,71 @@ pub struct WaiterView {
 }
 
 /// The lock service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct LockServiceV2(pub(crate) LockService);
+
+/// The sessions and locks.
 ///
 /// Invariant: only open sessions hold a lock, and at most one unless all of them share it. Their
 /// token is higher than that of all earlier holders that they did not share the lock with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockService {
-    sessions: SessionTable,
+    pub(crate) sessions: SessionTable,
     locks: LockTable,
     starts: StartTable,
     /// Replicated time of the last change. A query without a time computes durations from it.
     now: Time,
 }
 
-impl StateMachine for LockService {
+impl StateMachine for LockServiceV2 {
     const NAME: &'static str = "lock";
-    type Command = Command;
+    const VERSION: u32 = 2;
+    type Command = LockCommand;
     type Reply = Result<Done, LockServiceError>;
     type Query = Query;
     type Answer = Answer;
 
-    fn apply(
-        &mut self,
-        context: &mut Context<'_>,
-        command: Command,
-    ) -> Result<Done, LockServiceError> {
-        self.now = context.time;
+    fn introduced_in(command: &LockCommand) -> u32 {
+        if matches!(command, LockCommand::Amend { .. }) { 2 } else { 1 }
+    }
+
+    fn apply(&mut self, context: &mut Context<'_>, command: LockCommand) -> Self::Reply {
+        let state = &mut self.0;
+        if let LockCommand::Amend { session, ttl, command } = &command {
+            state.sessions.amend(*session, context.identity, *ttl, command.clone())?;
+        }
+        state.now = context.time;
         match command {
-            Command::Open { times, client } => {
-                self.sessions.open(context, times, client).map(Done::Opened)
+            LockCommand::Open { times, client } => {
+                state.sessions.open(context, times, client).map(Done::Opened)
             }
-            Command::Acquire { session, name, mode, if_held, start } => {
-                self.acquire(context, session, &name, (mode, if_held), start).map(Done::State)
+            LockCommand::Acquire { session, name, mode, if_held, start } => {
+                state.acquire(context, session, &name, (mode, if_held), start).map(Done::State)
             }
-            Command::Renew { session } => {
-                self.sessions.renew(context.time, session, context.identity)?;
+            LockCommand::Renew { session } | LockCommand::Amend { session, .. } => {
+                state.sessions.renew(context.time, session, context.identity)?;
                 Ok(Done::Renewed)
             }
-            Command::Release { session, name, token } => {
-                self.release(context, session, name, token)
+            LockCommand::Release { session, name, token } => {
+                state.release(context, session, name, token)
             }
-            Command::Revoke { name } => {
-                let Some(lock) = self.locks.get_held(&name) else {
+            LockCommand::Revoke { name } => {
+                let Some(lock) = state.locks.get_held(&name) else {
                     return Err(LockServiceError::Free { name });
                 };
                 let holders: Vec<_> = lock.holders.keys().copied().collect();
-                if !self.sessions.may_close(&holders, context.identity) {
+                if !state.sessions.may_close(&holders, context.identity) {
                     return Err(LockServiceError::HeldByOther { name });
                 }
-                self.close_sessions(context, &holders);
+                state.close_sessions(context, &holders);
                 Ok(Done::Released)
             }
-            Command::Close { session } => {
-                // In release 24bdc03, an admin could not close the sessions of other clients.
-                let may_close = match context.is_migrated() {
-                    true => self.sessions.are_owned_by(&[session], context.identity),
-                    false => self.sessions.may_close(&[session], context.identity),
-                };
-                if !may_close {
+            LockCommand::Close { session } => {
+                if !migration::may_close(&state.sessions, session, context) {
                     return Err(LockServiceError::NotYours { session });
                 }
-                match self.close_sessions(context, &[session]) {
+                match state.close_sessions(context, &[session]) {
                     0 => Err(LockServiceError::SessionExpired { session }),
                     _ => Ok(Done::Closed),
                 }
@@ -257,17 +265,43 @@ impl StateMachine for LockService {
         }
     }
 
-    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
-        legacy::migrate(part, bytes)
-    }
-
     fn query(&self, query: Query) -> Answer {
-        self.query_at(self.now, query)
+        self.0.answer(None, query)
     }
 
+    fn query_at(&self, now: Time, query: Query) -> Answer {
+        self.0.answer(Some(now), query)
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        self.0.sessions.next_deadline()
+    }
+
+    fn on_timer(&mut self, context: &mut Context<'_>) {
+        self.0.now = context.time;
+        let ended = self.0.sessions.expire(context.time);
+        self.0.end_sessions(context, ended, true);
+    }
+
+    /// Renews every session. The deadlines were computed from the time of the previous leader. That
+    /// time may lag the new leader's time by the length of the leaderless period.
+    fn on_leader_change(&mut self, context: &mut Context<'_>) {
+        self.0.sessions.renew_all(context.time);
+        if migration::records_leader_change(context) {
+            self.0.starts.on_leader_change(context.time);
+        }
+    }
+
+    fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+        migration::migrate(part, bytes)
+    }
+}
+
+impl LockService {
     /// Invariant: `now` changes only the durations in the answer. A session holds its locks until
     /// the log ends it, even if no time is left.
-    fn query_at(&self, now: Time, query: Query) -> Answer {
+    pub(crate) fn answer(&self, now: Option<Time>, query: Query) -> Answer {
+        let now = now.unwrap_or(self.now);
         match query {
             Query::Show { name } => {
                 Answer::Lock(self.view(now, &name, self.locks.get(&name), HOLDERS_SHOWN_MAX))
@@ -295,46 +329,6 @@ impl StateMachine for LockService {
         }
     }
 
-    fn next_deadline(&self) -> Option<Time> {
-        self.sessions.next_deadline()
-    }
-
-    fn on_timer(&mut self, context: &mut Context<'_>) {
-        self.now = context.time;
-        let ended = self.sessions.expire(context.time);
-        self.end_sessions(context, ended, true);
-    }
-
-    /// Renews every session. The deadlines were computed from the time of the previous leader. That
-    /// time may lag the new leader's time by the length of the leaderless period.
-    fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        self.sessions.renew_all(context.time);
-        // A converted snapshot does not have the time of this change either.
-        if !context.is_migrated() {
-            self.starts.on_leader_change(context.time);
-        }
-    }
-
-    // The hooks of release 24bdc03. A service that contains this one calls them from its own hooks,
-    // and with the empty defaults no session would expire.
-    fn due(&self) -> Option<Time> {
-        self.next_deadline()
-    }
-
-    fn wake(&mut self, context: &mut Context<'_>) {
-        self.on_timer(context);
-    }
-
-    fn led(&mut self, context: &mut Context<'_>) {
-        self.on_leader_change(context);
-    }
-
-    fn with_newest<V: ServiceVisitor>(visitor: V) -> V::Output {
-        visitor.visit::<LockServiceV2>()
-    }
-}
-
-impl LockService {
     fn acquire(
         &mut self,
         context: &mut Context<'_>,
@@ -535,5 +529,38 @@ impl LockService {
         self.locks.check(first_token, |name, session| {
             self.sessions.get(session).is_some_and(|session| session.names.contains(name))
         });
+    }
+}
+
+#[doc(hidden)]
+pub use crate::compat::in_machine::*;
+pub use crate::compat::v1::Command;
+
+#[cfg(test)]
+mod tests {
+    use paxos_testkit::Local;
+
+    use super::*;
+
+    #[test]
+    fn a_new_ttl_applies_to_later_renewals_and_takes_no_time_back() {
+        let seconds = Duration::from_secs;
+        let mut service = Local::<LockServiceV2>::new();
+        let times = SessionTimes { ttl: seconds(20), grace: Duration::ZERO };
+        let opened = service.execute(LockCommand::Open { times, client: ClientInfo::default() });
+        let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
+        let amend = |ttl| LockCommand::Amend { session, ttl: Some(seconds(ttl)), command: None };
+        let first = service.state().next_deadline().unwrap();
+
+        assert_eq!(service.execute(amend(0)), Err(LockServiceError::BadTimes));
+        let foreign = service.execute_as("client/eve", amend(120));
+        assert_eq!(foreign, Err(LockServiceError::NotYours { session }));
+        assert_eq!(service.state().next_deadline(), Some(first));
+
+        assert_eq!(service.execute(amend(120)), Ok(Done::Renewed));
+        let extended = service.state().next_deadline().unwrap();
+        assert_eq!(extended.since(first).as_secs(), 105);
+        assert_eq!(service.execute(amend(1)), Ok(Done::Renewed));
+        assert_eq!(service.state().next_deadline(), Some(extended));
     }
 }

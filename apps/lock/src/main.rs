@@ -2,7 +2,6 @@
 
 mod amendment;
 mod commands;
-mod output_flag;
 mod routes;
 
 use std::env;
@@ -81,7 +80,10 @@ fn program() -> Program<LockServiceV2> {
 
 fn main() -> ExitCode {
     let program = program();
-    let words = output_flag::disambiguate(program.command::<Command>(), env::args_os().collect());
+    let words = commands::compat::output_flag::disambiguate(
+        program.command::<Command>(),
+        env::args_os().collect(),
+    );
     program.run_words(words, run)
 }
 

@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
 };
-use paxos_core::{ReadLevel, Rejection, TopicFilter};
+use paxos_core::{ReadLevel, TopicFilter};
 use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
@@ -23,6 +23,7 @@ use lock::{
 };
 
 use crate::amendment::{Amendment, Ttl};
+use crate::commands::compat::requests::{is_too_new, may_be_repeat};
 
 /// The paths and their description.
 pub const ROUTES: Routes =
@@ -192,13 +193,6 @@ async fn acquire(
     Ok(answer(Acquired { name: &name, session, token, place, warning }))
 }
 
-/// Whether the replies to a request may be stored ones, which prove nothing about the present.
-/// [`HttpCaller::is_replayed`] is not enough: a cluster that still admits nodes of release 056cc99
-/// does not mark stored replies.
-fn may_be_repeat(request: &HttpRequest) -> bool {
-    request.headers().contains_key("Idempotency-Key")
-}
-
 /// The present state of a session that has acquired a lock or joined its queue. Also renews the
 /// session, because the caller counts the ttl from its last attempt.
 async fn present_state(
@@ -256,9 +250,8 @@ async fn amend(
 ) -> Result<Option<&'static str>, HttpError> {
     let key = request.headers().get("Idempotency-Key").and_then(|key| key.to_str().ok());
     match amendment.apply(caller.client(), session, key).await {
-        // A refusal would end the sessions of clients that repeat their ttl in each request. A
-        // leader of release 056cc99 cannot decode the command.
-        Err(ClientError::Rejected(Rejection::TooNew { .. } | Rejection::NotACommand)) => {
+        // A refusal would end the sessions of clients that repeat their ttl in each request.
+        Err(error) if is_too_new(&error) => {
             Ok(Some("ttl and command are ignored until the cluster runs version 2 of the service"))
         }
         reply => reply.map_err(unconfirmed)?.map(|()| None).map_err(error),

@@ -48,8 +48,8 @@ fn modules(library: &str) -> BTreeMap<String, String> {
 
 fn product_code(file: &str) -> String {
     let lines = file.lines().take_while(|line| !line.ends_with("mod tests {"));
-    // The re-export of the old names of a module is no use of them.
-    let lines = lines.filter(|line| !line.starts_with("pub use crate::compat::in_"));
+    // `compat` builds on all modules, and they re-export its old names or call it in one line.
+    let lines = lines.filter(|it| !it.trim_start_matches("pub ").starts_with("use crate::compat"));
     lines.map(code).collect::<Vec<_>>().join(" ")
 }
 

@@ -42,9 +42,6 @@ use crate::starts::{Period, StartRequest};
 
 pub use self::guard::{Guard, Loss};
 
-#[doc(hidden)]
-pub use crate::compat::in_client::*;
-
 /// Pause before the next attempt after a temporary failure.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -447,3 +444,6 @@ impl Drop for OpenSession {
 fn unexpected_answer() -> ClientError {
     ClientError::Undecodable("the answer does not match the request".to_owned())
 }
+
+#[doc(hidden)]
+pub use crate::compat::in_client::*;

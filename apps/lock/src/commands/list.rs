@@ -10,7 +10,7 @@ use paxos_net::client::Read;
 
 use lock::machine::LockView;
 
-use crate::commands::lock_json::LockJson;
+use crate::commands::compat::lock_json::LockJson;
 use crate::commands::shared::with_locks;
 
 const EXAMPLES: &str = "\

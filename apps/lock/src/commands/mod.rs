@@ -3,12 +3,12 @@
 pub mod acquire;
 pub mod acquire_options;
 pub mod child;
+pub mod compat;
 pub mod control_group;
 pub mod demo;
 pub mod demo_clients;
 pub mod fence;
 pub mod list;
-pub mod lock_json;
 pub mod once;
 mod period_options;
 pub mod process_group;

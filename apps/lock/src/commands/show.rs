@@ -11,7 +11,7 @@ use lock::machine::{HolderView, LockView};
 use lock::starts::{LastStart, StartState};
 use lock::{LockMode, Token};
 
-use crate::commands::lock_json::LockJson;
+use crate::commands::compat::lock_json::LockJson;
 use crate::commands::shared::{others, parse_name, seconds, with_locks};
 
 const EXAMPLES: &str = "\

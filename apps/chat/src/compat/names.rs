@@ -1,6 +1,6 @@
 //! Deprecated names. `docs/reference/first-release.md` lists the edits for release 24bdc03.
 //!
-//! The root of the crate re-exports this module, and a module `x` re-exports `in_x`.
+//! The root of the crate re-exports these names, and a module `x` re-exports `in_x`.
 
 #![allow(deprecated, missing_docs, reason = "each old name refers to a documented one")]
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::machine::{ChatError, Command, MessageIds};
 use crate::message::Line;
 
-pub(super) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {
         StoredPart::Command => {
             convert(bytes, |OldCommand::Say { room, lines }| Command::Say { room, lines })

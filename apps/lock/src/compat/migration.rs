@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::Time;
 use paxos_core::migrated::{StoredPart, convert};
+use paxos_core::{Context, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
@@ -12,10 +12,23 @@ use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, Waiter};
 use crate::machine::{Command, Done};
 use crate::session_times::SessionTimes;
-use crate::sessions::SessionEntry;
+use crate::sessions::{SessionEntry, SessionTable};
 use crate::starts::StartTable;
 
-pub(super) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+/// In that release, an admin could not close the sessions of other clients.
+pub(crate) fn may_close(sessions: &SessionTable, id: LockSession, context: &Context<'_>) -> bool {
+    match context.is_migrated() {
+        true => sessions.are_owned_by(&[id], context.identity),
+        false => sessions.may_close(&[id], context.identity),
+    }
+}
+
+/// A converted snapshot lacks the time of the last change of leader, so its log must lack it too.
+pub(crate) fn records_leader_change(context: &Context<'_>) -> bool {
+    !context.is_migrated()
+}
+
+pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {
         StoredPart::State => convert(bytes, OldState::convert),
         StoredPart::Command => convert(bytes, OldCommand::convert),

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::machine::Command;
 
-pub(super) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
     match part {
         StoredPart::Command => convert(bytes, OldCommand::convert),
         _ => Some(bytes.to_vec()),
