@@ -69,15 +69,27 @@ impl Announcer {
         self.peers.retain(|peer, _| peers.contains(peer));
     }
 
+    /// The peers whose dates are known.
+    pub(super) fn peers(&self) -> impl Iterator<Item = &NodeId> {
+        self.peers.keys()
+    }
+
+    /// The corrections of an earlier leadership say nothing about the next one.
+    pub(super) fn on_leader_change(&mut self) {
+        self.correction = None;
+    }
+
     /// The replica of a leader has applied a batch, and has the date `applied`. The own clock shows
     /// `date`. The applied date falls behind if a late batch of an old leader is chosen, or if an
     /// announcement waits for its slot.
     ///
-    /// The time to choose and apply a batch looks like a lag too. So a lag that remains after a
+    /// The time to choose and apply a batch looks like a lag too. So a similar lag after a
     /// correction does not cause the next one at once, and a slow cluster can become idle.
     pub fn on_applied(&mut self, now: Time, date: Duration, applied: Duration) {
         let lag = self.median(now, date).saturating_sub(applied);
-        let is_new = |(last, at): (Duration, Time)| lag.max(now.since(at)) > last.saturating_mul(2);
+        let is_new = |(last, at): (Duration, Time)| {
+            lag < last / 2 || lag.max(now.since(at)) > last.saturating_mul(2)
+        };
         if lag <= TOLERANCE {
             self.correction = None;
         } else if self.correction.is_none_or(is_new) {

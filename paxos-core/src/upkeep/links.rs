@@ -1,26 +1,11 @@
 //! What follows from the measured links: priorities, timers, and the length of leases.
 
 use super::Upkeep;
-use super::routing::{Duty, Readings, UpkeepEffect};
-use crate::base::ids::NodeId;
+use super::routing::{Duty, Paths, Readings, UpkeepEffect};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::extension::{ExtendedEntry, ExtendedMessage};
 use crate::protocol::effect::ExtendedInput;
-
-/// The links that the requests of a gateway wait for.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Paths {
-    /// The link that completes the nearest quorum.
-    pub quorum: LinkMeasurement,
-    /// The link to the leader.
-    pub leader: LinkMeasurement,
-    /// The slowest link that an election can need.
-    pub slowest: LinkMeasurement,
-    /// This node and the peers with working links, if they are no quorum.
-    pub minority: Option<Vec<NodeId>>,
-}
 
 impl Upkeep {
     pub(super) fn on_measured(

@@ -24,9 +24,8 @@ mod upgrader;
 pub use announcer::Announcer;
 pub use divergence::{DivergedPart, Divergence, DivergenceCheck};
 pub use lease_tuner::LeaseTuner;
-pub use links::Paths;
 pub use replica_report::{AppliedSlots, ReplicaReport, ReplicaSummary};
-pub use routing::{Readings, UpkeepEffect, UpkeepInput};
+pub use routing::{Paths, Readings, UpkeepEffect, UpkeepInput};
 pub use status::{SettingRefusal, UpkeepStatus};
 pub use upgrader::Upgrader;
 
@@ -46,6 +45,9 @@ use crate::service::snapshot_schedule::Turn;
 
 /// How often a node sends its date, hashes, history and priority, and repeats its condition.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A new leader waits at least this long for the dates of the nodes that have elected it.
+const DATES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A leader that has applied no batch of its own for this long proposes an empty one, because its
 /// fencing number needs it. From version 2 on, the announcement is usually that batch.
@@ -97,7 +99,7 @@ impl UpkeepOptions {
 }
 
 /// The pure state machine for the [duties](self) of one node. Like a [`Role`](crate::Role), it
-/// takes inputs, returns effects and has one deadline. [`routing`] says where they come from and go.
+/// takes inputs, returns effects and has one deadline. [`routing`] connects it to the node.
 #[derive(Clone, Debug)]
 pub struct Upkeep {
     options: UpkeepOptions,
@@ -117,6 +119,10 @@ pub struct Upkeep {
     report_at: Time,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,
+    /// Until when this leadership waits for the dates of peers.
+    dates_until: Time,
+    /// The changes of the leader that wait for the announcement.
+    for_gateway: Vec<LeaderChange>,
 }
 
 impl Upkeep {
@@ -148,6 +154,8 @@ impl Upkeep {
             first_batch_at: None,
             report_at: Time(0),
             retry_at: None,
+            dates_until: Time(0),
+            for_gateway: Vec::new(),
             options,
         }
     }
@@ -158,10 +166,6 @@ impl Upkeep {
     /// Invariant: [`UpkeepEffect::Leader`] follows the announcement of a new leadership, so that
     /// its first command has the date.
     pub fn handle(&mut self, readings: Readings, input: UpkeepInput, out: &mut Vec<UpkeepEffect>) {
-        let for_gateway = match &input {
-            UpkeepInput::Leader(change) => Some(UpkeepEffect::Leader(change.clone())),
-            _ => None,
-        };
         self.on_input(readings, input, out);
         let reports = self.report_at <= readings.now;
         if reports {
@@ -177,7 +181,9 @@ impl Upkeep {
         self.announce(readings, out);
         self.upgrade_framework(readings, out);
         self.propose_first_batch(readings, out);
-        out.extend(for_gateway);
+        if !self.awaits_dates(readings.now) {
+            out.extend(self.for_gateway.drain(..).map(UpkeepEffect::Leader));
+        }
     }
 
     /// When the driver must call [`handle`](Self::handle) with [`UpkeepInput::Timeout`].
@@ -201,7 +207,7 @@ impl Upkeep {
                 UpkeepEffect::Send(peer, self.priority()),
             ]),
             UpkeepInput::Message(from, message) => self.on_message(readings, from, message, out),
-            UpkeepInput::Leader(change) => self.on_leader_change(readings.now, &change),
+            UpkeepInput::Leader(change) => self.on_leader_change(readings.now, change),
             UpkeepInput::Members(members) => {
                 self.members = members;
                 self.find_turn();
@@ -254,15 +260,18 @@ impl Upkeep {
         }
     }
 
-    fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
-        self.upgrader.on_leader_change(change);
+    fn on_leader_change(&mut self, now: Time, change: LeaderChange) {
+        self.upgrader.on_leader_change(&change);
         if std::mem::replace(&mut self.status.leader, change.leader) != change.leader {
             let is_first = self.upgrader.required() == FrameworkVersion::V1;
             let timeout = if is_first { FIRST_BATCH_TIMEOUT_V1 } else { FIRST_BATCH_TIMEOUT };
             self.first_batch_at = Some(now.after(timeout));
+            self.dates_until = now.after(DATES_TIMEOUT);
+            self.announcer.on_leader_change();
             self.find_first_batch();
             self.find_turn();
         }
+        self.for_gateway.push(change);
     }
 
     fn on_applied(&mut self, readings: Readings, report: ReplicaReport) {
@@ -303,11 +312,22 @@ impl Upkeep {
         self.retry_at.take_if(|at| *at <= readings.now);
         if let Some(ballot) = self.proposes_under(readings)
             && self.upgrader.required() >= FrameworkVersion::V2
+            && !self.awaits_dates(readings.now)
         {
             let version = self.members.configurations.at(self.next()).service_version;
             let due = self.announcer.propose(readings.now, ballot, readings.date, version);
             out.extend(due.map(|message| with_ticket(message, Duty::Date)));
         }
+    }
+
+    /// A promise can overtake the date of its sender. The date never goes back, so a leader does
+    /// not announce its own clock alone.
+    fn awaits_dates(&self, now: Time) -> bool {
+        now < self.dates_until
+            && self.leads_under().is_some()
+            && self.upgrader.required() >= FrameworkVersion::V2
+            && !(self.members.configurations.at(self.next()).quorums)
+                .is_phase1(self.announcer.peers().chain([&self.options.me]))
     }
 
     fn upgrade_framework(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {

@@ -13,12 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::links::Paths;
 use super::replica_report::ReplicaReport;
 use crate::ancestry::HistoryReport;
 use crate::base::ids::{NodeId, Time};
 use crate::base::version::FrameworkVersion;
-use crate::cluster::measurements::Measurements;
+use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::extension::ExtendedMessage;
 use crate::extension::digests::StateDigest;
 use crate::extension::key_limits::KeyUsage;
@@ -137,6 +136,20 @@ pub enum UpkeepEffect {
     Diverged(Divergence),
     /// To the operator: a call into the service does not return, or has returned at last.
     Blocked(bool),
+}
+
+/// The links that the requests of a gateway wait for.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Paths {
+    /// The link that completes the nearest quorum.
+    pub quorum: LinkMeasurement,
+    /// The link to the leader.
+    pub leader: LinkMeasurement,
+    /// The slowest link that an election can need.
+    pub slowest: LinkMeasurement,
+    /// This node and the peers with working links, if they are no quorum.
+    pub minority: Option<Vec<NodeId>>,
 }
 
 /// The duties that propose. Their tickets are the highest ones, which no gateway reaches.

@@ -7,9 +7,9 @@ use paxos_core::upkeep::{
 };
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Batch, Configurations, DivergenceCheck, Effect,
-    ElectionPhase, Input, LeaderChange, LocalMessage, Membership, MembershipStatus, Message,
-    NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions, Quorums, Refusal, Replica, Role,
-    Time, Upkeep, Value,
+    ElectionPhase, ExtendedMessage, Input, LeaderChange, LocalMessage, Membership,
+    MembershipStatus, Message, NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions,
+    Quorums, Refusal, Replica, Role, Time, Upkeep, Value,
 };
 
 use crate::sum::Sum;
@@ -23,7 +23,7 @@ fn voters(count: u64) -> Membership {
     Membership::of_voters((1..=count).map(|id| (NodeId(id), format!("n{id}:1")))).unwrap()
 }
 
-/// A single node whose proposals are applied after a delay.
+/// A leader whose proposals are applied after a delay.
 struct Leader {
     upkeep: Upkeep,
     replica: Replica<Sum>,
@@ -32,7 +32,11 @@ struct Leader {
 
 impl Leader {
     fn elect() -> (Self, Vec<UpkeepEffect>) {
-        let configurations = Configurations::genesis(voters(1));
+        Self::elect_among(1)
+    }
+
+    fn elect_among(count: u64) -> (Self, Vec<UpkeepEffect>) {
+        let configurations = Configurations::genesis(voters(count));
         let replica = Replica::<Sum>::new(configurations.clone());
         let upkeep = Upkeep::new(
             UpkeepOptions::new(ME, 1, Replica::<Sum>::types()),
@@ -84,6 +88,37 @@ fn the_gateway_learns_of_a_leadership_after_its_announcement() {
     let (_, effects) = Leader::elect();
     assert!(matches!(effects.last(), Some(UpkeepEffect::Leader(_))), "{effects:?}");
     assert_eq!(proposals(&effects).len(), 2, "the announcement, and the switch of a new cluster");
+}
+
+#[test]
+fn a_leader_that_is_ahead_waits_for_the_date_of_a_peer_but_not_for_ever() {
+    let serves = |effects: &[_]| matches!(effects.last(), Some(UpkeepEffect::Leader(_)));
+    let right = DATE - 1_000_000 * MS;
+    for peer_answers in [true, false] {
+        let (mut leader, effects) = Leader::elect_among(3);
+        assert!(!serves(&effects));
+        leader.commit(&effects, MS);
+        assert_eq!(leader.replica.date(), None);
+        let effects = if peer_answers {
+            leader.handle(UpkeepInput::Message(NodeId(2), ExtendedMessage::Date(right)))
+        } else {
+            leader.now = Time(0).after(2000 * MS);
+            leader.handle(UpkeepInput::Timeout)
+        };
+        assert!(serves(&effects), "{effects:?}");
+        leader.commit(&effects, MS);
+        let expected = if peer_answers { right } else { DATE + 2000 * MS };
+        assert_eq!(leader.replica.date(), Some(expected));
+    }
+}
+
+#[test]
+fn a_lag_is_corrected_although_a_larger_one_was_corrected_just_before() {
+    let (mut leader, mut effects) = Leader::elect();
+    for (takes, repeats) in [(60_000 * MS, 1), (6000 * MS, 1), (MS, 0)] {
+        effects = leader.commit(&effects, takes);
+        assert_eq!(proposals(&effects).len(), repeats, "{takes:?}");
+    }
 }
 
 #[test]

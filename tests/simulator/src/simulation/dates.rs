@@ -70,6 +70,7 @@ impl World<'_> {
             && let Some(stamped) = self.timeline.stamped_at(applied.slot)
             && let Some(running) = self.running.get_mut(&node)
             && running.leads_under() == Some(batch.by)
+            && running.gateway_leader == Some(batch.by)
         {
             let lag = (FIRST_DATE + Duration::from_micros(stamped.0)).saturating_sub(date);
             let has_commands = !applied.result.outcomes.is_empty();

@@ -199,6 +199,8 @@ pub struct Running {
     pub(super) has_extensions: bool,
     pub(super) dates: Dates,
     pub(super) date_lag: DateLag,
+    /// The leader to which a gateway would send commands.
+    pub(super) gateway_leader: Option<Ballot>,
     pub(super) leader_reports: LeaderReports,
     /// The length in the last `StoreLease`.
     pub(super) requested_lease: Duration,
@@ -319,6 +321,7 @@ impl Running {
             has_extensions: host.release > FrameworkVersion::V1,
             dates: Dates::default(),
             date_lag: DateLag::default(),
+            gateway_leader: None,
             leader_reports: LeaderReports::default(),
             requested_lease: genesis.lease,
             service_timers: ServiceTimers::default(),

@@ -1,5 +1,5 @@
-//! Steps of an operator, and slow disks, while some nodes are down or have just started. The network
-//! works, so the checker `outages` can say how long commands may wait.
+//! Steps of an operator, and slow disks, while some nodes are down or have just started. The
+//! network works, so the checker `outages` can say how long commands may wait.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 const COMMAND_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Plan {
-    /// The members and quorums of this plan on a fast network, with planned steps as its only faults.
+    /// The members and quorums of this plan on a fast network, with only planned steps as faults.
     pub fn with_planned_steps(self) -> Self {
         let mut settings = Settings::default();
         settings.election.policy = self.settings.election.policy;
@@ -163,6 +163,8 @@ impl World<'_> {
         self.run_for(NOTICED_WITHIN)?;
         self.advance_all_clocks(idle_time);
         self.bring_back(leader)?;
+        // A command would take the slot of a late batch.
+        self.run_for(2 * NOTICED_WITHIN)?;
         self.send_commands_after("the return of an old leader", Duration::ZERO)
     }
 

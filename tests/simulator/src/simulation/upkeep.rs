@@ -167,6 +167,11 @@ impl World<'_> {
                 self.counts.blocked_services += u64::from(is_blocked);
                 self.trace(node, || format!("its service is blocked: {is_blocked}"));
             }
+            UpkeepEffect::Leader(change) => {
+                if let Some(running) = self.running.get_mut(&node) {
+                    running.gateway_leader = change.leader;
+                }
+            }
             // The simulated clients call the roles without a gateway.
             _ => {}
         }
