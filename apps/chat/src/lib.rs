@@ -30,4 +30,4 @@ pub use message::{ChatMessage, Line};
 pub use room::{RoomPage, Span};
 
 #[doc(hidden)]
-pub use compat::*;
+pub use crate::compat::*;

@@ -13,4 +13,4 @@ pub mod machine;
 pub use machine::{Answer, Command, CounterCommand, CounterError, CounterService, Counters, Query};
 
 #[doc(hidden)]
-pub use compat::*;
+pub use crate::compat::*;

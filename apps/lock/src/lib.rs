@@ -38,4 +38,4 @@ pub use session_times::{LockSession, SessionTimes, Token};
 pub use starts::Period;
 
 #[doc(hidden)]
-pub use compat::*;
+pub use crate::compat::*;

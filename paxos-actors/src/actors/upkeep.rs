@@ -1,5 +1,5 @@
-//! Runs the [`Upkeep`] of a node as an actor: readings, `handle`, effects and one timer. It contains
-//! no rules.
+//! Runs the [`Upkeep`] of a node as an actor: readings, `handle`, effects and one timer. It
+//! contains no rules.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! The roles of a node. Each role is a pure state machine that implements
-//! [`Role`](crate::protocol::effect::Role). Read [`acceptor`] first, then [`proposer`] and [`learner`].
+//! [`Role`](crate::protocol::effect::Role). Read [`acceptor`] first, then [`proposer`] and
+//! [`learner`].
 //!
 //! # How a command is chosen
 //!

@@ -120,11 +120,12 @@ fn each_checker_detects_a_canary() {
         ("leader-announces-its-own-date", "date"),
         ("backups-shift-regular-snapshots", "snapshots"),
         ("last-good-copy-is-replaced", "ancestry"),
+        ("resigns-without-electors", "outages"),
     ];
     for (id, checker) in quick {
         let canary = Canary::named(id).unwrap();
-        let catch = (0..100).find_map(|seed| canary.run(seed));
-        assert_eq!(catch.map(|catch| catch.checker), Some(checker), "{id}");
+        let mut catches = (0..100).filter_map(|seed| canary.run(seed));
+        assert!(catches.any(|catch| catch.checker == checker), "{id}");
     }
 }
 

@@ -79,6 +79,8 @@ async fn repeat_after_15_seconds(
     cluster: &mut Cluster,
     lifetime: Duration,
 ) -> (Result<u64, ClientError>, u64) {
+    // The cluster has switched to this release after its second round of questions.
+    sleep(2000 * MS).await;
     let mut change = KeyLimitsChange::default();
     change.lifetime = Some(lifetime);
     cluster.admin().unwrap().limit_keys(change).await.unwrap();

@@ -40,7 +40,6 @@ fn a_stall_adds_at_most_100_ms_in_200_shutdowns() {
 fn shut_down_leaders(shutdowns: u64) {
     in_virtual_time(async {
         let mut cluster = Cluster::new(3, 1, MS, Trace::new(Printed::Nothing)).unwrap();
-        cluster.nodes().into_iter().for_each(|node| cluster.start(node).unwrap());
         let at_campaign = Arc::<Mutex<Vec<Box<dyn FnOnce() + Send>>>>::default();
         let stalls = at_campaign.clone();
         cluster.set_listener(Arc::new(Mutex::new(move |_, _, step: &NodeStep<'_>| {
@@ -50,6 +49,7 @@ fn shut_down_leaders(shutdowns: u64) {
                 stalls.lock().drain(..).for_each(|stall| stall());
             }
         })));
+        cluster.nodes().into_iter().for_each(|node| cluster.start(node).unwrap());
         cluster.settle(MS).await.unwrap();
         cluster.checkers().allow_elections();
 

@@ -67,6 +67,7 @@ fn code_that_runs_in_virtual_time_wakes_tasks_in_a_fixed_order() {
         ("endpoint/dial/link.rs", 1),
         ("node/handle.rs", 1),
         ("node/ordered_watch.rs", 2),
+        ("runtime/upkeep.rs", 1),
         // In virtual time, certificates are not replaced, and no node restarts in place.
         ("endpoint/state/certificate.rs", 1),
         ("client/local.rs", 1),

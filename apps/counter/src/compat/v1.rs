@@ -1,6 +1,6 @@
 //! Version 1 of the service. [`Command`] cannot grow, because programs match on all its variants.
-//! So [`Counters`] remains that version, and runs its commands as those of [`CounterService`]. Both have
-//! the same encoding, so its clients and nodes work in a cluster of any version.
+//! So [`Counters`] remains that version, and runs its commands as those of [`CounterService`].
+//! Both have the same encoding, so its clients and nodes work in a cluster of any version.
 
 use load::CountingService;
 use paxos_core::migrated::StoredPart;

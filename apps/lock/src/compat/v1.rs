@@ -1,6 +1,6 @@
 //! Version 1 of the service. [`Command`] cannot grow, because programs match on all its variants.
-//! So [`LockService`] remains that version, and runs its commands as those of [`LockServiceV2`]. Both have
-//! the same encoding, so its clients and nodes work in a cluster of any version.
+//! So [`LockService`] remains that version, and runs its commands as those of [`LockServiceV2`].
+//! Both have the same encoding, so its clients and nodes work in a cluster of any version.
 
 use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, ServiceVisitor, StateMachine, Time};

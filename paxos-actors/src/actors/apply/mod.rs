@@ -35,8 +35,8 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Answers are sent in batches. An answer waits at most this long while later queries are answered.
 const ANSWER_DELAY_MAX: Duration = Duration::from_millis(10);
 
-/// Gateway and upkeep learn of applied slots within this time, the gateway at once if one contains a
-/// batch of this node. Waking their thread for every slot would slow down followers.
+/// Gateway and upkeep learn of applied slots within this time, the gateway at once if one contains
+/// a batch of this node. Waking their thread for every slot would slow down followers.
 const PROGRESS_DELAY: Duration = Duration::from_millis(10);
 
 /// A warning about idempotency keys is repeated after this time.

@@ -33,8 +33,15 @@ fn assert_leads(node: &Node) {
     assert!(node.proposer.leads() && node.seen.is_ready, "{:?}", node.seen);
 }
 
+/// Node 3 can elect a successor, but cannot be one.
+fn hear_a_voter(node: &mut Node) {
+    node.hear_with(3, |heartbeat| heartbeat.can_lead = false);
+}
+
 /// Node 2 reports that it has caught up, and must be asked to campaign.
 fn assert_transfers(mut node: Node) {
+    hear_a_voter(&mut node);
+    node.run(50);
     node.hear(2);
     node.deliver_in_order();
     assert_eq!((node.seen.successor, node.seen.leader), (Some(NodeId(2)), None));
@@ -154,7 +161,10 @@ fn a_new_leader_that_removes_itself_transfers_its_leadership() {
         start,
         steps: &[(leads, &|node| node.request(1, removal.clone()))],
         reordered: &["elected", "advanced"],
-        outcome: &assert_transfers,
+        outcome: &|mut node| {
+            node.hear(2);
+            assert_transfers(node);
+        },
     }
     .try_orders()
     .assert_covers(1000, &[("advanced", "elected"), ("advanced", "advanced")]);
@@ -185,7 +195,10 @@ fn a_second_transfer_waits_for_all_slots_and_completes() {
         start: Node::leader(Fixed),
         steps: &[
             (ANY_TIME, &transfer),
-            (|node| node.seen.transfers == 1, &|node| node.wait(1000)),
+            (|node| node.seen.transfers == 1, &|node| {
+                node.wait(1000);
+                hear_a_voter(node);
+            }),
             (ANY_TIME, &|node| node.propose(1)),
             (ANY_TIME, &transfer),
         ],

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::{Slot, Time};
 
-/// What a step may add to the fault itself: a transfer that is abandoned after 1 s, and an election.
+/// What a step may add to the fault: a transfer that is abandoned after 1 s, and an election.
 const ALLOWANCE: Duration = Duration::from_millis(1500);
 
 /// Checks the time after one step, in which clients send commands all the time.
