@@ -43,7 +43,7 @@ impl Election {
     /// Starts the transfer that an operator asks for, or reports why the leader refuses it.
     pub(super) fn on_transfer(&mut self, now: Time, to: Option<NodeId>, out: &mut Vec<Effect>) {
         match (&self.stage, self.obstacle_to_election(now)) {
-            (Stage::Leading(ballot), Some(obstacle)) => {
+            (Stage::Leading(ballot), Some(obstacle)) if to != Some(self.me) => {
                 let why = format!("{} continues to lead: {obstacle}", self.me);
                 out.push(LeaderChange::effect(Some(*ballot), why));
             }
