@@ -68,8 +68,6 @@ fn shut_down_leaders(shutdowns: u64) {
 
         let (mut random, mut largest_excess) = (Random::new(shutdowns), Duration::ZERO);
         for round in 0..shutdowns {
-            // The leader of the last round has returned, and its peers have connected to it.
-            cluster.run_until(Instant::now() + 600 * MS).await.unwrap();
             longest_wait.set(Duration::ZERO);
             let (stall, stalled) = (random.duration_below(400 * MS), 1 + random.below(7));
             let hits_the_campaign = random.below(4) > 0;
@@ -90,6 +88,8 @@ fn shut_down_leaders(shutdowns: u64) {
             );
             largest_excess = largest_excess.max(waited.saturating_sub(stall));
             cluster.start(leader).unwrap();
+            // Its peers connect to it.
+            cluster.run_until(Instant::now() + 600 * MS).await.unwrap();
         }
         println!("{shutdowns} shutdowns: a wait exceeds its stall by at most {largest_excess:?}");
     });
