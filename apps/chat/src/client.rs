@@ -6,7 +6,7 @@ use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
 use crate::compat::pages::across_gaps;
-use crate::machine::{Answer, Chat, ChatError, Command, MessageIds, Query, RoomSummary};
+use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 use crate::message::Line;
 use crate::room::{Digest, RoomPage, Span};
 
@@ -32,7 +32,7 @@ pub async fn say(
     room: &str,
     lines: Vec<Line>,
 ) -> Result<Result<MessageIds, ChatError>, ClientError> {
-    client.execute_as::<Chat>(&Command::Say { room: room.to_owned(), lines }).await
+    client.execute_as::<ChatService>(&ChatCommand::Say { room: room.to_owned(), lines }).await
 }
 
 /// Reads messages of a room.
@@ -47,7 +47,7 @@ pub async fn history(
 ) -> Result<Read<RoomPage>, ClientError> {
     let limit = across_gaps(limit);
     let query = Query::History { room: room.to_owned(), span, limit };
-    match client.query_as::<Chat>(&query, level).await? {
+    match client.query_as::<ChatService>(&query, level).await? {
         Read { answer: Answer::History(answer), source } => Ok(Read { answer, source }),
         _ => Err(unexpected_answer()),
     }
@@ -61,7 +61,7 @@ pub async fn rooms(
     client: &Client,
     level: ReadLevel,
 ) -> Result<Read<Vec<RoomSummary>>, ClientError> {
-    match client.query_as::<Chat>(&Query::Rooms, level).await? {
+    match client.query_as::<ChatService>(&Query::Rooms, level).await? {
         Read { answer: Answer::Rooms(answer), source } => Ok(Read { answer, source }),
         _ => Err(unexpected_answer()),
     }
@@ -78,7 +78,7 @@ pub async fn digest(
     level: ReadLevel,
 ) -> Result<Read<Digest>, ClientError> {
     let query = Query::Digest { room: room.to_owned(), upto };
-    match client.query_as::<Chat>(&query, level).await? {
+    match client.query_as::<ChatService>(&query, level).await? {
         Read { answer: Answer::Digest(answer), source } => Ok(Read { answer, source }),
         _ => Err(unexpected_answer()),
     }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::client::history;
 use crate::cursor::{Cursor, OutOfOrder, RoomUpdate};
-use crate::machine::{Chat, ChatEvent, topic};
+use crate::machine::{ChatEvent, ChatService, topic};
 use crate::room::{RoomPage, Span};
 
 /// After this time without an event, the follower reads from the node to check that it still works.
@@ -103,7 +103,7 @@ impl Follower {
             config.via = nodes.first().cloned();
         }
         let client = connect(&config)?;
-        client.check_service::<Chat>()?;
+        client.check_service::<ChatService>()?;
         let watcher = watch(&client, room, Slot(0));
         Ok(Follower {
             config,

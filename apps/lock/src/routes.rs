@@ -18,8 +18,8 @@ use lock::event::{LockEvent, lock_topic};
 use lock::locks::is_name;
 use lock::machine::{LockView, PAGE_MAX, WaiterView};
 use lock::{
-    Answer, ClientInfo, Command, Done, IfHeld, LockClient, LockMode, LockService, LockServiceError,
-    LockSession, LockState, Query, SessionTimes, Token,
+    Answer, ClientInfo, Done, IfHeld, LockClient, LockCommand, LockMode, LockServiceError,
+    LockServiceV2, LockSession, LockState, Query, SessionTimes, Token,
 };
 
 use crate::amendment::{Amendment, Ttl};
@@ -165,12 +165,12 @@ async fn acquire(
     };
     let if_held = if body.wait { IfHeld::Wait } else { IfHeld::Return };
     let (mode, start) = (body.mode, None);
-    let command = Command::Acquire { session, name: name.clone(), mode, if_held, start };
-    let mut state = match caller.execute::<LockService>(&command).await? {
+    let command = LockCommand::Acquire { session, name: name.clone(), mode, if_held, start };
+    let mut state = match caller.execute::<LockServiceV2>(&command).await? {
         Ok(Done::State(state)) if state != LockState::Taken => state,
         refused => {
             if body.session.is_none() {
-                run(&caller, &Command::Close { session }).await.ok();
+                run(&caller, &LockCommand::Close { session }).await.ok();
             }
             refused.map_err(error)?;
             return Err(HttpError::rejected(&format!("{name} is held by another client")));
@@ -209,7 +209,8 @@ async fn present_state(
         return Ok(LockState::Taken);
     }
     let name = name.to_owned();
-    let command = Command::Acquire { session, name, mode, if_held: IfHeld::Return, start: None };
+    let command =
+        LockCommand::Acquire { session, name, mode, if_held: IfHeld::Return, start: None };
     match confirm(caller, &command).await? {
         Done::State(state) => Ok(state),
         _ => Err(HttpError::invalid("the answer does not match the command")),
@@ -217,8 +218,8 @@ async fn present_state(
 }
 
 /// Runs a command without the key of the request, so that its reply is current.
-async fn confirm(caller: &HttpCaller, command: &Command) -> Result<Done, HttpError> {
-    caller.client().execute_as::<LockService>(command).await.map_err(unconfirmed)?.map_err(error)
+async fn confirm(caller: &HttpCaller, command: &LockCommand) -> Result<Done, HttpError> {
+    caller.client().execute_as::<LockServiceV2>(command).await.map_err(unconfirmed)?.map_err(error)
 }
 
 /// The commands under the key have run, so the error must not say that nothing has changed.
@@ -235,7 +236,7 @@ async fn open(caller: &HttpCaller, wanted: Amendment) -> Result<LockSession, Htt
     let host = format!("a web client of node {}", caller.node().0);
     let client = ClientInfo { host, user: String::new(), process: 0, command };
     let times = SessionTimes { ttl, grace: Duration::ZERO };
-    match run(caller, &Command::Open { times, client }).await? {
+    match run(caller, &LockCommand::Open { times, client }).await? {
         Done::Opened(session) => Ok(session),
         _ => Err(HttpError::invalid("the answer does not match the command")),
     }
@@ -276,7 +277,7 @@ async fn renew(
     let (session, body) = (*session, body.into_inner());
     body.check_is_for(session)?;
     let amendment = Amendment::new(body.ttl, body.command)?;
-    let command = Command::Renew { session };
+    let command = LockCommand::Renew { session };
     run(&caller, &command).await?;
     let warning = amend(&caller, &request, session, amendment).await?;
     if may_be_repeat(&request) {
@@ -299,7 +300,7 @@ async fn close(
     body: Arguments<Renew>,
 ) -> Result<HttpResponse, HttpError> {
     body.check_is_for(*session)?;
-    run(&caller, &Command::Close { session: *session }).await?;
+    run(&caller, &LockCommand::Close { session: *session }).await?;
     Ok(answer(Session { session: *session, warning: None }))
 }
 
@@ -365,7 +366,7 @@ async fn list(caller: HttpCaller, query: Arguments<Listing>) -> Result<HttpRespo
     let (mut locks, mut after, mut first) = (Vec::new(), after.unwrap_or_default(), None);
     loop {
         let query = Query::List { prefix: prefix.clone(), after };
-        let read = caller.query::<LockService>(&query, level).await?;
+        let read = caller.query::<LockServiceV2>(&query, level).await?;
         let source = *first.get_or_insert(read.source);
         let Answer::Locks(page) = read.answer else { return Err(HttpError::invalid("no list")) };
         let is_last = page.len() < PAGE_MAX;
@@ -404,8 +405,8 @@ fn check(name: Path<String>) -> Result<String, HttpError> {
     }
 }
 
-async fn run(caller: &HttpCaller, command: &Command) -> Result<Done, HttpError> {
-    caller.execute::<LockService>(command).await?.map_err(error)
+async fn run(caller: &HttpCaller, command: &LockCommand) -> Result<Done, HttpError> {
+    caller.execute::<LockServiceV2>(command).await?.map_err(error)
 }
 
 fn error(error: LockServiceError) -> HttpError {

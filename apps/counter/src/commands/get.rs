@@ -7,7 +7,7 @@ use paxos_app::output::Output;
 use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
-use counter::{Answer, Counters, Query};
+use counter::{Answer, CounterService, Query};
 
 use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
 
@@ -54,7 +54,7 @@ impl Get {
 /// Client errors.
 pub async fn read(client: &Client, name: &str, level: ReadLevel) -> Result<Read<u64>, ClientError> {
     let query = Query::Get { name: name.to_owned() };
-    match client.query_as::<Counters>(&query, level).await? {
+    match client.query_as::<CounterService>(&query, level).await? {
         Read { answer: Answer::Value(answer), source } => Ok(Read { answer, source }),
         _ => Err(ClientError::Undecodable("a list instead of a value".to_owned())),
     }

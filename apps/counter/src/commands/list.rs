@@ -8,7 +8,7 @@ use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 use serde::Serialize;
 
-use counter::{Answer, Counters, Query};
+use counter::{Answer, CounterService, Query};
 
 use crate::commands::named::NamedCounter;
 
@@ -69,7 +69,7 @@ async fn all(client: &Client, level: ReadLevel) -> Result<Read<Vec<(String, u64)
     let mut first = None;
     loop {
         let query = Query::List { after: found.last().map(|(name, _)| name.clone()) };
-        let read = client.query_as::<Counters>(&query, level).await?;
+        let read = client.query_as::<CounterService>(&query, level).await?;
         let source = *first.get_or_insert(read.source);
         match read.answer {
             Answer::Page(page) if page.is_empty() => return Ok(Read { answer: found, source }),

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::client::schedule::{RenewalSchedule, RenewalStep};
 use crate::client::{AcquireError, LockClient, OpenSession};
 use crate::ids::{LockSession, Token};
-use crate::machine::Command;
+use crate::machine::LockCommand;
 
 /// Longest sleep between two looks at the clock. Timers of the runtime stand still while the
 /// machine is suspended.
@@ -115,7 +115,7 @@ impl Guard {
         self.renewing.abort();
         let Hold { client, name, session, token, .. } = &*self.hold;
         let (session, name, token) = (*session, name.clone(), *token);
-        client.run(&Command::Release { session, name, token }).await?;
+        client.execute(&LockCommand::Release { session, name, token }).await?;
         self.close().await
     }
 }

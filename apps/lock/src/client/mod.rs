@@ -36,7 +36,7 @@ use crate::error::LockServiceError;
 use crate::event::session_topic;
 use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, LockMode, LockState};
-use crate::machine::{Answer, Command, Done, LockService, LockView, Query, WaiterView};
+use crate::machine::{Answer, Done, LockCommand, LockServiceV2, LockView, Query, WaiterView};
 use crate::session_times::SessionTimes;
 use crate::starts::{Period, StartRequest};
 
@@ -190,7 +190,7 @@ impl LockClient {
     /// # Errors
     /// [`AcquireError`].
     pub async fn open(&self, times: SessionTimes) -> Result<OpenSession, AcquireError> {
-        match self.run(&Command::Open { times, client: self.info.clone() }).await? {
+        match self.execute(&LockCommand::Open { times, client: self.info.clone() }).await? {
             Done::Opened(session) => {
                 Ok(OpenSession { client: self.clone(), session, times, is_detached: false })
             }
@@ -203,7 +203,7 @@ impl LockClient {
     /// # Errors
     /// [`AcquireError`], in particular if the session has expired.
     pub async fn renew(&self, session: LockSession) -> Result<(), AcquireError> {
-        self.run(&Command::Renew { session }).await.map(drop)
+        self.execute(&LockCommand::Renew { session }).await.map(drop)
     }
 
     /// Closes the sessions of all holders of a lock. Admins can do so for every lock, others only
@@ -212,7 +212,7 @@ impl LockClient {
     /// # Errors
     /// [`AcquireError`], in particular if the lock is free.
     pub async fn revoke(&self, name: &str) -> Result<(), AcquireError> {
-        self.run(&Command::Revoke { name: name.to_owned() }).await.map(drop)
+        self.execute(&LockCommand::Revoke { name: name.to_owned() }).await.map(drop)
     }
 
     /// Closes a session, which releases all its locks.
@@ -220,15 +220,15 @@ impl LockClient {
     /// # Errors
     /// [`AcquireError`], in particular if the session has expired.
     pub async fn close(&self, session: LockSession) -> Result<(), AcquireError> {
-        self.run(&Command::Close { session }).await.map(drop)
+        self.execute(&LockCommand::Close { session }).await.map(drop)
     }
 
     /// Executes a command.
     ///
     /// # Errors
     /// [`AcquireError`].
-    pub async fn run(&self, command: &Command) -> Result<Done, AcquireError> {
-        Ok(self.client.execute_as::<LockService>(command).await??)
+    pub async fn execute(&self, command: &LockCommand) -> Result<Done, AcquireError> {
+        Ok(self.client.execute_as::<LockServiceV2>(command).await??)
     }
 
     /// Reads one lock.
@@ -237,7 +237,7 @@ impl LockClient {
     /// [`ClientError`] if the cluster does not answer.
     pub async fn show(&self, name: &str, level: ReadLevel) -> Result<Read<LockView>, ClientError> {
         let query = Query::Show { name: name.to_owned() };
-        match self.client.query_as::<LockService>(&query, level).await? {
+        match self.client.query_as::<LockServiceV2>(&query, level).await? {
             Read { answer: Answer::Lock(answer), source } => Ok(Read { answer, source }),
             _ => Err(unexpected_answer()),
         }
@@ -292,7 +292,7 @@ impl LockClient {
         let mut found = Vec::new();
         loop {
             let Read { answer, source } =
-                self.client.query_as::<LockService>(&query(&found), level).await?;
+                self.client.query_as::<LockServiceV2>(&query(&found), level).await?;
             let page = page(answer).ok_or_else(unexpected_answer)?;
             if page.is_empty() {
                 return Ok(Read { answer: found, source });
@@ -329,8 +329,9 @@ impl LockClient {
             };
             let (name, mode) = (name.to_owned(), options.mode);
             let start = options.period.map(StartRequest::now);
-            let command = Command::Acquire { session, name: name.clone(), mode, if_held, start };
-            let asked = match self.run(&command).await {
+            let command =
+                LockCommand::Acquire { session, name: name.clone(), mode, if_held, start };
+            let asked = match self.execute(&command).await {
                 Ok(Done::State(LockState::Held(token))) => return Ok((token, sent)),
                 Ok(Done::State(LockState::Waiting(_))) if waits => {
                     let remaining = end.map_or(Duration::MAX, |end| end.since(self.clock.now()));

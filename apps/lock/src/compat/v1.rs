@@ -6,6 +6,7 @@ use paxos_core::migrated::StoredPart;
 use paxos_core::{Context, ServiceVisitor, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
+use crate::client::{AcquireError, LockClient};
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
 use crate::ids::{LockSession, Token};
@@ -68,6 +69,33 @@ pub enum Command {
     },
 }
 
+impl Command {
+    fn into_newest(self) -> LockCommand {
+        match self {
+            Command::Open { times, client } => LockCommand::Open { times, client },
+            Command::Acquire { session, name, mode, if_held, start } => {
+                LockCommand::Acquire { session, name, mode, if_held, start }
+            }
+            Command::Renew { session } => LockCommand::Renew { session },
+            Command::Release { session, name, token } => {
+                LockCommand::Release { session, name, token }
+            }
+            Command::Revoke { name } => LockCommand::Revoke { name },
+            Command::Close { session } => LockCommand::Close { session },
+        }
+    }
+}
+
+impl LockClient {
+    /// [`execute`](Self::execute) for a command of version 1.
+    ///
+    /// # Errors
+    /// [`AcquireError`].
+    pub async fn run(&self, command: &Command) -> Result<Done, AcquireError> {
+        self.execute(&command.clone().into_newest()).await
+    }
+}
+
 impl StateMachine for LockService {
     const NAME: &'static str = LockServiceV2::NAME;
     type Command = Command;
@@ -80,19 +108,7 @@ impl StateMachine for LockService {
         context: &mut Context<'_>,
         command: Command,
     ) -> Result<Done, LockServiceError> {
-        let command = match command {
-            Command::Open { times, client } => LockCommand::Open { times, client },
-            Command::Acquire { session, name, mode, if_held, start } => {
-                LockCommand::Acquire { session, name, mode, if_held, start }
-            }
-            Command::Renew { session } => LockCommand::Renew { session },
-            Command::Release { session, name, token } => {
-                LockCommand::Release { session, name, token }
-            }
-            Command::Revoke { name } => LockCommand::Revoke { name },
-            Command::Close { session } => LockCommand::Close { session },
-        };
-        as_newest(self, |service| service.apply(context, command))
+        as_newest(self, |service| service.apply(context, command.into_newest()))
     }
 
     fn query(&self, query: Query) -> Answer {
