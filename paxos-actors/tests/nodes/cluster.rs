@@ -1,46 +1,22 @@
 //! Three nodes in one process, connected over real QUIC connections, with logs on disk.
 
-use std::path::Path;
-
-use crate::sum::Sum;
-use crate::support::addresses;
-use paxos_actors::{InitOptions, Node, NodeConfig, NodeId, Preset, StartError, init};
-use paxos_core::{Position, ReadLevel, TopicFilter};
+use paxos_actors::{Node, Preset, StartError};
+use paxos_core::{Position, TopicFilter};
 use paxos_net::{Watched, Watcher};
 
-async fn start(folder: &Path, node: u64) -> Node<Sum> {
-    let file = folder.join("cluster.toml");
-    let config = NodeConfig::load(&file, NodeId(node), None).unwrap();
-    Node::start(config).await.unwrap()
-}
-
-/// Retries until the cluster has a leader.
-async fn add(node: &Node<Sum>, by: u64) -> u64 {
-    loop {
-        match node.client().execute_as::<Sum>(&by).await {
-            Ok(sum) => return sum,
-            Err(error) if error.certainly_not_applied() => {}
-            Err(error) => panic!("{error}"),
-        }
-    }
-}
+use crate::sum::Sum;
+use crate::support::{Cluster, answered};
 
 #[actix_rt::test]
 async fn every_node_serves_and_all_agree() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(3))).unwrap();
-    let nodes = [start(&folder, 1).await, start(&folder, 2).await, start(&folder, 3).await];
-    for (sum, node) in (1..).zip(nodes.iter().cycle().take(12)) {
-        assert_eq!(add(node, 1).await, sum);
+    let cluster = Cluster::started::<Sum>(3).await;
+    for (sum, node) in (1..=12).zip((1..=3).cycle()) {
+        assert_eq!(cluster.propose::<Sum>(node, 1).await, sum);
     }
-    for node in &nodes {
-        let read = node.client().query_as::<Sum>(&(), ReadLevel::Linearizable).await;
-        assert_eq!(read.unwrap().answer, 12);
+    for node in 1..=3 {
+        assert_eq!(cluster.query::<Sum>(node, ()).await, 12);
     }
-    for node in nodes {
-        node.stop().await;
-    }
+    cluster.stop_all().await;
 }
 
 /// Waits for the next `count` sums that a watcher receives.
@@ -58,46 +34,38 @@ async fn sums(watcher: &mut Watcher, count: usize) -> Vec<u64> {
 
 #[actix_rt::test]
 async fn cli7_every_node_publishes_every_event_once_even_after_a_restart() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(3))).unwrap();
-    let mut nodes = vec![start(&folder, 1).await, start(&folder, 2).await, start(&folder, 3).await];
+    let mut cluster = Cluster::started::<Sum>(3).await;
     let topics = || vec![TopicFilter::Exact("sum".to_owned())];
-    let mut watchers: Vec<_> =
-        nodes.iter().map(|node| node.client().watch(topics(), Position::default())).collect();
+    let mut watchers =
+        [1, 2, 3].map(|node| cluster.embedded(node).watch(topics(), Position::default()));
     for sum in 1..=5 {
-        assert_eq!(add(&nodes[sum as usize % 3], 1).await, sum);
+        assert_eq!(cluster.propose::<Sum>(1 + sum % 3, 1).await, sum);
     }
     for watcher in &mut watchers {
         assert_eq!(sums(watcher, 5).await, [1, 2, 3, 4, 5]);
     }
     // A restarted node also publishes the events in its log.
-    nodes.remove(0).stop().await;
-    nodes.insert(0, start(&folder, 1).await);
-    let mut restarted = nodes[0].client().watch(topics(), Position::default());
+    cluster.restart::<Sum>(1).await;
+    let mut restarted = cluster.embedded(1).watch(topics(), Position::default());
     assert_eq!(sums(&mut restarted, 5).await, [1, 2, 3, 4, 5]);
-    let mut resumed = nodes[0].client().watch(topics(), watchers[1].after());
-    add(&nodes[2], 4).await;
+    let mut resumed = cluster.embedded(1).watch(topics(), watchers[1].after());
+    cluster.propose::<Sum>(3, 4).await;
     for watcher in watchers[1..].iter_mut().chain([&mut restarted, &mut resumed]) {
         assert_eq!(sums(watcher, 1).await, [9]);
     }
-    for node in nodes {
-        node.stop().await;
-    }
+    cluster.stop_all().await;
 }
 
 #[actix_rt::test]
 async fn a_restarted_cluster_keeps_its_state() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(3))).unwrap();
-    for round in 1..=3 {
-        let nodes = [start(&folder, 1).await, start(&folder, 2).await, start(&folder, 3).await];
+    let mut cluster = Cluster::init::<Sum>(3);
+    for round in 0..3 {
+        cluster.start_all::<Sum>().await;
         for step in 1..=5 {
-            assert_eq!(add(&nodes[0], 1).await, (round - 1) * 5 + step);
+            assert_eq!(cluster.propose::<Sum>(1, 1).await, round * 5 + step);
         }
-        for node in nodes {
-            node.stop().await;
+        for node in 1..=3 {
+            cluster.stop(node).await;
         }
     }
 }
@@ -110,10 +78,8 @@ async fn presets_change_the_configuration_but_not_the_actor_graph() {
     other.sessions.max = 100;
     let mut graphs = Vec::new();
     for preset in [Preset::default(), other] {
-        let home = tempfile::tempdir().unwrap();
-        let folder = home.path().join("cluster");
-        init::<Sum>(&InitOptions { preset, ..InitOptions::new(&folder, addresses(1)) }).unwrap();
-        let node = start(&folder, 1).await;
+        let cluster = Cluster::init_with::<Sum>(1, |options| options.preset = preset.clone());
+        let node = cluster.builder::<Sum>(1).start().await.unwrap();
         graphs.push(node.graph().to_owned());
         node.stop().await;
     }
@@ -132,11 +98,9 @@ async fn presets_change_the_configuration_but_not_the_actor_graph() {
 
 #[actix_rt::test]
 async fn a_cluster_of_one_node_works_alone() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(1))).unwrap();
-    let node = start(&folder, 1).await;
-    assert_eq!(add(&node, 7).await, 7);
+    let cluster = Cluster::init::<Sum>(1);
+    let node = cluster.builder::<Sum>(1).start().await.unwrap();
+    assert_eq!(cluster.run::<Sum>(1, 7).await, 7);
     assert!(
         node.graph().contains("weight 1 in phase 1 and 1 in phase 2, of 1"),
         "{}",
@@ -147,15 +111,11 @@ async fn a_cluster_of_one_node_works_alone() {
 
 #[actix_rt::test]
 async fn a_dropped_node_keeps_its_directory_locked_until_all_writes_end() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(1))).unwrap();
+    let cluster = Cluster::init::<Sum>(1);
     let mut sum = 0;
     for _ in 0..5 {
         let node = loop {
-            let file = folder.join("cluster.toml");
-            let config = NodeConfig::load(&file, NodeId(1), None).unwrap();
-            match Node::<Sum>::start(config).await {
+            match Node::<Sum>::start(cluster.config(1)).await {
                 Ok(node) => break node,
                 // The previous run is still stopping: its lock or its port is still in use.
                 Err(StartError::Lock(_) | StartError::Bind(_)) => tokio::task::yield_now().await,
@@ -164,7 +124,7 @@ async fn a_dropped_node_keeps_its_directory_locked_until_all_writes_end() {
         };
         for _ in 0..3 {
             sum += 1;
-            assert_eq!(add(&node, 1).await, sum);
+            assert_eq!(answered(async || node.client().execute_as::<Sum>(&1).await).await, sum);
         }
         drop(node);
     }

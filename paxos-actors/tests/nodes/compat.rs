@@ -1,11 +1,11 @@
 //! A service with the hooks and names of release 24bdc03 runs on a real node.
 #![allow(deprecated, reason = "the old names are under test")]
 
-use paxos_actors::{InitOptions, Node, NodeConfig, init};
+use paxos_actors::Node;
 use paxos_core::batch::SessionId;
 use paxos_core::event::{Position, TopicFilter};
 use paxos_core::machine::{Context, StateMachine};
-use paxos_core::types::{NodeId, Slot, Time};
+use paxos_core::types::{Slot, Time};
 use paxos_net::{Watched, Watcher};
 use serde::{Deserialize, Serialize};
 
@@ -72,12 +72,9 @@ async fn next_call(watcher: &mut Watcher) -> Option<String> {
 
 #[actix_rt::test]
 async fn a_service_without_a_name_gets_the_calls_of_its_old_hooks() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    let file = init::<Calls>(&InitOptions::new(&folder, crate::support::addresses(1))).unwrap();
-    assert_eq!(file.service, "service");
-    let config = NodeConfig::load(&folder.join("cluster.toml"), NodeId(1), None).unwrap();
-    let node = Node::<Calls>::start(config).await.unwrap();
+    let cluster = crate::support::Cluster::init::<Calls>(1);
+    assert_eq!(cluster.file.service, "service");
+    let node = Node::<Calls>::start(cluster.config(1)).await.unwrap();
 
     let slot = loop {
         match node.propose(&()).await {

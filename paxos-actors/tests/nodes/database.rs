@@ -6,14 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_actors::{
-    ClusterFile, Context, DiskStateMachine, InitOptions, Node, NodeHandle, NodeId, OnDisk, init,
-};
+use paxos_actors::{Context, DiskStateMachine, NodeHandle, NodeId, OnDisk};
 use paxos_core::{Position, ReadLevel, Rejection, SessionId, Slot, TopicFilter};
-use paxos_net::{Client, ClientError, Credentials, Watched};
-use tempfile::TempDir;
+use paxos_net::{Client, ClientError, Watched};
 
-use crate::support::{addresses, until};
+use crate::support::{Cluster, until};
 
 const NODE: NodeId = NodeId(1);
 
@@ -101,35 +98,12 @@ impl<const VERSION: u32> DiskStateMachine for Notes<VERSION> {
 type Old = OnDisk<Notes<1>>;
 type New = OnDisk<Notes<2>>;
 
-/// A cluster of one node.
-struct NotesCluster {
-    folder: TempDir,
-    probe: Probe,
-}
-
-impl NotesCluster {
-    fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        init::<Old>(&InitOptions::new(folder.path(), addresses(1))).unwrap();
-        NotesCluster { folder, probe: Probe::default() }
-    }
-
-    /// Returns the node and an admin, once it leads.
-    async fn start<const VERSION: u32>(&self) -> (NodeHandle, Client) {
-        let file = self.folder.path().join("cluster.toml");
-        let builder = Node::<OnDisk<Notes<VERSION>>>::builder(&file, NODE);
-        let node = builder.database(self.probe.clone()).spawn().await.unwrap();
-        let credentials = Credentials::load(&self.folder.path().join("admin")).unwrap();
-        let mut config = ClusterFile::load(&file).unwrap().client(credentials);
-        config.timeout *= 6;
-        let admin = Client::new(config).unwrap();
-        until("the node leads", async || admin.read_index().await.is_ok()).await;
-        (node, admin)
-    }
-
-    fn remove_database(&self) {
-        fs::remove_dir_all(self.folder.path().join("node-1/data/database")).unwrap();
-    }
+/// Starts the only node, and waits until it leads.
+async fn start<const VERSION: u32>(cluster: &Cluster, probe: &Probe) -> NodeHandle {
+    let builder = cluster.builder::<OnDisk<Notes<VERSION>>>(NODE.0);
+    let node = builder.database(probe.clone()).spawn().await.unwrap();
+    until("the node leads", async || cluster.admin.read_index().await.is_ok()).await;
+    node
 }
 
 async fn export(admin: &Client) -> Slot {
@@ -146,15 +120,15 @@ async fn notes(client: &Client) -> Vec<String> {
 
 #[tokio::test]
 async fn a_database_gets_the_hooks_and_publishes_events() {
-    let cluster = NotesCluster::new();
-    let (node, client) = cluster.start::<1>().await;
+    let (cluster, probe) = (Cluster::init::<Old>(1), Probe::default());
+    let (node, client) = (start::<1>(&cluster, &probe).await, &cluster.admin);
     client.execute_as::<Old>(&"one".to_owned()).await.unwrap();
     until("the session has ended", async || {
         client.close_sessions().await;
-        notes(&client).await.contains(&"session".to_owned())
+        notes(client).await.contains(&"session".to_owned())
     })
     .await;
-    let notes = notes(&client).await;
+    let notes = notes(client).await;
     assert_eq!(notes[..3], ["leader", "one", "session"]);
     let topics = vec![TopicFilter::Exact("notes".to_owned())];
     let mut watcher = client.watch(topics, Position::default());
@@ -167,25 +141,25 @@ async fn a_database_gets_the_hooks_and_publishes_events() {
 
 #[tokio::test]
 async fn exports_and_imports_have_the_version_of_their_slot() {
-    let cluster = NotesCluster::new();
-    let (node, admin) = cluster.start::<1>().await;
+    let (cluster, probe) = (Cluster::init::<Old>(1), Probe::default());
+    let (node, admin) = (start::<1>(&cluster, &probe).await, &cluster.admin);
     admin.execute_as::<Old>(&"old".to_owned()).await.unwrap();
     let new_note = async |client: &Client| client.execute_as::<New>(&NEW_NOTE.to_owned()).await;
     let too_new = ClientError::Rejected(Rejection::TooNew { needs: 2, runs: 1 });
-    assert_eq!(new_note(&admin).await, Err(too_new));
-    export(&admin).await;
+    assert_eq!(new_note(admin).await, Err(too_new));
+    export(admin).await;
     node.stop().await;
 
-    cluster.remove_database();
-    let (node, admin) = cluster.start::<2>().await;
-    until("the cluster runs version 2", async || new_note(&admin).await.is_ok()).await;
-    export(&admin).await;
+    fs::remove_dir_all(cluster.folder(1).join("data/database")).unwrap();
+    let node = start::<2>(&cluster, &probe).await;
+    until("the cluster runs version 2", async || new_note(admin).await.is_ok()).await;
+    export(admin).await;
     node.stop().await;
 
-    cluster.remove_database();
-    let (node, admin) = cluster.start::<2>().await;
-    assert_eq!(*cluster.probe.imports.lock(), [1, 2]);
-    let mut notes = notes(&admin).await;
+    fs::remove_dir_all(cluster.folder(1).join("data/database")).unwrap();
+    let node = start::<2>(&cluster, &probe).await;
+    assert_eq!(*probe.imports.lock(), [1, 2]);
+    let mut notes = notes(admin).await;
     notes.retain(|note| note != "leader" && note != "session");
     assert_eq!(notes, ["old", NEW_NOTE]);
     node.stop().await;
@@ -193,15 +167,15 @@ async fn exports_and_imports_have_the_version_of_their_slot() {
 
 #[tokio::test]
 async fn an_export_can_be_downloaded_while_the_next_one_runs() {
-    let cluster = NotesCluster::new();
-    let (node, admin) = cluster.start::<1>().await;
+    let (cluster, probe) = (Cluster::init::<Old>(1), Probe::default());
+    let (node, admin) = (start::<1>(&cluster, &probe).await, &cluster.admin);
     admin.execute_as::<Old>(&"one".to_owned()).await.unwrap();
-    let end = export(&admin).await;
+    let end = export(admin).await;
 
-    let gate = cluster.probe.export_gate.lock().await;
+    let gate = probe.export_gate.lock().await;
     admin.execute_as::<Old>(&"two".to_owned()).await.unwrap();
     admin.take_snapshot(NODE).await.unwrap();
-    until("the second export has begun", async || *cluster.probe.exports.lock() == 2).await;
+    until("the second export has begun", async || *probe.exports.lock() == 2).await;
     let (snapshot, bytes) = admin.snapshot_chunk(NODE, None, 0).await.unwrap();
     assert!(snapshot.end == end && bytes.ends_with(b"\none\n"), "{bytes:?}");
     drop(gate);

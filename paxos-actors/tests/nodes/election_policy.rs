@@ -1,10 +1,11 @@
 //! A node runs an election policy that its user has written.
 
+use paxos_actors::{
+    Effect, Election, Envelope, Environment, Input, LocalMessage, NodeId, Role, Status, Time,
+};
+
 use crate::sum::Sum;
-use crate::support::addresses;
-use paxos_actors::{ClusterFile, Environment, InitOptions, Node, NodeConfig, NodeId, init};
-use paxos_actors::{Effect, Election, Envelope, Input, LocalMessage, Role, Status, Time};
-use paxos_net::{Client, Credentials};
+use crate::support::Cluster;
 
 /// The configured election role, with one change: only the node with the highest id campaigns.
 pub struct HighestNodeLeads {
@@ -31,23 +32,14 @@ impl Role for HighestNodeLeads {
 
 #[actix_rt::test]
 async fn a_node_runs_the_election_role_of_its_user() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Sum>(&InitOptions::new(folder.clone(), addresses(3))).unwrap();
-    let file = folder.join("cluster.toml");
-    let mut nodes = Vec::new();
+    let mut cluster = Cluster::init::<Sum>(3);
     for me in [1, 2, 3].map(NodeId) {
-        let config = NodeConfig::load(&file, me, None).unwrap();
-        let mut environment = Environment::of_folder(&config.folder).unwrap();
-        environment.election =
-            Box::new(move |election| Box::new(HighestNodeLeads { me, election }));
-        nodes.push(Node::<Sum>::start_on(environment, config).unwrap());
+        let with_policy = |environment: &mut Environment| {
+            environment.election =
+                Box::new(move |election| Box::new(HighestNodeLeads { me, election }));
+        };
+        cluster.start_with::<Sum>(me.0, &with_policy).await.unwrap();
     }
-    let credentials = Credentials::load(&folder.join("client")).unwrap();
-    let client = Client::new(ClusterFile::load(&file).unwrap().client(credentials)).unwrap();
-    assert_eq!(client.leader().await.unwrap(), NodeId(3));
-    client.close().await;
-    for node in nodes {
-        node.stop().await;
-    }
+    assert_eq!(cluster.leader().await, 3);
+    cluster.stop_all().await;
 }

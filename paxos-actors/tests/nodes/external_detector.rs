@@ -4,8 +4,10 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod example;
 
+use paxos_actors::{NodeId, NotExternal};
+
 use crate::sum::Sum;
-use paxos_actors::{InitOptions, Node, NodeConfig, NodeId, NotExternal, init};
+use crate::support::Cluster;
 
 #[actix_rt::test]
 async fn a_suspected_leader_is_replaced() {
@@ -15,14 +17,8 @@ async fn a_suspected_leader_is_replaced() {
 
 #[actix_rt::test]
 async fn a_node_with_an_internal_detector_rejects_external_suspicions() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let addresses = vec![socket.local_addr().unwrap().to_string()];
-    drop(socket);
-    init::<Sum>(&InitOptions::new(&folder, addresses)).unwrap();
-    let config = NodeConfig::load(&folder.join("cluster.toml"), NodeId(1), None).unwrap();
-    let node = Node::<Sum>::start(config).await.unwrap();
+    let cluster = Cluster::init::<Sum>(1);
+    let node = cluster.builder::<Sum>(1).start().await.unwrap();
     assert_eq!(node.external_detector().suspect(NodeId(1), "why"), Err(NotExternal));
     assert_eq!(node.external_detector().trust(NodeId(1)), Err(NotExternal));
     assert!(NotExternal.to_string().contains("policy = \"external\""));

@@ -6,69 +6,42 @@ mod own_detector;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Actor, Handler};
 use paxos_actors::{
-    Client, ClientConfig, ClientError, ElectionPolicy, Failure, IdempotencyKey, InitOptions,
-    Leadership, MemberRole, Node, NodeBuilder, NodeHandle, NodeId, NodeStep, Position, Preset,
-    Published, StartError, TopicFilter, Watched, init,
+    Client, ClientError, ElectionPolicy, Failure, IdempotencyKey, Leadership, MemberRole,
+    NodeHandle, NodeId, NodeStep, Position, Published, StartError, TopicFilter, Watched,
 };
 use paxos_core::{LearnerMessage, Message, RoleKind};
-use tempfile::TempDir;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use self::own_detector::LongestSilence;
 use crate::election_policy::HighestNodeLeads;
 use crate::sum::Sum;
-use crate::support::{addresses, until};
+use crate::support::{Cluster, addresses, until};
 
-struct Cluster(TempDir);
+async fn spawn(cluster: &Cluster, node: u64) -> NodeHandle {
+    // The future can move to another thread.
+    tokio::spawn(cluster.builder::<Sum>(node).spawn()).await.unwrap().unwrap()
+}
 
-impl Cluster {
-    fn new(voters: usize, learners: usize, preset: Preset) -> Self {
-        let home = tempfile::tempdir().unwrap();
-        let options = InitOptions::new(home.path(), addresses(voters));
-        init::<Sum>(&InitOptions { learners: addresses(learners), preset, ..options }).unwrap();
-        Cluster(home)
-    }
+fn voter_and_learner() -> Cluster {
+    Cluster::init_with::<Sum>(2, |options| options.learners = options.addresses.split_off(1))
+}
 
-    fn of(voters: usize) -> Self {
-        Self::new(voters, 0, Preset::default())
-    }
-
-    fn file(&self) -> PathBuf {
-        self.0.path().join("cluster.toml")
-    }
-
-    fn builder(&self, node: u64) -> NodeBuilder<Sum> {
-        Node::builder(self.file(), NodeId(node))
-    }
-
-    async fn spawn(&self, node: u64) -> NodeHandle {
-        // The future can move to another thread.
-        tokio::spawn(self.builder(node).spawn()).await.unwrap().unwrap()
-    }
-
-    fn admin(&self) -> Client {
-        Client::new(ClientConfig::load(self.file(), self.0.path().join("admin")).unwrap()).unwrap()
-    }
-
-    async fn promote(&self, node: NodeId) {
-        let admin = self.admin();
-        until("the promotion is chosen", async || {
-            let Ok(report) = admin.members().await else { return false };
-            let Ok(promoted) = report.membership.with_role(node, MemberRole::Voter) else {
-                return true;
-            };
-            admin.reconfigure(report.from, promoted).await.is_ok()
-        })
-        .await;
-    }
+async fn promote(admin: &Client, node: NodeId) {
+    until("the promotion is chosen", async || {
+        let Ok(report) = admin.members().await else { return false };
+        let Ok(promoted) = report.membership.with_role(node, MemberRole::Voter) else {
+            return true;
+        };
+        admin.reconfigure(report.from, promoted).await.is_ok()
+    })
+    .await;
 }
 
 /// Adds 1 once, however long an election takes.
@@ -104,11 +77,11 @@ impl Drop for Cancelled {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_leadership_runs_the_task_with_a_higher_number_and_cancels_it() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::init::<Sum>(3);
     let ((starts, mut started), (ends, mut ended)) = (unbounded_channel(), unbounded_channel());
     let (mut nodes, mut tasks) = (Vec::new(), Vec::new());
     for id in 1..=3 {
-        let (node, starts, ends) = (cluster.spawn(id).await, starts.clone(), ends.clone());
+        let (node, starts, ends) = (spawn(&cluster, id).await, starts.clone(), ends.clone());
         tasks.push(node.while_leader(move |number| {
             starts.send((NodeId(id), number)).unwrap();
             let cancelled = Cancelled(ends.clone(), number);
@@ -120,7 +93,7 @@ async fn each_leadership_runs_the_task_with_a_higher_number_and_cancels_it() {
         nodes.push(node);
     }
     let (first, number) = next(&mut started).await;
-    let admin = cluster.admin();
+    let admin = &cluster.admin;
     until("leadership moves", async || {
         let Ok(leader) = admin.leader().await else { return false };
         leader != first || admin.transfer(leader, None).await.is_ok()
@@ -140,42 +113,45 @@ async fn each_leadership_runs_the_task_with_a_higher_number_and_cancels_it() {
 
 #[tokio::test]
 async fn a_stopped_aborted_or_dropped_node_frees_its_folder_and_keeps_its_data() {
-    let cluster = Cluster::of(1);
-    let node = cluster.spawn(1).await;
+    let cluster = Cluster::init::<Sum>(1);
+    let node = spawn(&cluster, 1).await;
     assert_eq!(add(&node.client(), "a").await, 1);
-    assert!(matches!(cluster.builder(1).spawn().await, Err(StartError::Lock(_))));
+    assert!(matches!(cluster.builder::<Sum>(1).spawn().await, Err(StartError::Lock(_))));
     node.stop().await;
 
-    let node = cluster.spawn(1).await;
+    let node = spawn(&cluster, 1).await;
     assert_eq!(add(&node.client(), "b").await, 2);
     node.abort();
     node.stop().await;
 
-    let mut leadership = cluster.spawn(1).await.leadership();
+    let mut leadership = spawn(&cluster, 1).await.leadership();
     while leadership.changed().await.is_ok() {}
-    let node = cluster.spawn(1).await;
-    assert_eq!(add(&Client::from_cluster_file(cluster.file()).unwrap(), "c").await, 3);
+    let node = spawn(&cluster, 1).await;
+    assert_eq!(
+        add(&Client::from_cluster_file(cluster.path("cluster.toml")).unwrap(), "c").await,
+        3
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_failure_reaches_every_clone_and_ends_the_waiting_calls() {
-    let cluster = Cluster::of(1);
+    let cluster = Cluster::init::<Sum>(1);
     let fails = |step: &NodeStep<'_>| assert!(!matches!(step, NodeStep::Applied { .. }));
-    let node = cluster.builder(1).observer(fails).spawn().await.unwrap();
+    let node = cluster.builder::<Sum>(1).observer(fails).spawn().await.unwrap();
     let mut watcher =
         node.client().watch(vec![TopicFilter::Prefix(String::new())], Position::default());
     assert!(matches!(*node.clone().failed().await, Failure::Actor(_)));
     assert_eq!(watcher.next().await, Err(ClientError::Closed));
     node.stop().await;
     assert!(matches!(*node.failed().await, Failure::Actor(_)));
-    cluster.spawn(1).await.stop().await;
+    spawn(&cluster, 1).await.stop().await;
 }
 
 #[tokio::test]
 async fn a_handle_its_client_and_its_options_survive_a_promotion() {
-    let cluster = Cluster::new(1, 1, Preset::default());
-    let (voter, votes) = (cluster.spawn(1).await, Arc::new(AtomicU64::new(0)));
+    let cluster = voter_and_learner();
+    let (voter, votes) = (spawn(&cluster, 1).await, Arc::new(AtomicU64::new(0)));
     let counted = votes.clone();
     let count_votes = move |step: &NodeStep<'_>| {
         if let NodeStep::Sent(sent) = step
@@ -184,7 +160,7 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
             counted.fetch_add(1, Ordering::Relaxed);
         }
     };
-    let learner = cluster.builder(2).http(([127, 0, 0, 1], 0).into()).observer(count_votes);
+    let learner = cluster.builder::<Sum>(2).http(([127, 0, 0, 1], 0).into()).observer(count_votes);
     let node = learner.spawn().await.unwrap();
     let (client, mut leadership) = (node.client(), node.leadership());
     assert_eq!(add(&client, "before").await, 1);
@@ -198,7 +174,7 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
     });
     let graph = node.graph();
 
-    cluster.promote(NodeId(2)).await;
+    promote(&cluster.admin, NodeId(2)).await;
     until("it hosts an acceptor", async || {
         client.status(NodeId(2)).await.is_ok_and(|it| it.hosts.contains(&RoleKind::Acceptor))
     })
@@ -210,7 +186,7 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
     assert!(graph.has_changed().unwrap() && graph.borrow().contains("acceptor, proposer"));
     until("the observer sees votes", async || votes.load(Ordering::Relaxed) > 0).await;
     assert!(metrics(node.http_address().unwrap()).contains("paxos_leader"));
-    let admin = cluster.admin();
+    let admin = &cluster.admin;
     until("it leads", async || {
         admin.transfer(NodeId(1), Some(NodeId(2))).await.ok();
         leadership.borrow_and_update().fencing_number.is_some()
@@ -222,11 +198,11 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
 
 #[tokio::test]
 async fn a_node_that_cannot_restart_after_its_promotion_fails() {
-    let cluster = Cluster::new(1, 1, Preset::default());
-    let (voter, learner) = (cluster.spawn(1).await, cluster.spawn(2).await);
+    let cluster = voter_and_learner();
+    let (voter, learner) = (spawn(&cluster, 1).await, spawn(&cluster, 2).await);
     add(&learner.client(), "before").await;
-    std::fs::write(cluster.0.path().join("node-2/settings.toml"), "color = 1").unwrap();
-    cluster.promote(NodeId(2)).await;
+    std::fs::write(cluster.path("node-2/settings.toml"), "color = 1").unwrap();
+    promote(&cluster.admin, NodeId(2)).await;
     let failure = learner.failed().await;
     assert!(matches!(*failure, Failure::Restart(_)) && failure.to_string().contains("color"));
     voter.abort();
@@ -234,10 +210,10 @@ async fn a_node_that_cannot_restart_after_its_promotion_fails() {
 
 #[tokio::test]
 async fn a_node_with_an_own_policy_and_detector_serves_http() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::init::<Sum>(3);
     let mut nodes = Vec::new();
     for me in [1, 2, 3].map(NodeId) {
-        let builder = cluster.builder(me.0).http(([127, 0, 0, 1], 0).into());
+        let builder = cluster.builder::<Sum>(me.0).http(([127, 0, 0, 1], 0).into());
         let builder = builder.election_policy(move |election| HighestNodeLeads { me, election });
         nodes.push(builder.detector(LongestSilence::default()).spawn().await.unwrap());
     }
@@ -259,14 +235,13 @@ async fn the_detector_of_the_example_suspects_a_frozen_leader() {
 
 #[tokio::test]
 async fn mistakes_get_an_error_instead_of_a_panic() {
-    let mut preset = Preset::default();
-    preset.election.policy = ElectionPolicy::External;
-    let cluster = Cluster::new(1, 0, preset);
-    let error = cluster.builder(1).start().await.err().unwrap();
+    let cluster =
+        Cluster::init_with::<Sum>(1, |it| it.preset.election.policy = ElectionPolicy::External);
+    let error = cluster.builder::<Sum>(1).start().await.err().unwrap();
     assert!(error.to_string().contains("NodeBuilder::spawn"), "{error}");
-    let spawned = cluster.builder(1).detector(LongestSilence::default()).spawn().await;
+    let spawned = cluster.builder::<Sum>(1).detector(LongestSilence::default()).spawn().await;
     assert!(matches!(spawned, Err(StartError::TwoDetectors)));
-    assert!(matches!(cluster.builder(2).spawn().await, Err(StartError::NoSuchNode { .. })));
+    assert!(matches!(cluster.builder::<Sum>(2).spawn().await, Err(StartError::NoSuchNode { .. })));
 }
 
 #[tokio::test]
@@ -276,11 +251,9 @@ async fn a_node_with_two_detectors_or_none_does_not_start() {
         (ElectionPolicy::Fixed, "phi", true, "brings its own detector"),
         (ElectionPolicy::Fixed, "own", false, "brings no detector"),
     ] {
-        let mut preset = Preset::default();
-        preset.election.policy = policy;
-        let cluster = Cluster::new(1, 0, preset);
+        let cluster = Cluster::init_with::<Sum>(1, |it| it.preset.election.policy = policy);
         let settings = toml::from_str(&format!("detector = \"{setting}\"")).unwrap();
-        let mut builder = cluster.builder(1).settings(settings);
+        let mut builder = cluster.builder::<Sum>(1).settings(settings);
         if has_own {
             builder = builder.detector(LongestSilence::default());
         }
@@ -315,8 +288,8 @@ impl Handler<Published<u64>> for Listener {
 
 #[actix_rt::test]
 async fn an_actor_receives_leadership_and_events_until_the_node_stops() {
-    let cluster = Cluster::of(1);
-    let node = cluster.spawn(1).await;
+    let cluster = Cluster::init::<Sum>(1);
+    let node = spawn(&cluster, 1).await;
     let ((changes, mut changed), (events, mut published)) =
         (unbounded_channel(), unbounded_channel());
     let actor = Listener(changes, events).start();

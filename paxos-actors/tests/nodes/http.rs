@@ -9,15 +9,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::sum::Sum;
-use crate::support::addresses;
+use crate::support::Cluster;
 use actix_web::HttpResponse;
 use actix_web::web::get;
 use paxos_actors::http::{BODY_MAX, HttpCaller, HttpError, Routes};
-use paxos_actors::{
-    InitOptions, Node, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter, init,
-};
+use paxos_actors::{Node, NodeId, ReadLevel, SessionId, StartError, StateMachine, TopicFilter};
 use serde::Serialize;
-use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -46,16 +43,15 @@ const ROUTES: Routes = Routes {
     ..Routes::NONE
 };
 
-struct Cluster {
-    home: TempDir,
+/// Three nodes with HTTP servers.
+struct Servers {
+    files: Cluster,
     nodes: Vec<Node<Sum>>,
 }
 
-impl Cluster {
+impl Servers {
     async fn start() -> Self {
-        let home = tempfile::tempdir().unwrap();
-        init::<Sum>(&InitOptions::new(home.path().join("cluster"), addresses(3))).unwrap();
-        let mut cluster = Cluster { home, nodes: Vec::new() };
+        let mut cluster = Servers { files: Cluster::init::<Sum>(3), nodes: Vec::new() };
         for node in 1..=3 {
             let started = cluster.start_node(node, LOCAL).await.unwrap();
             cluster.nodes.push(started);
@@ -66,8 +62,7 @@ impl Cluster {
     }
 
     async fn start_node(&self, node: u64, http: SocketAddr) -> Result<Node<Sum>, StartError> {
-        let file = self.home.path().join("cluster/cluster.toml");
-        Node::builder(file, NodeId(node)).http(http).routes(ROUTES).start().await
+        self.files.builder(node).http(http).routes(ROUTES).start().await
     }
 
     fn address(&self, node: usize) -> SocketAddr {
@@ -132,7 +127,7 @@ fn ok(body: &str) -> (u16, String) {
 
 #[actix_rt::test]
 async fn a_request_with_an_idempotency_key_runs_once_at_all_nodes() {
-    let cluster = Cluster::start().await;
+    let cluster = Servers::start().await;
     let key = "Idempotency-Key: k1\r\n";
     assert_eq!(cluster.add(1, 5, key).await, ok(r#"{"v":1,"reply":5}"#));
     assert_eq!(cluster.add(2, 7, "").await, ok(r#"{"v":1,"reply":12}"#));
@@ -154,7 +149,7 @@ async fn a_request_with_an_idempotency_key_runs_once_at_all_nodes() {
 
 #[actix_rt::test]
 async fn a_stream_continues_at_another_node_without_gap_or_repeat() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Servers::start().await;
     let (mut last, current) = cluster.events(1, "", 1).await.remove(0);
     assert_eq!(current, r#"{"v":1,"sum":0}"#);
     for _ in 0..20 {
@@ -175,7 +170,7 @@ async fn a_stream_continues_at_another_node_without_gap_or_repeat() {
 
 #[actix_rt::test]
 async fn sec20_other_sites_cannot_use_the_browser_of_a_user() {
-    let cluster = Cluster::start().await;
+    let cluster = Servers::start().await;
     let address = cluster.address(1);
     // A request of another site, and one that only claims to come from the page.
     let (status, body) = cluster.add(1, 1, "Origin: http://evil.example\r\n").await;
@@ -196,7 +191,7 @@ async fn sec20_other_sites_cannot_use_the_browser_of_a_user() {
 
 #[actix_rt::test]
 async fn sec21_invalid_requests_get_a_clear_error() {
-    let cluster = Cluster::start().await;
+    let cluster = Servers::start().await;
     let address = cluster.address(1);
     let slow = actix_rt::spawn(send_raw(address, "GET /livez HTTP/1.1\r\nHost: loc".to_owned()));
     let json = "Content-Type: application/json\r\n";
@@ -222,7 +217,7 @@ async fn sec21_invalid_requests_get_a_clear_error() {
 
 #[actix_rt::test]
 async fn a_node_without_quorum_is_alive_but_not_ready() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Servers::start().await;
     assert_eq!(cluster.send(1, "GET /readyz", "", "").await, ok(r#"{"v":1,"status":"ok"}"#));
     for _ in 0..2 {
         cluster.nodes.pop().unwrap().stop().await;
@@ -242,7 +237,7 @@ async fn a_node_without_quorum_is_alive_but_not_ready() {
 
 #[actix_rt::test]
 async fn a_dropped_node_closes_its_http_port() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Servers::start().await;
     let address = cluster.address(3);
     drop(cluster.nodes.pop());
     let request = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -253,7 +248,7 @@ async fn a_dropped_node_closes_its_http_port() {
 
 #[actix_rt::test]
 async fn status_and_page_describe_the_whole_cluster() {
-    let cluster = Cluster::start().await;
+    let cluster = Servers::start().await;
     let complete = async {
         loop {
             let (_, body) = cluster.send(2, "GET /v1/status", "", "").await;
@@ -293,9 +288,9 @@ async fn status_and_page_describe_the_whole_cluster() {
 
 #[actix_rt::test]
 async fn sec22_other_hosts_need_tls_and_a_certificate_or_token() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Servers::start().await;
     cluster.nodes.pop().unwrap().stop().await;
-    let token = cluster.home.path().join("cluster/node-3/http-token");
+    let token = cluster.files.path("node-3/http-token");
     std::fs::write(&token, "short\n").unwrap();
     let any = SocketAddr::from(([0, 0, 0, 0], 0));
     let error = cluster.start_node(3, any).await.err().unwrap().to_string();
@@ -311,13 +306,11 @@ async fn sec22_other_hosts_need_tls_and_a_certificate_or_token() {
 
 #[actix_rt::test]
 async fn the_bank_example_pays_once_at_any_node() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
+    let cluster = Cluster::init::<bank::Bank>(3);
     // The web server of each node uses the TCP port with the number of its UDP port.
-    let addresses = addresses(3);
-    init::<bank::Bank>(&InitOptions::new(&folder, addresses.clone())).unwrap();
+    let addresses = [1, 2, 3].map(|node| cluster.file.address(NodeId(node)).unwrap().to_owned());
     for (node, address) in (1..).zip(addresses.clone()) {
-        let file = folder.join("cluster.toml");
+        let file = cluster.path("cluster.toml");
         actix_rt::spawn(async move { bank::run(&file, node, &address).await.unwrap() });
     }
     let payment = r#"{"from":"ada","to":"bob","amount":30}"#;

@@ -1,19 +1,17 @@
 //! A slow query must not disturb the cluster: state machines run separately from consensus and the
 //! network.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::addresses;
-use paxos_actors::{
-    ClusterFile, Context, InitOptions, Node, NodeConfig, NodeId, Preset, StateMachine, init,
-};
+use paxos_actors::{Context, NodeId, StateMachine};
 use paxos_core::{Ballot, ReadLevel};
-use paxos_net::{Client, ClientConfig, ClientError, Credentials};
+use paxos_net::Client;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+
+use crate::support::Cluster;
 
 /// A sum with a query that blocks until the test releases it.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -67,21 +65,6 @@ fn release() {
     CHANGED.notify_all();
 }
 
-async fn start(folder: &Path, node: u64) -> Node<Sum> {
-    let file = folder.join("cluster.toml");
-    Node::start(NodeConfig::load(&file, NodeId(node), None).unwrap()).await.unwrap()
-}
-
-async fn add_one(node: &Node<Sum>) {
-    while let Err(error) = node.client().execute_as::<Sum>(&1).await {
-        assert!(error.certainly_not_applied(), "{error}");
-    }
-}
-
-async fn query(node: &Node<Sum>, query: Query) -> Result<Option<u64>, ClientError> {
-    Ok(node.client().query_as::<Sum>(&query, ReadLevel::Linearizable).await?.answer)
-}
-
 /// The ballot that each node follows.
 async fn ballots(client: &Client) -> Vec<Option<Ballot>> {
     let mut ballots = Vec::new();
@@ -93,46 +76,38 @@ async fn ballots(client: &Client) -> Vec<Option<Ballot>> {
 
 #[actix_rt::test]
 async fn b29_a_query_that_blocks_delays_neither_leadership_nor_other_nodes() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
     // A busy machine alone must not cause an election.
-    let mut preset = Preset::default();
-    preset.election.suspect_after = Duration::from_secs(1);
-    init::<Sum>(&InitOptions { preset, ..InitOptions::new(&folder, addresses(3)) }).unwrap();
-    let nodes = [start(&folder, 1).await, start(&folder, 2).await, start(&folder, 3).await];
-    let cluster = ClusterFile::load(&folder.join("cluster.toml")).unwrap();
-    let blocked_for = cluster.election.suspect_after * 2;
-    let credentials = Credentials::load(&folder.join("client")).unwrap();
-    let config = ClientConfig { timeout: LIMIT, ..cluster.client(credentials) };
-    let client = Client::new(config).unwrap();
-    for node in &nodes {
-        add_one(node).await;
+    let suspect_after = Duration::from_secs(1);
+    let mut cluster =
+        Cluster::init_with::<Sum>(3, |it| it.preset.election.suspect_after = suspect_after);
+    cluster.start_all::<Sum>().await;
+    for node in 1..=3 {
+        cluster.propose::<Sum>(node, 1).await;
     }
 
-    let before = ballots(&client).await;
-    let leader = before[0].unwrap().node.0 as usize - 1;
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let before = ballots(&cluster.admin).await;
+    let leader = before[0].unwrap().node.0;
+    let (follower, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
     for (run, blocked) in (1..).zip([follower, leader]) {
         let meanwhile = async {
             STARTED.notified().await;
             let since = Instant::now();
-            while since.elapsed() < blocked_for {
+            while since.elapsed() < suspect_after * 2 {
                 if blocked == follower {
-                    add_one(&nodes[leader]).await;
-                    add_one(&nodes[other]).await;
+                    cluster.propose::<Sum>(leader, 1).await;
+                    cluster.propose::<Sum>(other, 1).await;
                 }
-                assert_eq!(ballots(&client).await, before, "node {} is blocked", blocked + 1);
+                assert_eq!(ballots(&cluster.admin).await, before, "node {blocked} is blocked");
             }
             release();
         };
-        let (answer, ()) = tokio::join!(query(&nodes[blocked], Query::Blocking), meanwhile);
-        assert!(matches!(answer, Ok(Some(3..))), "{answer:?}");
+        let client = cluster.embedded(blocked);
+        let query = client.query_as::<Sum>(&Query::Blocking, ReadLevel::Linearizable);
+        let (read, ()) = tokio::join!(query, meanwhile);
+        assert!(read.unwrap().answer >= Some(3));
         assert_eq!(RUNS.load(Ordering::Relaxed), run, "the query must run only once");
     }
-    let sums = [query(&nodes[0], Query::Sum).await, query(&nodes[1], Query::Sum).await];
-    assert_eq!(sums[0], sums[1]);
-    client.close().await;
-    for node in nodes {
-        node.stop().await;
-    }
+    let sum = async |node| cluster.query::<Sum>(node, Query::Sum).await;
+    assert_eq!(sum(1).await, sum(2).await);
+    cluster.stop_all().await;
 }

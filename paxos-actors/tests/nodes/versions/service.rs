@@ -4,14 +4,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use paxos_actors::{ClusterFile, Context, Failure, InitOptions, Node, StateMachine, init};
+use paxos_actors::{Context, Failure, StateMachine};
 use paxos_core::{Rejection, RestoreError};
-use paxos_net::{Client, ClientError, Credentials};
+use paxos_net::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use super::{answered, propose, query, start};
-use crate::support::addresses;
+use crate::support::{Cluster, answered};
 
 /// The first version.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -101,52 +100,34 @@ impl<const DECLARED: bool> StateMachine for New<DECLARED> {
 
 #[actix_rt::test]
 async fn a_replica_stops_at_a_command_it_cannot_decode_and_continues_after_its_upgrade() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    let [first, second, third] = addresses(3).try_into().unwrap();
     // The old node is a read replica: a leader with the old program would refuse the new command.
-    let options = InitOptions::new(&folder, vec![first, second]);
-    init::<Old>(&InitOptions { read_replicas: vec![third], ..options }).unwrap();
-    let new: [Node<New<false>>; 2] =
-        [start(&folder, 1).await.unwrap(), start(&folder, 2).await.unwrap()];
-    let mut old: Node<Old> = start(&folder, 3).await.unwrap();
-    assert_eq!(answered(async || propose(&new[0], NewCommand::Add(10)).await).await, 10);
-    assert_eq!(answered(async || query(&old).await).await, 10);
+    let mut cluster =
+        Cluster::init_with::<Old>(3, |it| it.read_replicas = it.addresses.split_off(2));
+    for node in 1..=2 {
+        cluster.restart::<New<false>>(node).await;
+    }
+    cluster.restart::<Old>(3).await;
+    assert_eq!(cluster.propose::<New<false>>(1, NewCommand::Add(10)).await, 10);
+    assert_eq!(cluster.query::<Old>(3, ()).await, 10);
 
-    assert_eq!(answered(async || propose(&new[0], NewCommand::Double).await).await, 20);
-    let failure = old.failed().await;
+    assert_eq!(cluster.propose::<New<false>>(1, NewCommand::Double).await, 20);
+    let failure = cluster.failure(3).await;
     assert!(matches!(failure, Failure::Undecodable(_)), "{failure}");
     assert_eq!(failure.exit_code(), 78);
-    old.stop().await;
     // The node fails again when it reads its log or receives the command again.
-    let again = match start::<Old>(&folder, 3).await {
-        Err(error) => error.to_string(),
-        Ok(mut old) => {
-            let failure = old.failed().await.to_string();
-            old.stop().await;
-            failure
-        }
-    };
-    assert_eq!(again, failure.to_string());
+    assert_eq!(cluster.refusal::<Old>(3).await, failure.to_string());
 
-    let upgraded: Node<New<false>> = start(&folder, 3).await.unwrap();
-    for node in new.iter().chain([&upgraded]) {
-        assert_eq!(answered(async || query(node).await).await, 20);
+    cluster.restart::<New<false>>(3).await;
+    for node in 1..=3 {
+        assert_eq!(cluster.query::<New<false>>(node, ()).await, 20);
     }
-    for node in new.into_iter().chain([upgraded]) {
-        node.stop().await;
-    }
+    cluster.stop_all().await;
 }
 
 #[actix_rt::test]
 async fn a_leader_refuses_a_command_it_cannot_decode_and_the_session_continues() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Old>(&InitOptions::new(&folder, addresses(1))).unwrap();
-    let node: Node<Old> = start(&folder, 1).await.unwrap();
-    let cluster = ClusterFile::load(&folder.join("cluster.toml")).unwrap();
-    let credentials = Credentials::load(&folder.join("client")).unwrap();
-    let client = Client::new(cluster.client(credentials)).unwrap();
+    let cluster = Cluster::started::<Old>(1).await;
+    let client = cluster.via(1);
     let encoded = |command: &NewCommand| postcard::to_stdvec(command).unwrap().into();
 
     let session = answered(async || client.open().await).await;
@@ -158,27 +139,23 @@ async fn a_leader_refuses_a_command_it_cannot_decode_and_the_session_continues()
     let refused = client.execute_in(session, 2, encoded(&NewCommand::Double)).await;
     assert!(matches!(refused, Err(ClientError::Unknown { sequence: 2, .. })), "{refused:?}");
     client.execute_in(session, 2, encoded(&NewCommand::Add(5))).await.unwrap();
-    assert_eq!(query(&node).await, Ok(6));
-    client.close().await;
-    node.stop().await;
+    assert_eq!(cluster.query::<Old>(1, ()).await, 6);
+    cluster.stop_all().await;
 }
 
 /// A single node needs no answers, so it would raise the version as soon as it leads.
 #[actix_rt::test]
 async fn a_node_that_holds_the_upgrade_can_go_back_to_the_old_service() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Old>(&InitOptions::new(&folder, addresses(1))).unwrap();
-    std::fs::write(folder.join("node-1/settings.toml"), "hold_upgrade = true").unwrap();
-    let node: Node<New<true>> = start(&folder, 1).await.unwrap();
+    let mut cluster = Cluster::init::<Old>(1);
+    std::fs::write(cluster.folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
+    cluster.restart::<New<true>>(1).await;
     for _ in 0..50 {
-        answered(async || propose(&node, NewCommand::Add(1)).await).await;
+        cluster.propose::<New<true>>(1, NewCommand::Add(1)).await;
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    node.stop().await;
-    let node: Node<Old> = start(&folder, 1).await.unwrap();
-    assert_eq!(answered(async || query(&node).await).await, 50);
-    node.stop().await;
+    cluster.restart::<Old>(1).await;
+    assert_eq!(cluster.query::<Old>(1, ()).await, 50);
+    cluster.stop_all().await;
 }
 
 /// Adds 1 again and again until it is stopped. Returns the possible sums: each acknowledged command
@@ -202,62 +179,37 @@ fn start_load(client: Client) -> (Arc<AtomicBool>, JoinHandle<RangeInclusive<u64
 
 #[actix_rt::test]
 async fn up1_a_service_is_upgraded_node_by_node_under_load() {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("cluster");
-    init::<Old>(&InitOptions::new(&folder, addresses(3))).unwrap();
-    let cluster = ClusterFile::load(&folder.join("cluster.toml")).unwrap();
-    let credentials = Credentials::load(&folder.join("client")).unwrap();
-    let client = Client::new(cluster.client(credentials)).unwrap();
-    let mut old = Vec::new();
-    for node in 1..=3 {
-        old.push(start::<Old>(&folder, node).await.unwrap());
-    }
-    let (stop, load) = start_load(client.clone());
+    let mut cluster = Cluster::started::<Old>(3).await;
+    let (stop, load) = start_load(Client::from_cluster_file(cluster.path("cluster.toml")).unwrap());
 
     // One node runs the new program, behaves like the others, and can go back.
-    old.pop().unwrap().stop().await;
-    let third = start::<New<true>>(&folder, 3).await.unwrap();
-    answered(async || propose(&third, NewCommand::Add(0)).await).await;
+    cluster.restart::<New<true>>(3).await;
+    cluster.propose::<New<true>>(3, NewCommand::Add(0)).await;
     let too_new = ClientError::Rejected(Rejection::TooNew { needs: 2, runs: 1 });
     let old_leader = ClientError::Rejected(Rejection::NotACommand);
-    let refused = propose(&third, NewCommand::Double).await.unwrap_err();
-    assert!(refused == too_new || refused == old_leader, "{refused}");
-    third.stop().await;
-    old.push(start::<Old>(&folder, 3).await.unwrap());
+    let refused = cluster.embedded(3).execute_as::<New<true>>(&NewCommand::Double).await;
+    assert!(refused == Err(too_new) || refused == Err(old_leader), "{refused:?}");
+    cluster.restart::<Old>(3).await;
 
     // All nodes change. Then the cluster accepts the new command.
-    let mut new = Vec::new();
-    for node in 1..=3 {
-        old.remove(0).stop().await;
-        new.push(start::<New<true>>(&folder, node).await.unwrap());
-    }
+    cluster.start_all::<New<true>>().await;
     stop.store(true, Ordering::Relaxed);
     let acknowledged = load.await.unwrap();
-    let sum = answered(async || query(&new[0]).await).await;
+    let sum = cluster.query::<New<true>>(1, ()).await;
     assert!(sum > 0 && acknowledged.contains(&sum), "{sum} is not in {acknowledged:?}");
-    for node in &new {
-        assert_eq!(answered(async || query(node).await).await, sum);
+    for node in 1..=3 {
+        assert_eq!(cluster.query::<New<true>>(node, ()).await, sum);
     }
-    assert_eq!(answered(async || propose(&new[0], NewCommand::Double).await).await, 2 * sum);
-    for node in &new {
-        assert_eq!(answered(async || query(node).await).await, 2 * sum);
+    assert_eq!(cluster.propose::<New<true>>(1, NewCommand::Double).await, 2 * sum);
+    for node in 1..=3 {
+        assert_eq!(cluster.query::<New<true>>(node, ()).await, 2 * sum);
     }
 
     // The old program is refused.
-    new.pop().unwrap().stop().await;
-    let refused = match start::<Old>(&folder, 3).await {
-        Err(error) => error.to_string(),
-        Ok(mut node) => {
-            let failure = node.failed().await;
-            assert_eq!(failure.exit_code(), 78, "{failure}");
-            node.stop().await;
-            failure.to_string()
-        }
-    };
+    cluster.stop(3).await;
+    let refused = cluster.refusal::<Old>(3).await;
     assert!(refused.contains("new program"), "{refused}");
-    new.push(start::<New<true>>(&folder, 3).await.unwrap());
-    assert_eq!(answered(async || query(&new[2]).await).await, 2 * sum);
-    for node in new {
-        node.stop().await;
-    }
+    cluster.restart::<New<true>>(3).await;
+    assert_eq!(cluster.query::<New<true>>(3, ()).await, 2 * sum);
+    cluster.stop_all().await;
 }

@@ -1,13 +1,12 @@
 //! States that serde can encode and not decode.
 
-use paxos_actors::{Context, InitOptions, Node, NodeId, StateMachine, init};
+use paxos_actors::{Context, NodeId, StateMachine};
 use paxos_core::{Configurations, Membership, Replica, RestoreError, Status};
 use paxos_net::Client;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{admin, answered, propose, query, start, until};
-use crate::support::addresses;
+use crate::support::{Cluster, answered, until};
 
 trait Job: Default + Serialize + DeserializeOwned + Send + 'static {}
 
@@ -67,32 +66,26 @@ async fn snapshot_until(admin: &Client, holds: impl Fn(&Status) -> bool) -> Stat
 }
 
 async fn keeps_its_log_and_raises_an_alarm<J: Job>(padding: usize) {
-    let home = tempfile::tempdir().unwrap();
-    let folder = home.path();
-    let mut options = InitOptions::new(folder, addresses(1));
-    options.preset.snapshots.keep = 1;
-    init::<Queue<J>>(&options).unwrap();
-    let admin = admin(folder);
+    let mut cluster = Cluster::init_with::<Queue<J>>(1, |it| it.preset.snapshots.keep = 1);
+    let admin = cluster.admin.clone();
     let is_saved = |status: &Status| status.snapshot_end == status.next && status.alarms == 0;
-    let node: Node<Queue<J>> = start(folder, 1).await.unwrap();
-    answered(async || propose(&node, Command::Pad(padding)).await).await;
+    cluster.restart::<Queue<J>>(1).await;
+    cluster.propose::<Queue<J>>(1, Command::Pad(padding)).await;
     let readable = snapshot_until(&admin, is_saved).await.snapshot_end;
 
-    answered(async || propose(&node, Command::Add).await).await;
+    cluster.propose::<Queue<J>>(1, Command::Add).await;
     let status = snapshot_until(&admin, |status| status.alarms == 1).await;
     assert!((readable..status.next).contains(&status.snapshot_end), "{status:?}");
-    node.stop().await;
-    let node: Node<Queue<J>> = start(folder, 1).await.unwrap();
-    assert_eq!(answered(async || query(&node).await).await, (2, 1));
+    cluster.restart::<Queue<J>>(1).await;
+    assert_eq!(cluster.query::<Queue<J>>(1, ()).await, (2, 1));
 
     // A later state is readable again, and its snapshot contains all commands.
     snapshot_until(&admin, |status| status.alarms == 1).await;
-    answered(async || propose(&node, Command::Clear).await).await;
+    cluster.propose::<Queue<J>>(1, Command::Clear).await;
     snapshot_until(&admin, is_saved).await;
-    node.stop().await;
-    let node: Node<Queue<J>> = start(folder, 1).await.unwrap();
-    assert_eq!(answered(async || query(&node).await).await, (3, 0));
-    node.stop().await;
+    cluster.restart::<Queue<J>>(1).await;
+    assert_eq!(cluster.query::<Queue<J>>(1, ()).await, (3, 0));
+    cluster.stop_all().await;
 }
 
 #[actix_rt::test]

@@ -1,8 +1,14 @@
 //! Support for tests with real nodes.
 
+mod cluster;
+
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+
+use paxos_net::ClientError;
+
+pub use cluster::Cluster;
 
 /// Loopback addresses with ports that were free at the time of the call. They are below those that
 /// the system gives to clients, so that no client takes the port of a node that restarts.
@@ -25,4 +31,15 @@ pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), waiting).await.expect(what);
+}
+
+/// Repeats a call until the cluster can answer it.
+pub async fn answered<T>(mut call: impl AsyncFnMut() -> Result<T, ClientError>) -> T {
+    loop {
+        match call().await {
+            Ok(answer) => return answer,
+            Err(error) if error.certainly_not_applied() => {}
+            Err(error) => panic!("{error}"),
+        }
+    }
 }
