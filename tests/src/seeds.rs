@@ -4,9 +4,11 @@
 //!
 //! The output on stdout depends only on the seeds and the build. Progress goes to stderr.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{BufRead, BufReader};
 use std::num::NonZero;
-use std::ops::Range;
+use std::ops::{AddAssign, Range};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -51,25 +53,44 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     if first < end { Ok(first..end) } else { Err(format!("the range {text} is empty")) }
 }
 
-/// The results of a program for one seed, or combined for several.
-pub trait SeedResults: Serialize + DeserializeOwned + Default + Send {
+/// One kind of run, as the command line has selected it.
+pub trait SeedRuns: Sync {
     /// The name of the program.
     const PROGRAM: &str;
 
+    /// The results of one seed, or of several together.
+    type Results: Serialize + DeserializeOwned + Default + Send + AddAssign;
+
     /// The arguments that the program needs before a seed or a range.
-    const ARGUMENTS: &[&str] = &[];
+    fn arguments(&self) -> &[&str];
 
     /// Runs a seed and returns its results.
     ///
     /// # Errors
     /// The first violation.
-    fn run(seed: u64) -> Result<Self, String>;
-
-    /// Adds the results of other seeds.
-    fn add(&mut self, other: Self);
+    fn run(&self, seed: u64) -> Result<Self::Results, String>;
 
     /// A summary for the progress messages.
-    fn summary(&self, rate: Rate) -> String;
+    fn summary(&self, results: &Self::Results, rate: Rate) -> String;
+}
+
+/// How often each kind of fault has happened.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct FaultsByKind(pub BTreeMap<String, u64>);
+
+impl AddAssign for FaultsByKind {
+    fn add_assign(&mut self, other: Self) {
+        for (kind, count) in other.0 {
+            *self.0.entry(kind).or_default() += count;
+        }
+    }
+}
+
+impl fmt::Display for FaultsByKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let faults: Vec<_> = self.0.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+        f.write_str(&faults.join(", "))
+    }
 }
 
 /// The speed of a range.
@@ -82,9 +103,9 @@ pub struct Rate {
 }
 
 /// Runs a range of seeds, or the part of it that belongs to this worker process.
-pub fn run_range<R: SeedResults>(arguments: SeedArguments) -> ExitCode {
+pub fn run_range<R: SeedRuns>(runs: &R, arguments: SeedArguments) -> ExitCode {
     if let Some(seeds) = arguments.worker {
-        return worker::<R>(seeds);
+        return worker(runs, seeds);
     }
     let Some(seeds) = arguments.seeds else { return ExitCode::from(64) };
     let cores = || std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
@@ -101,12 +122,12 @@ pub fn run_range<R: SeedResults>(arguments: SeedArguments) -> ExitCode {
                     if first >= end {
                         return;
                     }
-                    supervise::<R>(first..end.min(first + SEEDS_PER_WORKER), &sender);
+                    supervise(runs, first..end.min(first + SEEDS_PER_WORKER), &sender);
                 }
             });
         }
         drop(sender);
-        collect(&reports, count)
+        collect(runs, &reports, count)
     });
     println!("{} passed, {failed} failed", count - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -122,14 +143,14 @@ struct SeedReport<R> {
 }
 
 /// Runs seeds and prints a report for each.
-fn worker<R: SeedResults>(seeds: Range<u64>) -> ExitCode {
+fn worker<R: SeedRuns>(runs: &R, seeds: Range<u64>) -> ExitCode {
     let processor_time = || {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
     };
     for seed in seeds {
         let before = processor_time();
-        let result = R::run(seed);
+        let result = runs.run(seed);
         let report = SeedReport { seed, seconds: processor_time() - before, result };
         println!("{}", serde_json::to_string(&report).unwrap_or_default());
     }
@@ -138,18 +159,19 @@ fn worker<R: SeedResults>(seeds: Range<u64>) -> ExitCode {
 
 /// Receives the reports of all seeds, prints failures and progress, and returns the number of
 /// failed seeds.
-fn collect<R: SeedResults>(reports: &Receiver<SeedReport<R>>, count: u64) -> u64 {
+fn collect<R: SeedRuns>(runs: &R, reports: &Receiver<SeedReport<R::Results>>, count: u64) -> u64 {
     let (start, mut printed) = (Instant::now(), Instant::now());
-    let (mut sums, mut done, mut failed, mut used) = (R::default(), 0, 0, 0.0);
+    let (mut sums, mut done, mut failed, mut used) = (R::Results::default(), 0, 0, 0.0);
     for SeedReport { seed, seconds, result } in reports {
         done += 1;
         used += seconds;
         match result {
-            Ok(results) => sums.add(results),
+            Ok(results) => sums += results,
             Err(violation) => {
                 failed += 1;
                 println!("seed {seed}: {violation}");
-                let arguments: String = R::ARGUMENTS.iter().map(|it| format!("{it} ")).collect();
+                let arguments: String =
+                    runs.arguments().iter().map(|it| format!("{it} ")).collect();
                 let name = R::PROGRAM;
                 println!("  cargo run --release -p paxos-tests --bin {name} -- {arguments}{seed}");
             }
@@ -161,7 +183,7 @@ fn collect<R: SeedResults>(reports: &Receiver<SeedReport<R>>, count: u64) -> u64
             eprintln!(
                 "{done} of {count} seeds, {failed} failed, {:.0} seeds/s, {}",
                 rate.seeds,
-                sums.summary(rate)
+                runs.summary(&sums, rate)
             );
         }
     }
@@ -170,9 +192,13 @@ fn collect<R: SeedResults>(reports: &Receiver<SeedReport<R>>, count: u64) -> u64
 
 /// Runs seeds in worker processes. If a worker exits early, the seed that it was running has
 /// failed, and a new worker continues with the next seed.
-fn supervise<R: SeedResults>(mut seeds: Range<u64>, sender: &Sender<SeedReport<R>>) {
+fn supervise<R: SeedRuns>(
+    runs: &R,
+    mut seeds: Range<u64>,
+    sender: &Sender<SeedReport<R::Results>>,
+) {
     while !seeds.is_empty() {
-        let error = match run_worker(&mut seeds, sender) {
+        let error = match run_worker(runs, &mut seeds, sender) {
             Ok(_) if seeds.is_empty() => return,
             Ok(status) => format!("the worker process exited early ({status}); see stderr"),
             Err(error) => error,
@@ -185,13 +211,14 @@ fn supervise<R: SeedResults>(mut seeds: Range<u64>, sender: &Sender<SeedReport<R
 }
 
 /// Runs seeds in one worker process and removes the finished ones from `seeds`.
-fn run_worker<R: SeedResults>(
+fn run_worker<R: SeedRuns>(
+    runs: &R,
     seeds: &mut Range<u64>,
-    sender: &Sender<SeedReport<R>>,
+    sender: &Sender<SeedReport<R::Results>>,
 ) -> Result<ExitStatus, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut child = Command::new(program)
-        .args(R::ARGUMENTS)
+        .args(runs.arguments())
         .args(["--worker", &format!("{}..{}", seeds.start, seeds.end)])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -207,7 +234,7 @@ fn run_worker<R: SeedResults>(
     let timed_out = loop {
         match lines.recv_timeout(SEED_TIMEOUT) {
             Ok(line) => {
-                let Ok(report) = serde_json::from_str::<SeedReport<R>>(&line) else { continue };
+                let Ok(report) = serde_json::from_str::<SeedReport<_>>(&line) else { continue };
                 seeds.start = report.seed + 1;
                 sender.send(report).ok();
             }

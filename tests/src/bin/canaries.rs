@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
+use std::num::NonZero;
 use std::ops::Range;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use clap::Parser;
 use parking_lot::Mutex;
 use paxos_simulator::canaries::{ASSERTION, Canary, Property, SCENARIO, all};
 // The allocator of the apps.
 use paxos_tests as _;
-
-const USAGE: &str = "usage: canaries [--ranges] [--jobs N] [ID...]";
 
 /// The maximum number of seeds for a canary.
 const SEEDS: u64 = 2000;
@@ -22,43 +22,31 @@ const SEEDS: u64 = 2000;
 /// The first seeds of the ranges. Without `--ranges`, only the first range is used.
 const STARTS: [u64; 3] = [0, 1_000_000, 2_000_000];
 
+/// Run each planted bug until a checker catches it
+#[derive(Parser)]
+struct Arguments {
+    /// The canaries to run [default: all]
+    #[arg(value_name = "ID", value_parser = |id: &str| Canary::named(id).ok_or("no such canary"))]
+    canaries: Vec<&'static Canary>,
+    /// Show how many seeds that takes in three separate ranges
+    #[arg(long)]
+    ranges: bool,
+    /// Number of worker processes [default: number of processor cores]
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZero<usize>>,
+    /// Run one canary in this process, from this seed on
+    #[arg(long, requires = "canaries", hide = true)]
+    worker: Option<u64>,
+}
+
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    if let ["--worker", id, first] = arguments[..] {
-        return match (Canary::named(id), first.parse()) {
-            (Some(canary), Ok(first)) => worker(canary, first..first + SEEDS),
-            _ => usage(),
-        };
+    let Arguments { canaries, ranges, jobs, worker: first } = Arguments::parse();
+    if let Some(first) = first {
+        return worker(canaries[0], first..first + SEEDS);
     }
-    let (mut starts, mut jobs, mut chosen) = (&STARTS[..1], cores(), Vec::new());
-    let mut arguments = arguments.into_iter();
-    while let Some(argument) = arguments.next() {
-        match argument {
-            "--ranges" => starts = &STARTS,
-            "--jobs" => match arguments.next().and_then(|number| number.parse().ok()) {
-                Some(number @ 1..) => jobs = number,
-                _ => return usage(),
-            },
-            id => match Canary::named(id) {
-                Some(canary) => chosen.push(canary),
-                None => return usage(),
-            },
-        }
-    }
-    if chosen.is_empty() {
-        chosen = all().collect();
-    }
-    report(&chosen, starts, jobs)
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-fn usage() -> ExitCode {
-    eprintln!("{USAGE}");
-    ExitCode::from(64)
+    let canaries = if canaries.is_empty() { all().collect() } else { canaries };
+    let jobs = jobs.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
+    report(&canaries, if ranges { &STARTS } else { &STARTS[..1] }, jobs)
 }
 
 /// Runs seeds until the canary is caught. Prints each seed before it runs, so that the parent
@@ -88,7 +76,7 @@ struct Outcome {
 fn run_worker(canary: &Canary, first: u64) -> std::io::Result<Outcome> {
     let start = Instant::now();
     let mut child = Command::new(std::env::current_exe()?)
-        .args(["--worker", canary.id, &first.to_string()])
+        .args([canary.id, "--worker", &first.to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

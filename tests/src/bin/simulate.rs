@@ -1,15 +1,15 @@
 //! Runs seeds of the simulator; see [`paxos_simulator::simulation`].
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
+use derive_more::AddAssign;
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::{
     AdaptationCounts, Counts, Plan, Report, Service, run_traced, run_with,
 };
-use paxos_tests::seeds::{Rate, SeedArguments, SeedResults, run_range};
+use paxos_tests::seeds::{FaultsByKind, Rate, SeedArguments, SeedRuns, run_range};
 use serde::{Deserialize, Serialize};
 
 /// Simulate a cluster with random faults: print every event of one seed, or check a range of seeds
@@ -37,28 +37,78 @@ enum Kind {
     Chat,
     /// Locks: each has at most one holder, and is granted in the order of requests
     Lock,
+    #[value(skip)]
+    MixedFrameworks,
 }
 
 fn main() -> ExitCode {
     let Arguments { seeds, service, mixed_frameworks } = Arguments::parse();
-    match (service, seeds.seed) {
-        (_, None) if mixed_frameworks => run_range::<UpgradeResults>(seeds),
-        (_, Some(seed)) if mixed_frameworks => run_one(seed, Plan::with_mixed_frameworks),
-        (Kind::Sum, None) => run_range::<SumResults>(seeds),
-        (Kind::Counter, None) => run_range::<CounterResults>(seeds),
-        (Kind::Chat, None) => run_range::<ChatResults>(seeds),
-        (Kind::Lock, None) => run_range::<LockResults>(seeds),
-        (Kind::Sum, Some(seed)) => run_one(seed, |plan| plan),
-        (Kind::Counter, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Counter)),
-        (Kind::Chat, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Chat)),
-        (Kind::Lock, Some(seed)) => run_one(seed, |plan| plan.with_service(Service::Lock)),
+    let kind = if mixed_frameworks { Kind::MixedFrameworks } else { service };
+    match seeds.seed {
+        Some(seed) => run_one(seed, kind),
+        None => run_range(&kind, seeds),
+    }
+}
+
+impl Kind {
+    fn change(self, plan: Plan) -> Plan {
+        let plan = match self {
+            Kind::Sum => plan,
+            Kind::Counter => plan.with_service(Service::Counter),
+            Kind::Chat => plan.with_service(Service::Chat),
+            Kind::Lock => plan.with_service(Service::Lock),
+            Kind::MixedFrameworks => plan.with_mixed_frameworks(),
+        };
+        plan.with_adaptation().with_late_faults()
+    }
+}
+
+impl SeedRuns for Kind {
+    const PROGRAM: &str = "simulate";
+    type Results = Sums;
+
+    fn arguments(&self) -> &[&str] {
+        match self {
+            Kind::Sum => &[],
+            Kind::Counter => &["--service", "counter"],
+            Kind::Chat => &["--service", "chat"],
+            Kind::Lock => &["--service", "lock"],
+            Kind::MixedFrameworks => &["--mixed-frameworks"],
+        }
+    }
+
+    fn run(&self, seed: u64) -> Result<Sums, String> {
+        run_with(seed, |plan| self.change(plan)).map(Sums::of)
+    }
+
+    fn summary(&self, sums: &Sums, rate: Rate) -> String {
+        let Sums { heard, moved, lagged, switches, rollbacks, .. } = sums;
+        let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } =
+            sums.locks;
+        let own = match self {
+            Kind::Sum | Kind::Counter => String::new(),
+            Kind::Chat => format!(
+                "{heard} messages received by watchers, which changed nodes {moved} times and \
+                 lagged {lagged} times; "
+            ),
+            Kind::Lock => format!(
+                "{grants} grants, {from_queue} of them to waiting clients and {joined} of locks \
+                 that others held in shared mode, {expired} ended by session expiry, {renewed} \
+                 renewals, {left} waits without a grant, {late} late requests, {fenced} tokens \
+                 rejected by the protected resource; "
+            ),
+            Kind::MixedFrameworks => {
+                format!("{switches} clusters switched, {rollbacks} nodes went back; ")
+            }
+        };
+        own + &sums.summary(rate)
     }
 }
 
 /// Runs a seed and prints every event.
-fn run_one(seed: u64, change: fn(Plan) -> Plan) -> ExitCode {
+fn run_one(seed: u64, kind: Kind) -> ExitCode {
     let mut out = std::io::stdout().lock();
-    let change = |plan| change(plan).with_adaptation().with_late_faults();
+    let change = |plan| kind.change(plan);
     let (hash, ran) = run_traced(seed, change, &mut |line| {
         // Ignore errors: the reader may close the pipe.
         writeln!(out, "{line}").ok();
@@ -72,7 +122,7 @@ fn run_one(seed: u64, change: fn(Plan) -> Plan) -> ExitCode {
 }
 
 /// The combined results of several seeds.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, AddAssign)]
 struct Sums {
     operations: u64,
     slots: u64,
@@ -86,19 +136,17 @@ struct Sums {
     switches: u64,
     locks: LockCounts,
     counts: Counts,
-    /// Faults that happened, by kind.
-    faults: BTreeMap<String, u64>,
+    faults: FaultsByKind,
     /// Simulated milliseconds of clusters with at least three nodes.
     millis: u64,
 }
 
 impl Sums {
-    fn of(seed: u64, change: fn(Plan) -> Plan) -> Result<Self, String> {
-        let report = run_with(seed, |plan| change(plan).with_adaptation().with_late_faults())?;
+    fn of(report: Report) -> Self {
         let Report {
             nodes, slots, answered, faults, duration, snapshots, restored, resumed, ..
         } = report;
-        Ok(Sums {
+        Sums {
             operations: answered as u64,
             slots: slots as u64,
             snapshots,
@@ -111,27 +159,8 @@ impl Sums {
             switches: report.switched.into(),
             locks: report.locks,
             counts: report.counts,
-            faults: faults.by_kind().collect(),
+            faults: FaultsByKind(faults.by_kind().collect()),
             millis: if nodes >= 3 { duration.as_millis() as u64 } else { 0 },
-        })
-    }
-
-    fn add(&mut self, other: Self) {
-        self.operations += other.operations;
-        self.slots += other.slots;
-        self.snapshots += other.snapshots;
-        self.restored += other.restored;
-        self.resumed += other.resumed;
-        self.heard += other.heard;
-        self.moved += other.moved;
-        self.lagged += other.lagged;
-        self.rollbacks += other.rollbacks;
-        self.switches += other.switches;
-        self.locks.add(other.locks);
-        self.counts.add(other.counts);
-        self.millis += other.millis;
-        for (kind, count) in other.faults {
-            *self.faults.entry(kind).or_default() += count;
         }
     }
 
@@ -139,13 +168,11 @@ impl Sums {
         let Sums { operations, slots, snapshots, restored, resumed, faults, millis, .. } = self;
         let hours = *millis as f64 / 3_600_000.0;
         let speed = hours / rate.hours;
-        let faults: Vec<_> = faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(
             "{hours:.1} simulated hours of clusters with at least three nodes ({speed:.0} per \
              CPU-hour), {operations} client operations, {slots} slots, {snapshots} snapshots \
-             saved, {restored} fetched, {resumed} fetches resumed after a restart; {}; {}",
-            self.describe_counts(),
-            faults.join(", ")
+             saved, {restored} fetched, {resumed} fetches resumed after a restart; {}; {faults}",
+            self.describe_counts()
         )
     }
 
@@ -200,125 +227,4 @@ fn describe_adaptation(counts: AdaptationCounts) -> String {
          {true_measurements} true and {wrong_measurements} wrong measurements, {burst_losses} \
          messages lost in bursts and {queue_losses} at full queues"
     )
-}
-
-/// The results of the sum.
-#[derive(Default, Serialize, Deserialize)]
-struct SumResults(Sums);
-
-impl SeedResults for SumResults {
-    const PROGRAM: &str = "simulate";
-
-    fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, |plan| plan).map(SumResults)
-    }
-
-    fn add(&mut self, other: Self) {
-        self.0.add(other.0);
-    }
-
-    fn summary(&self, rate: Rate) -> String {
-        self.0.summary(rate)
-    }
-}
-
-/// The results of the counter service.
-#[derive(Default, Serialize, Deserialize)]
-struct CounterResults(Sums);
-
-impl SeedResults for CounterResults {
-    const PROGRAM: &str = "simulate";
-    const ARGUMENTS: &[&str] = &["--service", "counter"];
-
-    fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, |plan| plan.with_service(Service::Counter)).map(CounterResults)
-    }
-
-    fn add(&mut self, other: Self) {
-        self.0.add(other.0);
-    }
-
-    fn summary(&self, rate: Rate) -> String {
-        self.0.summary(rate)
-    }
-}
-
-/// The results of the chat service.
-#[derive(Default, Serialize, Deserialize)]
-struct ChatResults(Sums);
-
-impl SeedResults for ChatResults {
-    const PROGRAM: &str = "simulate";
-    const ARGUMENTS: &[&str] = &["--service", "chat"];
-
-    fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, |plan| plan.with_service(Service::Chat)).map(ChatResults)
-    }
-
-    fn add(&mut self, other: Self) {
-        self.0.add(other.0);
-    }
-
-    fn summary(&self, rate: Rate) -> String {
-        let Sums { heard, moved, lagged, .. } = self.0;
-        format!(
-            "{heard} messages received by watchers, which changed nodes {moved} times and lagged \
-             {lagged} times; {}",
-            self.0.summary(rate)
-        )
-    }
-}
-
-/// The results of the lock service.
-#[derive(Default, Serialize, Deserialize)]
-struct LockResults(Sums);
-
-impl SeedResults for LockResults {
-    const PROGRAM: &str = "simulate";
-    const ARGUMENTS: &[&str] = &["--service", "lock"];
-
-    fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, |plan| plan.with_service(Service::Lock)).map(LockResults)
-    }
-
-    fn add(&mut self, other: Self) {
-        self.0.add(other.0);
-    }
-
-    fn summary(&self, rate: Rate) -> String {
-        let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } =
-            self.0.locks;
-        format!(
-            "{grants} grants, {from_queue} of them to waiting clients and {joined} of locks \
-             that others held in shared mode, {expired} ended by session expiry, {renewed} \
-             renewals, {left} waits without a grant, {late} late requests, {fenced} tokens \
-             rejected by the protected resource; {}",
-            self.0.summary(rate)
-        )
-    }
-}
-
-/// The results of clusters with mixed releases of the framework.
-#[derive(Default, Serialize, Deserialize)]
-struct UpgradeResults(Sums);
-
-impl SeedResults for UpgradeResults {
-    const PROGRAM: &str = "simulate";
-    const ARGUMENTS: &[&str] = &["--mixed-frameworks"];
-
-    fn run(seed: u64) -> Result<Self, String> {
-        Sums::of(seed, Plan::with_mixed_frameworks).map(UpgradeResults)
-    }
-
-    fn add(&mut self, other: Self) {
-        self.0.add(other.0);
-    }
-
-    fn summary(&self, rate: Rate) -> String {
-        let Sums { switches, rollbacks, .. } = self.0;
-        format!(
-            "{switches} clusters switched, {rollbacks} nodes went back; {}",
-            self.0.summary(rate)
-        )
-    }
 }

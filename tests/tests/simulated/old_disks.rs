@@ -169,7 +169,7 @@ fn the_simulator_reaches_copies_that_outlast_their_keys() {
     let late_faults = LateFaults { strands_batches: true, ..LateFaults::default() };
     let mut counts = Counts::default();
     for seed in 0..20 {
-        counts.add(run_with(seed, |plan| short_run(plan, late_faults)).unwrap().counts);
+        counts += run_with(seed, |plan| short_run(plan, late_faults)).unwrap().counts;
     }
     assert!(counts.refused_copies > 0, "{counts:?}");
 }

@@ -19,7 +19,7 @@ fn planned_steps_cause_short_outages_while_nodes_are_down_or_have_just_started()
     let mut counts = Counts::default();
     for seed in 0..300 {
         let report = run_with(seed, Plan::with_planned_steps);
-        counts.add(report.unwrap_or_else(|why| panic!("seed {seed}: {why}")).counts);
+        counts += report.unwrap_or_else(|why| panic!("seed {seed}: {why}")).counts;
     }
     assert!(counts.planned_steps > 200 && counts.blocked_services > 10, "{counts:?}");
     assert!(counts.late_batches > 5, "{counts:?}");

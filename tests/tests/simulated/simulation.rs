@@ -75,7 +75,7 @@ fn two_hundred_seeds_pass_all_checks() {
     let switched = reports.iter().filter(|report| report.switched).count();
     assert!((150..200).contains(&switched), "{switched} runs have the latest framework");
     let mut counts = Counts::default();
-    reports.iter().for_each(|report| counts.add(report.counts));
+    reports.iter().for_each(|report| counts += report.counts);
     assert!(counts.repeated_keys > 50 && counts.late_batches > 5, "{counts:?}");
     assert!(counts.direct_snapshots > 1000 && counts.hash_reports > 1000, "{counts:?}");
     assert!(counts.closed_ports > 1000, "{counts:?}");
@@ -139,7 +139,7 @@ fn run_until_counts(change: impl Fn(Plan) -> Plan, suffice: impl Fn(AdaptationCo
     for seed in 0..SEARCHED_SEEDS {
         let report =
             run_with(seed, &change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-        counts.add(report.counts.adaptation);
+        counts += report.counts.adaptation;
         if suffice(counts) {
             return;
         }
@@ -472,7 +472,7 @@ fn f2_simulated_locks_have_one_holder_at_a_time() {
     for seed in 0..LOCKS {
         let lock = |plan: Plan| plan.with_usual_faults().with_service(Service::Lock);
         let report = run_with(seed, lock).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-        locks.add(report.locks);
+        locks += report.locks;
     }
     let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } = locks;
     assert!(grants > 6000 && renewed > 3000, "too few grants or renewals: {locks:?}");

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
+use derive_more::AddAssign;
 use lock::event::LockEvent;
 use lock::{IfHeld, LockMode, SessionTimes};
 use paxos_core::{Ballot, NodeId, SessionId, Slot, Time};
@@ -42,7 +43,7 @@ pub struct LockCommand {
 }
 
 /// Statistics of the checked locks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, AddAssign)]
 pub struct LockCounts {
     /// All grants.
     pub grants: u64,
@@ -60,21 +61,6 @@ pub struct LockCounts {
     pub late: u64,
     /// Tokens that a protected store rejected.
     pub fenced: u64,
-}
-
-impl LockCounts {
-    /// Adds the counts of another run.
-    pub fn add(&mut self, other: LockCounts) {
-        let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } = other;
-        self.joined += joined;
-        self.grants += grants;
-        self.from_queue += from_queue;
-        self.expired += expired;
-        self.renewed += renewed;
-        self.left += left;
-        self.late += late;
-        self.fenced += fenced;
-    }
 }
 
 /// Checks the locks.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use derive_more::AddAssign;
 use paxos_core::{FrameworkVersion, NodeId, Random};
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +59,7 @@ impl Adaptation {
 }
 
 /// How often the nodes had to adapt.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, AddAssign)]
 pub struct AdaptationCounts {
     /// Chosen changes of the lease by an operator.
     pub operator_leases: u64,
@@ -80,20 +81,4 @@ pub struct AdaptationCounts {
     pub burst_losses: u64,
     /// Messages that met a full queue.
     pub queue_losses: u64,
-}
-
-impl AdaptationCounts {
-    /// Adds the counts of another run.
-    pub fn add(&mut self, other: Self) {
-        self.operator_leases += other.operator_leases;
-        self.tuned_leases += other.tuned_leases;
-        self.stored_lengths += other.stored_lengths;
-        self.lost_lengths += other.lost_lengths;
-        self.unreported_lengths += other.unreported_lengths;
-        self.preferred_transfers += other.preferred_transfers;
-        self.true_measurements += other.true_measurements;
-        self.wrong_measurements += other.wrong_measurements;
-        self.burst_losses += other.burst_losses;
-        self.queue_losses += other.queue_losses;
-    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use derive_more::AddAssign;
 use paxos_core::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +62,7 @@ pub struct Report {
 }
 
 /// How often a run has used keys, time, hashes and closed ports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, AddAssign)]
 pub struct Counts {
     /// Commands with an idempotency key.
     pub keys: u64,
@@ -91,26 +92,6 @@ pub struct Counts {
     pub stopped_at_forks: u64,
     /// Measurements, changes of the lease and priorities.
     pub adaptation: AdaptationCounts,
-}
-
-impl Counts {
-    /// Adds the counts of another run.
-    pub fn add(&mut self, other: Counts) {
-        self.keys += other.keys;
-        self.repeated_keys += other.repeated_keys;
-        self.quiet_seconds += other.quiet_seconds;
-        self.late_batches += other.late_batches;
-        self.direct_snapshots += other.direct_snapshots;
-        self.hash_reports += other.hash_reports;
-        self.blocked_services += other.blocked_services;
-        self.planned_steps += other.planned_steps;
-        self.closed_ports += other.closed_ports;
-        self.strandings += other.strandings;
-        self.refused_copies += other.refused_copies;
-        self.old_disks += other.old_disks;
-        self.stopped_at_forks += other.stopped_at_forks;
-        self.adaptation.add(other.adaptation);
-    }
 }
 
 impl World<'_> {
