@@ -1,14 +1,13 @@
 //! Replicas that differ. The checkers do not compare them here, so the nodes must raise the alarm.
 
-use paxos_core::{
-    Applied, Batch, NodeId, Replica, Slot, SnapshotSchedule, Time, Undecodable, Value,
-};
+use paxos_core::{Batch, NodeId, Slot, SnapshotSchedule, Time, Value};
 
 use super::Detection::Seeds;
 use super::plans::{latest_framework, with_frequent};
+use super::role_bugs::replicas;
 use super::{Canary, Property};
 use crate::simulation::services::Deviation;
-use crate::simulation::{Comparison, FaultKind, Plan, PlantedBug, Services};
+use crate::simulation::{Comparison, FaultKind, Plan, PlantedBug};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -17,7 +16,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "all replicas apply the same values, or a node raises an alarm",
         source: "PROC9",
         detected_by: Seeds(frequent_backups),
-        bug: || Box::new(AppliesOtherValues),
+        bug: applies_other_values,
     },
     Canary {
         id: "replies-differ",
@@ -25,7 +24,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "all replicas compute the same replies, or a node raises an alarm",
         source: "D17",
         detected_by: Seeds(frequent_backups),
-        bug: || Box::new(Deviates(Deviation::Replies)),
+        bug: || deviates(Deviation::Replies),
     },
     Canary {
         id: "states-differ-after-backups",
@@ -33,7 +32,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "all replicas reach the same states, or a node raises an alarm",
         source: "D17",
         detected_by: Seeds(frequent_backups),
-        bug: || Box::new(Deviates(Deviation::State)),
+        bug: || deviates(Deviation::State),
     },
     Canary {
         id: "backups-shift-regular-snapshots",
@@ -61,50 +60,24 @@ fn differs(node: NodeId, slot: Slot) -> bool {
 }
 
 /// One node has batches with other stamps, which change no reply.
-struct AppliesOtherValues;
-
-impl PlantedBug for AppliesOtherValues {
-    fn comparison(&self) -> Comparison {
-        Comparison::ByNodes
-    }
-
-    fn apply(
-        &mut self,
-        node: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
-        match value {
-            Value::Commands(batch) if differs(node, slot) => {
-                let stamp = Time(batch.stamp.0 + 1);
-                replica.apply(slot, &Value::Commands(Batch { stamp, ..batch.clone() }))
-            }
-            _ => replica.apply(slot, value),
+fn applies_other_values() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByNodes, |node, replica, slot, value| match value {
+        Value::Commands(batch) if differs(node, slot) => {
+            let stamp = Time(batch.stamp.0 + 1);
+            replica.apply(slot, &Value::Commands(Batch { stamp, ..batch.clone() }))
         }
-    }
+        _ => replica.apply(slot, value),
+    })
 }
 
 /// The service on one node reads something that is not replicated.
-struct Deviates(Deviation);
-
-impl PlantedBug for Deviates {
-    fn comparison(&self) -> Comparison {
-        Comparison::ByNodes
-    }
-
-    fn apply(
-        &mut self,
-        node: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn deviates(deviation: Deviation) -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByNodes, move |node, replica, slot, value| {
         if differs(node, slot) {
-            replica.machine().deviate(self.0);
+            replica.machine().deviate(deviation);
         }
         replica.apply(slot, value)
-    }
+    })
 }
 
 /// Each node counts the bytes since its own last snapshot.

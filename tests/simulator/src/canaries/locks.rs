@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::Detection::Seeds;
 use super::plans::frequent_faults;
-use super::role_bugs::{edit, effects};
+use super::role_bugs::{edit, effects, replicas};
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
 use crate::simulation::snapshot_fields::{State, edit_replica};
@@ -24,7 +24,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a session that is not renewed expires and loses its locks",
         source: "Gray & Cheriton, *Leases*, SOSP 1989",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(never_expire)),
+        bug: || changes_locks(never_expire),
     },
     Canary {
         id: "lock-granted-before-ttl-ends",
@@ -32,7 +32,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a lock is not granted again while its holder can rely on it",
         source: "Gray & Cheriton, *Leases*, SOSP 1989",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(end_early)),
+        bug: || changes_locks(end_early),
     },
     Canary {
         id: "expiry-by-local-clock",
@@ -56,7 +56,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a change of leader renews every session",
         source: "F3",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(keep_deadlines)),
+        bug: || changes_locks(keep_deadlines),
     },
     Canary {
         id: "expired-session-stays-in-queue",
@@ -64,7 +64,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "an expired session leaves all queues before any lock is granted again",
         source: "F2",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(stay_in_queue)),
+        bug: || changes_locks(stay_in_queue),
     },
     Canary {
         id: "next-holder-gets-same-token",
@@ -72,7 +72,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "each grant of a lock has a higher token than all earlier grants",
         source: "F6",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(repeat_tokens)),
+        bug: || changes_locks(repeat_tokens),
     },
     Canary {
         id: "last-in-queue-is-served-first",
@@ -80,7 +80,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a lock goes to the session that has waited longest",
         source: "F7",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ReversesQueues),
+        bug: reverses_queues,
     },
     Canary {
         id: "shared-request-joins-exclusive-holder",
@@ -88,7 +88,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a session holds a lock together with others only if all of them share it",
         source: "Bernstein, Hadzilacos & Goodman, *Concurrency Control and Recovery*, 1987",
         detected_by: Seeds(lock_service),
-        bug: || Box::new(ChangesLocks(share_all)),
+        bug: || changes_locks(share_all),
     },
 ];
 
@@ -108,25 +108,13 @@ fn change(replica: &mut Replica<Services>, change: impl FnOnce(&mut State, &mut 
 }
 
 /// Changes the locks before a batch is applied.
-struct ChangesLocks(fn(&Batch, &mut State, &mut Json));
-
-impl PlantedBug for ChangesLocks {
-    fn comparison(&self) -> Comparison {
-        Comparison::ByCheckers
-    }
-
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn changes_locks(bug: fn(&Batch, &mut State, &mut Json)) -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByCheckers, move |_, replica, slot, value| {
         if let Value::Commands(batch) = value {
-            change(replica, |state, locks| self.0(batch, state, locks));
+            change(replica, |state, locks| bug(batch, state, locks));
         }
         replica.apply(slot, value)
-    }
+    })
 }
 
 /// The sessions by number.
@@ -221,20 +209,8 @@ fn leaders_stamp_ahead() -> Box<dyn PlantedBug> {
 }
 
 /// Reverses the queues while a batch without `Acquire` commands is applied.
-struct ReversesQueues;
-
-impl PlantedBug for ReversesQueues {
-    fn comparison(&self) -> Comparison {
-        Comparison::ByCheckers
-    }
-
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn reverses_queues() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByCheckers, |_, replica, slot, value| {
         let reverse = |_: &mut State, locks: &mut Json| {
             let queues = all_locks(locks).filter_map(|(_, lock)| lock["queue"].as_array_mut());
             queues.for_each(|queue| queue.reverse());
@@ -246,7 +222,7 @@ impl PlantedBug for ReversesQueues {
         let applied = replica.apply(slot, value);
         change(replica, reverse);
         applied
-    }
+    })
 }
 
 /// Whether a value may add a session to a queue.

@@ -1,12 +1,13 @@
-//! Functions that plant a bug in one kind of role.
+//! Functions that plant a bug in one part of every node.
 
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
-    Acceptor, Effect, Input, Learner, Membership, NodeId, Proposer, Role, Time, Upkeep,
+    Acceptor, Applied, Effect, Input, Learner, Membership, NodeId, Proposer, Replica, Role, Slot,
+    Time, Undecodable, Upkeep, Value,
 };
 pub(super) use paxos_probes::role_state::edit;
 
-use crate::simulation::{AnyRole, PlantedBug};
+use crate::simulation::{AnyRole, Comparison, PlantedBug, Services};
 
 /// The node, time and membership in which a role handles an input.
 #[derive(Debug)]
@@ -112,5 +113,35 @@ where
         out: &mut Vec<UpkeepEffect>,
     ) {
         (self.0)(upkeep, readings, input, out);
+    }
+}
+
+/// Replaces `apply` of the replicas.
+pub(super) fn replicas(
+    comparison: Comparison,
+    apply: impl FnMut(NodeId, &mut Replica<Services>, Slot, &Value) -> Outcome + 'static,
+) -> Box<dyn PlantedBug> {
+    Box::new(ReplicaBug(comparison, apply))
+}
+
+type Outcome = Result<Applied, Undecodable>;
+
+struct ReplicaBug<F>(Comparison, F);
+
+impl<F: FnMut(NodeId, &mut Replica<Services>, Slot, &Value) -> Outcome> PlantedBug
+    for ReplicaBug<F>
+{
+    fn comparison(&self) -> Comparison {
+        self.0
+    }
+
+    fn apply(
+        &mut self,
+        node: NodeId,
+        replica: &mut Replica<Services>,
+        slot: Slot,
+        value: &Value,
+    ) -> Outcome {
+        (self.1)(node, replica, slot, value)
     }
 }

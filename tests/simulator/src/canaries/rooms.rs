@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use chat::cursor::RoomUpdate;
-use paxos_core::{Applied, NodeId, Replica, Slot, Undecodable, Value};
 
 use super::Detection::Seeds;
+use super::role_bugs::replicas;
 use super::watches::chat_service;
 use super::{Canary, Property};
 use crate::simulation::services::Deviation;
-use crate::simulation::{PlantedBug, Services};
+use crate::simulation::{Comparison, PlantedBug};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -18,7 +18,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a new room begins above the ids of all forgotten rooms",
         source: "the invariant of `Chat::forgotten_id_bound`",
         detected_by: Seeds(chat_service),
-        bug: || Box::new(KeepsVersion2),
+        bug: keeps_version_2,
     },
     Canary {
         id: "deleted-messages-are-not-reported",
@@ -31,19 +31,11 @@ pub(super) const CANARIES: &[Canary] = &[
 ];
 
 /// All replicas run the branch that the chat keeps for old slots.
-struct KeepsVersion2;
-
-impl PlantedBug for KeepsVersion2 {
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn keeps_version_2() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByBoth, |_, replica, slot, value| {
         replica.machine().deviate(Deviation::ChatOfVersion2);
         replica.apply(slot, value)
-    }
+    })
 }
 
 struct HidesDeletions;

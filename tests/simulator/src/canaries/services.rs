@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{Applied, Batch, NodeId, Operation, Replica, SessionId, Slot, Undecodable, Value};
+use paxos_core::{Batch, NodeId, Operation, SessionId, Slot, Value};
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, many_clients};
+use super::role_bugs::replicas;
 use super::{Canary, Property};
 use crate::simulation::counter_requests::{Change, CounterRequest};
 use crate::simulation::snapshot_fields::{State, edit_replica};
-use crate::simulation::{Comparison, LoggedCommand, PlantedBug, Service, Services};
+use crate::simulation::{Comparison, LoggedCommand, PlantedBug, Service};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -20,7 +21,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a repeated command is not executed again",
         source: "CLI1",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(ChangesState(execute_again)),
+        bug: || changes_state(execute_again),
     },
     Canary {
         id: "older-command-runs-again",
@@ -28,7 +29,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a sequence number below the last one of the session is rejected",
         source: "CLI11",
         detected_by: Seeds(many_clients),
-        bug: || Box::new(ChangesState(execute_older)),
+        bug: || changes_state(execute_older),
     },
     Canary {
         id: "repeated-command-gets-a-new-reply",
@@ -36,7 +37,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a repeated command gets its first reply again",
         source: "CLI1",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(ChangesState(reply_again)),
+        bug: || changes_state(reply_again),
     },
     Canary {
         id: "apply-depends-on-the-node",
@@ -44,7 +45,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "the effect of a command depends only on the replicated state",
         source: "CLUS11",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(ChangesState(depend_on_node)),
+        bug: || changes_state(depend_on_node),
     },
     Canary {
         id: "skips-undecodable-commands",
@@ -52,7 +53,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a replica stops at a chosen command that it cannot decode",
         source: "Schneider, state machine approach: agreement",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(SkipsUndecodable),
+        bug: skips_undecodable,
     },
     Canary {
         id: "slow-commands-block-the-roles",
@@ -68,20 +69,12 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "the deletion of a counter publishes the value 0",
         source: "the rule of `Counters`",
         detected_by: Seeds(|plan| frequent_faults(plan).with_service(Service::Counter)),
-        bug: || Box::new(DeletesSilently),
+        bug: deletes_silently,
     },
 ];
 
-struct DeletesSilently;
-
-impl PlantedBug for DeletesSilently {
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn deletes_silently() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByBoth, |_, replica, slot, value| {
         let mut applied = replica.apply(slot, value)?;
         let request =
             LoggedCommand::of(value, &[]).and_then(|it| CounterRequest::decode(it.command));
@@ -89,7 +82,7 @@ impl PlantedBug for DeletesSilently {
             applied.events.clear();
         }
         Ok(applied)
-    }
+    })
 }
 
 /// The state machine shares a thread with the roles, and each command takes 500 ms.
@@ -102,42 +95,22 @@ impl PlantedBug for OneThread {
 }
 
 /// Changes the state before a batch of commands is applied.
-struct ChangesState(fn(NodeId, &mut State, SessionId, u64));
-
-impl PlantedBug for ChangesState {
-    fn comparison(&self) -> Comparison {
-        Comparison::ByCheckers
-    }
-
-    fn apply(
-        &mut self,
-        node: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn changes_state(change: fn(NodeId, &mut State, SessionId, u64)) -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByCheckers, move |node, replica, slot, value| {
         if let Value::Commands(batch) = value
             && let Some(commands) = Commands::<Bytes>::decode(&batch.bytes)
             && let Some(Operation::Run { session, sequence, .. }) =
                 commands.entries.first().map(|entry| &entry.operation)
         {
-            edit_replica(replica, |state| (self.0)(node, state, *session, *sequence));
+            edit_replica(replica, |state| change(node, state, *session, *sequence));
         }
         replica.apply(slot, value)
-    }
+    })
 }
 
 /// Node 2 runs an older version. It ignores unknown commands, as if every replica rejected them.
-struct SkipsUndecodable;
-
-impl PlantedBug for SkipsUndecodable {
-    fn apply(
-        &mut self,
-        node: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn skips_undecodable() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByBoth, |node, replica, slot, value| {
         let is_new = |entry: &Entry| match entry.operation {
             Operation::Run { sequence, .. } => sequence.is_multiple_of(40),
             _ => false,
@@ -151,7 +124,7 @@ impl PlantedBug for SkipsUndecodable {
             return replica.apply(slot, &Value::Commands(known));
         }
         replica.apply(slot, value)
-    }
+    })
 }
 
 fn execute_again(_: NodeId, state: &mut State, session: SessionId, sequence: u64) {

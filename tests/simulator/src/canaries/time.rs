@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Applied, Ballot, Batch, Effect, ExtendedMessage, LocalMessage, Message,
-    NodeId, Replica, Slot, Time, Undecodable, Value,
+    AcceptorMessage, Ballot, Batch, Effect, ExtendedMessage, LocalMessage, Message, NodeId,
+    Replica, Slot, Time, Value,
 };
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, latest_framework};
-use super::role_bugs::{effects, upkeeps};
+use super::role_bugs::{effects, replicas, upkeeps};
 use super::{Canary, Property};
 use crate::simulation::{Comparison, FaultKind, FaultRate, Plan, PlantedBug, Services, Settings};
 
@@ -38,7 +38,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a batch that follows one of a higher ballot does not advance replicated time",
         source: "the invariant of `StampOffsets`",
         detected_by: Seeds(frequent_quiet_hours),
-        bug: || FollowsLateBatches::boxed(Comparison::ByBoth),
+        bug: || follows_late_batches(Comparison::ByBoth),
     },
     Canary {
         id: "late-batch-expires-a-young-key",
@@ -46,7 +46,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a command with an idempotency key runs once within an hour",
         source: "the invariant of `StampOffsets`",
         detected_by: Seeds(frequent_quiet_hours),
-        bug: || FollowsLateBatches::boxed(Comparison::ByNodes),
+        bug: || follows_late_batches(Comparison::ByNodes),
     },
     Canary {
         id: "leader-announces-its-own-date",
@@ -118,38 +118,18 @@ fn leaders_stamp_behind() -> Box<dyn PlantedBug> {
     })
 }
 
-/// All replicas treat a late batch as one of the newest leader.
-struct FollowsLateBatches {
-    /// The highest ballot that has stamped a batch up to each slot.
-    newest: BTreeMap<Slot, Ballot>,
-    /// Without the checkers that compare replicas, only the consequences are visible.
-    comparison: Comparison,
-}
-
-impl FollowsLateBatches {
-    fn boxed(comparison: Comparison) -> Box<dyn PlantedBug> {
-        Box::new(FollowsLateBatches { newest: BTreeMap::new(), comparison })
-    }
-}
-
-impl PlantedBug for FollowsLateBatches {
-    fn comparison(&self) -> Comparison {
-        self.comparison
-    }
-
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+/// All replicas treat a late batch as one of the newest leader. Without the checkers that compare
+/// replicas, only the consequences are visible.
+fn follows_late_batches(comparison: Comparison) -> Box<dyn PlantedBug> {
+    // The highest ballot that has stamped a batch up to each slot.
+    let mut newest = BTreeMap::<Slot, Ballot>::new();
+    replicas(comparison, move |_, replica, slot, value| {
         let Value::Commands(batch) = value else { return replica.apply(slot, value) };
-        let before = self.newest.range(..slot).next_back();
+        let before = newest.range(..slot).next_back();
         let by = before.map_or(batch.by, |(_, newest)| batch.by.max(*newest));
-        self.newest.insert(slot, by);
+        newest.insert(slot, by);
         replica.apply(slot, &Value::Commands(Batch { by, ..batch.clone() }))
-    }
+    })
 }
 
 fn ignores_dates_of_peers() -> Box<dyn PlantedBug> {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use chat::ChatEvent;
-use paxos_core::{Applied, EventBuffer, NodeId, Page, Position, Replica, Slot, Undecodable, Value};
+use paxos_core::{EventBuffer, NodeId, Page, Position, Slot};
 
 use super::Detection::Seeds;
 use super::plans::frequent_faults;
+use super::role_bugs::replicas;
 use super::{Canary, Property};
-use crate::simulation::{Plan, PlantedBug, Service, Services, WatchQuery};
+use crate::simulation::{Comparison, Plan, PlantedBug, Service, WatchQuery};
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -33,7 +34,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "an event matches the state change that caused it",
         source: "D15",
         detected_by: Seeds(chat_service),
-        bug: || Box::new(ChangesEvents),
+        bug: changes_events,
     },
 ];
 
@@ -83,16 +84,8 @@ impl PlantedBug for HidesLag {
     }
 }
 
-struct ChangesEvents;
-
-impl PlantedBug for ChangesEvents {
-    fn apply(
-        &mut self,
-        _: NodeId,
-        replica: &mut Replica<Services>,
-        slot: Slot,
-        value: &Value,
-    ) -> Result<Applied, Undecodable> {
+fn changes_events() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByBoth, |_, replica, slot, value| {
         let mut applied = replica.apply(slot, value)?;
         if slot.0.is_multiple_of(CHANGED_EVERY) {
             for event in &mut applied.events {
@@ -105,5 +98,5 @@ impl PlantedBug for ChangesEvents {
             }
         }
         Ok(applied)
-    }
+    })
 }
