@@ -9,29 +9,31 @@ use parking_lot::Mutex;
 use paxos_core::{NodeId, ReadLevel, Rejection, SessionId, Slot};
 use paxos_net::client::{Client, ClientError};
 use paxos_net::codec::Codec;
+use paxos_net::endpoint::Endpoint;
 use paxos_net::protocol::{ClientResponse, Refused, Response, Unavailable};
+use paxos_net::service::Caller;
 use tokio::task::JoinSet;
 
 use crate::support::{
-    self, Behavior, Stub, Sum, World, address, bind_again, encoded, replica, until,
+    Behavior, Stub, Sum, World, address, bind_again, encoded, one_node, one_node_with, raw,
+    replica, until,
 };
 
 /// Starts nodes 1, 2 and 3, which share one state machine.
-fn three_nodes(world: &World) -> (Vec<Arc<Stub>>, Vec<paxos_net::endpoint::Endpoint>) {
+fn three_nodes(world: &World) -> (Vec<Arc<Stub>>, Vec<Endpoint>) {
     let replica = Arc::new(Mutex::new(replica()));
     let stubs: Vec<_> = (1..=3).map(|node| Stub::sharing(node, replica.clone())).collect();
     let endpoints = stubs.iter().map(|stub| world.endpoint(stub)).collect();
     (stubs, endpoints)
 }
 
-fn all(endpoints: &[paxos_net::endpoint::Endpoint]) -> Vec<(u64, &paxos_net::endpoint::Endpoint)> {
+fn all(endpoints: &[Endpoint]) -> Vec<(u64, &Endpoint)> {
     (1..).zip(endpoints).collect()
 }
 
 #[tokio::test]
 async fn commands_and_queries_in_both_codecs() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     for (codec, sum) in [(Codec::Binary, 5), (Codec::Json, 10)] {
         let mut config = world.client_config(&[(1, &endpoint)]);
         config.codec = codec;
@@ -70,8 +72,7 @@ async fn cli9_a_connected_client_receives_the_addresses_of_new_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_commands_share_one_connection() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let mut config = world.client_config(&[(1, &endpoint)]);
     config.sessions_max = 500;
     let client = Client::new(config).unwrap();
@@ -88,10 +89,8 @@ async fn many_commands_share_one_connection() {
 
 #[tokio::test]
 async fn a_client_sends_few_large_requests_at_a_time() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    *stub.behavior.lock() = Behavior::Hold;
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
+    stub.set_behavior(Behavior::Hold);
     let client = world.client(&[(1, &endpoint)]);
     let mut tasks = JoinSet::new();
     for size in [1_000_000, 1_000_000, 1_000_000, 1_000_000, 1] {
@@ -106,16 +105,13 @@ async fn a_client_sends_few_large_requests_at_a_time() {
 
 #[tokio::test]
 async fn busy_responses_of_the_node_are_counted() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    *stub.behavior.lock() = Behavior::Hold;
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
+    stub.set_behavior(Behavior::Hold);
     let client = world.client(&[(1, &endpoint)]);
     tokio::spawn(async move { client.open().await });
-    until("the request has arrived", || !stub.held.lock().is_empty()).await;
-    let (caller, request) = stub.held.lock().remove(0);
+    let (caller, id) = stub.first_held().await;
     let response = Response::Refused(Refused::Busy);
-    caller.replies.send(vec![ClientResponse { id: request.id, leader: None, response }]);
+    caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
     assert_eq!(endpoint.report().busy, 1);
 }
 
@@ -138,9 +134,7 @@ async fn statuses_include_unreachable_nodes() {
 async fn the_client_moves_to_the_leader_and_away_from_a_node_without_quorum() {
     let world = World::new();
     let (stubs, endpoints) = three_nodes(&world);
-    for stub in &stubs {
-        *stub.leader.lock() = Some(NodeId(2));
-    }
+    stubs.iter().for_each(|stub| *stub.leader.lock() = Some(NodeId(2)));
     let client = world.client(&all(&endpoints));
     client.execute_as::<Sum>(&1).await.unwrap();
     // Commands go to another node until the connection to the leader is open.
@@ -155,9 +149,7 @@ async fn the_client_moves_to_the_leader_and_away_from_a_node_without_quorum() {
     assert!(stubs[1].asked.load(Ordering::Relaxed) > before, "the leader receives the command");
 
     stubs[1].set_behavior(Behavior::NoQuorum);
-    for stub in &stubs {
-        *stub.leader.lock() = None;
-    }
+    stubs.iter().for_each(|stub| *stub.leader.lock() = None);
     assert_eq!(client.execute_as::<Sum>(&1).await, Ok(3));
 }
 
@@ -165,9 +157,7 @@ async fn the_client_moves_to_the_leader_and_away_from_a_node_without_quorum() {
 async fn a_transfer_names_the_leader_that_a_quorum_confirms() {
     let world = World::new();
     let (stubs, endpoints) = three_nodes(&world);
-    for stub in &stubs {
-        *stub.leader.lock() = Some(NodeId(2));
-    }
+    stubs.iter().for_each(|stub| *stub.leader.lock() = Some(NodeId(2)));
     let client = world.client(&all(&endpoints));
     // The stub answers like a node that believes that node 1 leads.
     assert_eq!(client.transfer(NodeId(1), None).await, Ok(NodeId(2)));
@@ -177,9 +167,7 @@ async fn a_transfer_names_the_leader_that_a_quorum_confirms() {
 async fn with_via_the_client_uses_one_node_only() {
     let world = World::new();
     let (stubs, endpoints) = three_nodes(&world);
-    for stub in &stubs {
-        *stub.leader.lock() = Some(NodeId(2));
-    }
+    stubs.iter().for_each(|stub| *stub.leader.lock() = Some(NodeId(2)));
     let mut config = world.client_config(&all(&endpoints));
     config.via = Some(address(&endpoints[2]));
     let client = Client::new(config).unwrap();
@@ -195,12 +183,8 @@ async fn with_via_the_client_uses_one_node_only() {
 
 #[tokio::test]
 async fn without_a_quorum_the_error_says_so_and_nothing_was_applied() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = Duration::from_secs(3);
-    let client = Client::new(config).unwrap();
+    let (world, stub, endpoint) = one_node();
+    let client = world.impatient_client(&endpoint, Duration::from_secs(3));
     stub.set_behavior(Behavior::NoQuorum);
     let error = client.execute_as::<Sum>(&1).await.unwrap_err();
     assert_eq!(error, ClientError::Unavailable(Unavailable { reached: 1, total: 3, needed: 2 }));
@@ -210,15 +194,11 @@ async fn without_a_quorum_the_error_says_so_and_nothing_was_applied() {
 
 #[tokio::test]
 async fn d14_a_call_ends_at_its_deadline_and_an_unknown_outcome_names_the_request() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     let session = client.open().await.unwrap();
     stub.set_behavior(Behavior::Hold);
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = Duration::from_secs(3);
-    let impatient = Client::new(config).unwrap();
+    let impatient = world.impatient_client(&endpoint, Duration::from_secs(3));
     let error = impatient.execute_in(session, 1, encoded(&5u64)).await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { sequence: 1, .. }), "{error}");
     assert!(error.to_string().contains(&format!("request id {session}:1")), "{error}");
@@ -230,12 +210,8 @@ async fn d14_a_call_ends_at_its_deadline_and_an_unknown_outcome_names_the_reques
 
 #[tokio::test]
 async fn d10_an_increment_whose_outcome_is_unknown_can_be_repeated_and_counts_once() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = Duration::from_secs(3);
-    let client = Client::new(config).unwrap();
+    let (world, stub, endpoint) = one_node();
+    let client = world.impatient_client(&endpoint, Duration::from_secs(3));
     assert_eq!(client.execute_as::<Sum>(&1).await, Ok(1));
     stub.set_behavior(Behavior::Hold);
     let error = client.execute_as::<Sum>(&5).await.unwrap_err();
@@ -253,9 +229,7 @@ async fn d10_an_increment_whose_outcome_is_unknown_can_be_repeated_and_counts_on
 
 #[tokio::test]
 async fn d10_after_lost_replies_the_client_retries_and_no_command_runs_twice() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     stub.set_behavior(Behavior::LoseAnswers);
     for sum in 1..=10 {
@@ -265,9 +239,7 @@ async fn d10_after_lost_replies_the_client_retries_and_no_command_runs_twice() {
 
 #[tokio::test]
 async fn an_expired_session_is_replaced_only_for_a_new_command() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     assert_eq!(client.execute_as::<Sum>(&1).await, Ok(1));
     let other = world.client(&[(1, &endpoint)]);
@@ -280,8 +252,7 @@ async fn an_expired_session_is_replaced_only_for_a_new_command() {
 
 #[tokio::test]
 async fn too_large_and_invalid_commands_are_refused() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     let too_large = vec![0u8; paxos_core::service::batch::COMMAND_MAX + 1].into();
     let error = client.execute(too_large).await.unwrap_err();
@@ -317,8 +288,7 @@ async fn a_client_survives_the_restart_of_the_only_node() {
 
 #[tokio::test]
 async fn the_error_names_every_unreachable_node() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let mut config = world.client_config(&[(1, &endpoint)]);
     config.nodes = BTreeMap::from([
         (NodeId(1), "127.0.0.1:9".to_owned()),
@@ -333,70 +303,38 @@ async fn the_error_names_every_unreachable_node() {
 
 #[tokio::test]
 async fn g5_a_client_that_never_reads_is_closed_and_counted() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let mut config = world.config(&stub);
-    config.limits.client_queue_bytes = 1 << 20;
-    let endpoint = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let (world, stub, endpoint) = one_node_with(|it| it.client_queue_bytes = 1 << 20);
     let client = world.client(&[(1, &endpoint)]);
     stub.set_behavior(Behavior::Hold);
-    let query = tokio::spawn({
-        let client = client.clone();
-        async move { client.query(encoded(&()), ReadLevel::Linearizable).await }
-    });
-    until("the request has arrived", || !stub.held.lock().is_empty()).await;
-    let (caller, _) = stub.held.lock()[0].clone();
+    let copy = client.clone();
+    let query =
+        tokio::spawn(async move { copy.query(encoded(&()), ReadLevel::Linearizable).await });
+    let (caller, _) = stub.first_held().await;
     // Sends more than all flow control windows hold at once, as if the client read nothing.
-    let answer = bytes::Bytes::from(vec![0; 512 << 10]);
-    for id in 0..64 {
-        let response = Response::Answer {
-            answer: answer.clone(),
-            level: ReadLevel::Linearizable,
-            next: Slot(2),
-            behind_ms: None,
-        };
-        caller.replies.send(vec![ClientResponse { id: 1000 + id, leader: None, response }]);
-    }
+    (1000..1064).for_each(|id| send_answer(&caller, id, 512 << 10));
     until("the slow client is counted", || endpoint.report().slow_clients == 1).await;
     query.abort();
 }
 
-/// A client that has exchanged hellos, and then sends whatever the test wants.
-async fn raw_client(
-    world: &World,
-    endpoint: &paxos_net::endpoint::Endpoint,
-) -> (quinn::Endpoint, quinn::Connection, quinn::SendStream, quinn::RecvStream) {
-    let leaf = world.leaf(&paxos_net::Identity::client(support::CLUSTER, "eve").unwrap());
-    let (address, alpn) = (endpoint.local_addr().unwrap(), "paxos-client-json/1");
-    let dialed = support::raw::dial(address, &leaf.authority, Some(&leaf), alpn).await;
-    let (client, connection) = dialed.unwrap();
-    let (mut send, mut receive) = connection.open_bi().await.unwrap();
-    send.write_all(&support::raw::frame(br#"{"version":13}"#)).await.unwrap();
-    support::raw::read(&mut receive).await;
-    (client, connection, send, receive)
+/// Answers a request with this many bytes.
+fn send_answer(caller: &Caller, id: u64, bytes: usize) {
+    let (answer, level) = (vec![0; bytes].into(), ReadLevel::Linearizable);
+    let response = Response::Answer { answer, level, next: Slot(2), behind_ms: None };
+    caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
 }
 
 #[tokio::test]
 async fn a_client_that_stops_reading_is_closed_after_a_while() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let mut config = world.config(&stub);
-    config.limits.response_deadline = Duration::from_millis(100);
-    let endpoint = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let (world, stub, endpoint) =
+        one_node_with(|it| it.response_deadline = Duration::from_millis(100));
     stub.set_behavior(Behavior::Hold);
-    let (_endpoint, connection, mut send, _receive) = raw_client(&world, &endpoint).await;
+    let (_endpoint, connection, mut send, _receive) = world.raw_client(&endpoint).await;
     let request =
         br#"{"id":1,"timeout_ms":60000,"call":{"Query":{"query":"","level":"stale","next":1}}}"#;
-    send.write_all(&support::raw::frame(request)).await.unwrap();
-    until("the request has arrived", || !stub.held.lock().is_empty()).await;
-    let (caller, _) = stub.held.lock()[0].clone();
+    send.write_all(&raw::frame(request)).await.unwrap();
+    let (caller, _) = stub.first_held().await;
     // More than the flow control windows hold, but less than the limit of the queue.
-    let answer = bytes::Bytes::from(vec![0; 512 << 10]);
-    for id in 0..16 {
-        let (answer, level) = (answer.clone(), ReadLevel::Stale);
-        let response = Response::Answer { answer, level, next: Slot(2), behind_ms: None };
-        caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
-    }
+    (0..16).for_each(|id| send_answer(&caller, id, 512 << 10));
     let reason = connection.closed().await.to_string();
     assert!(reason.contains("reads responses too slowly"), "{reason}");
     until("its requests are dropped", || caller.replies.is_closed()).await;
@@ -404,21 +342,14 @@ async fn a_client_that_stops_reading_is_closed_after_a_while() {
 
 #[tokio::test]
 async fn an_answer_too_large_for_a_frame_becomes_an_error() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
+    let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     stub.set_behavior(Behavior::Hold);
-    let query = tokio::spawn({
-        let client = client.clone();
-        async move { client.query(encoded(&()), ReadLevel::Linearizable).await }
-    });
-    until("the request has arrived", || !stub.held.lock().is_empty()).await;
-    let (caller, request) = stub.held.lock().remove(0);
-    let answer = bytes::Bytes::from(vec![0; 4 << 20]);
-    let (level, next) = (ReadLevel::Linearizable, Slot(2));
-    let response = Response::Answer { answer, level, next, behind_ms: None };
-    caller.replies.send(vec![ClientResponse { id: request.id, leader: None, response }]);
+    let copy = client.clone();
+    let query =
+        tokio::spawn(async move { copy.query(encoded(&()), ReadLevel::Linearizable).await });
+    let (caller, id) = stub.first_held().await;
+    send_answer(&caller, id, 4 << 20);
     let error = query.await.unwrap().unwrap_err();
     assert!(matches!(error, ClientError::TooLarge { .. }), "{error}");
     assert_eq!(ClientError::from(Refused::Busy), ClientError::Busy);
@@ -426,15 +357,14 @@ async fn an_answer_too_large_for_a_frame_becomes_an_error() {
 
 #[tokio::test]
 async fn connections_of_one_identity_are_limited() {
-    let world = World::new();
-    let mut config = world.config(&Stub::new(1));
-    config.limits.connections_per_identity = 1;
-    let endpoint = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let (world, _, endpoint) = one_node_with(|it| it.connections_per_identity = 1);
     let first = world.client(&[(1, &endpoint)]);
     first.execute_as::<Sum>(&1).await.unwrap();
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = Duration::from_secs(3);
-    let error = Client::new(config).unwrap().execute_as::<Sum>(&1).await.unwrap_err();
+    let error = world
+        .impatient_client(&endpoint, Duration::from_secs(3))
+        .execute_as::<Sum>(&1)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("too many connections"), "{error}");
     first.close().await;
     world.client(&[(1, &endpoint)]).execute_as::<Sum>(&1).await.unwrap();
@@ -442,11 +372,8 @@ async fn connections_of_one_identity_are_limited() {
 
 #[tokio::test]
 async fn sec9_an_incomplete_request_times_out() {
-    let world = World::new();
-    let mut config = world.config(&Stub::new(1));
-    config.limits.request_deadline = Duration::from_millis(50);
-    let endpoint = paxos_net::endpoint::Endpoint::bind(config).unwrap();
-    let (_endpoint, connection, mut send, _receive) = raw_client(&world, &endpoint).await;
+    let (world, _, endpoint) = one_node_with(|it| it.request_deadline = Duration::from_millis(50));
+    let (_endpoint, connection, mut send, _receive) = world.raw_client(&endpoint).await;
     send.write_all(&[100, 0, 0, 0, b'{']).await.unwrap();
     let reason = connection.closed().await.to_string();
     assert!(reason.contains("did not arrive in time"), "{reason}");
@@ -454,14 +381,11 @@ async fn sec9_an_incomplete_request_times_out() {
 
 #[tokio::test]
 async fn sec9_large_requests_that_never_end_are_closed_and_small_ones_arrive() {
-    let world = World::new();
-    let mut config = world.config(&Stub::new(1));
-    config.limits.incomplete_requests_bytes = 100_000;
-    let endpoint = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let (world, _, endpoint) = one_node_with(|it| it.incomplete_requests_bytes = 100_000);
     let length = 1_000_000_u32.to_le_bytes();
     let mut greedy = Vec::new();
     for _ in 0..4 {
-        let (endpoint, connection, mut send, receive) = raw_client(&world, &endpoint).await;
+        let (endpoint, connection, mut send, receive) = world.raw_client(&endpoint).await;
         send.write_all(&[&length[..], &[b'{'; 30_000]].concat()).await.unwrap();
         greedy.push((endpoint, connection, send, receive));
     }
@@ -475,8 +399,7 @@ async fn sec9_large_requests_that_never_end_are_closed_and_small_ones_arrive() {
 
 #[tokio::test]
 async fn a_client_finds_the_address_of_a_host_that_answers() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let mut config = world.client_config(&[(1, &endpoint)]);
     // `localhost` often resolves to ::1 first, and no node listens there.
     let port = endpoint.local_addr().unwrap().port();
@@ -486,13 +409,9 @@ async fn a_client_finds_the_address_of_a_host_that_answers() {
 
 #[tokio::test]
 async fn the_error_of_an_unanswered_query_names_the_node() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = Duration::from_secs(3);
+    let (world, stub, endpoint) = one_node();
     stub.set_behavior(Behavior::Hold);
-    let client = Client::new(config).unwrap();
+    let client = world.impatient_client(&endpoint, Duration::from_secs(3));
     let error = client.query_as::<Sum>(&(), ReadLevel::Linearizable).await.unwrap_err();
     assert!(error.to_string().contains("no answer from node 1 in time"), "{error}");
     assert!(error.certainly_not_applied());

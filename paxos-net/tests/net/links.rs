@@ -1,25 +1,23 @@
 //! Links between nodes.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use paxos_core::message::{ElectionMessage, Heartbeat, LearnerMessage};
-use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Manifest, Message, NodeId, Slot, SnapshotMessage, Time, Value,
-};
+use paxos_core::{AcceptorMessage, Ballot, Manifest, Message, NodeId, Slot, SnapshotMessage, Time};
 use paxos_net::codec::Codec;
+use paxos_net::endpoint::Endpoint;
+use paxos_net::link::Link;
 use paxos_net::protocol::{ClientResponse, PeerRefusal, Refused, Relay, Response};
 
-use crate::support::{Stub, World, address, bind_again, until};
+use crate::support::{Stub, World, address, bind_again, one_node, until};
+use crate::values::batch;
 
 const BALLOT: Ballot = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
 
 fn accept(slot: u64, size: usize) -> Message {
-    let value = Value::Commands(Batch {
-        stamp: Time(1),
-        by: paxos_core::Ballot::ZERO,
-        bytes: Bytes::from(vec![7; size]),
-    });
+    let value = batch(1, Bytes::from(vec![7; size]));
     Message::Acceptor(AcceptorMessage::Accept { ballot: BALLOT, slot: Slot(slot), value })
 }
 
@@ -41,12 +39,19 @@ fn heartbeat(sequence: u64) -> Message {
     }))
 }
 
+/// Nodes 1 and 2, once the link from the first to the second is up.
+async fn linked() -> ([Arc<Stub>; 2], [Endpoint; 2], Link) {
+    let (world, stubs) = (World::new(), [1, 2].map(Stub::new));
+    let endpoints = stubs.each_ref().map(|stub| world.endpoint(stub));
+    let link = endpoints[0].link(NodeId(2), address(&endpoints[1]));
+    until("the link is up", || stubs[0].is_up(2)).await;
+    (stubs, endpoints, link)
+}
+
 async fn every_lane_arrives(codec: Codec) {
     let world = World::new();
     let (one, two) = (Stub::new(1), Stub::new(2));
-    let mut config = world.config(&one);
-    config.codec = codec;
-    let first = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let first = world.endpoint_with(&one, |config| config.codec = codec);
     let second = world.endpoint(&two);
     let link = first.link(NodeId(2), address(&second));
     let link_back = second.link(NodeId(1), address(&first));
@@ -148,11 +153,7 @@ async fn b25_a_snapshot_in_transfer_does_not_delay_other_messages() {
 
 #[tokio::test]
 async fn a_value_is_repeated_only_after_the_receipt_for_its_first_copy() {
-    let world = World::new();
-    let (one, two) = (Stub::new(1), Stub::new(2));
-    let (first, second) = (world.endpoint(&one), world.endpoint(&two));
-    let link = first.link(NodeId(2), address(&second));
-    until("the link is up", || one.is_up(2)).await;
+    let ([_, two], _endpoints, link) = linked().await;
     for slot in [1, 1, 1, 2] {
         link.send(&accept(slot, 100));
     }
@@ -166,8 +167,7 @@ async fn a_value_is_repeated_only_after_the_receipt_for_its_first_copy() {
 
 #[tokio::test]
 async fn a_link_that_is_down_drops_and_counts() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (_, _, endpoint) = one_node();
     let link = endpoint.link(NodeId(2), "127.0.0.1:9".to_owned());
     link.send(&accepted(1));
     assert!(!link.relay(&Relay::Requests(Vec::new())));
@@ -179,10 +179,9 @@ async fn a_link_that_is_down_drops_and_counts() {
 async fn a_link_reconnects_to_a_restarted_peer_before_any_timeout() {
     let world = World::new();
     let (one, two) = (Stub::new(1), Stub::new(2));
-    let mut config = world.config(&one);
     // Only a stateless reset can end the connection before the test gives up.
-    config.limits.peer_idle = Duration::from_secs(600);
-    let first = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let first =
+        world.endpoint_with(&one, |config| config.limits.peer_idle = Duration::from_secs(600));
     let credentials = world.config(&two).credentials;
     let second = world.config(&two);
     let mut second =
@@ -276,9 +275,7 @@ async fn a_refused_hello_is_reported_on_both_sides() {
 async fn nodes_of_different_genesis_refuse_each_other() {
     let world = World::new();
     let (one, two) = (Stub::new(1), Stub::new(2));
-    let mut config = world.config(&one);
-    config.genesis = 8;
-    let first = paxos_net::endpoint::Endpoint::bind(config).unwrap();
+    let first = world.endpoint_with(&one, |config| config.genesis = 8);
     let second = world.endpoint(&two);
     let _link = first.link(NodeId(2), address(&second));
     until("the refusal arrives", || !one.refusals.lock().is_empty()).await;
@@ -289,11 +286,7 @@ async fn nodes_of_different_genesis_refuse_each_other() {
 
 #[tokio::test]
 async fn a_dropped_link_closes() {
-    let world = World::new();
-    let (one, two) = (Stub::new(1), Stub::new(2));
-    let (first, second) = (world.endpoint(&one), world.endpoint(&two));
-    let link = first.link(NodeId(2), address(&second));
-    until("the link is up", || one.is_up(2)).await;
+    let ([one, _], _endpoints, link) = linked().await;
     drop(link);
     until("the link is down", || !one.is_up(2)).await;
 }
@@ -304,17 +297,13 @@ async fn a_port_in_use_is_named() {
     let first = world.endpoint(&Stub::new(1));
     let mut config = world.config(&Stub::new(2));
     config.bind = first.local_addr().unwrap();
-    let error = paxos_net::endpoint::Endpoint::bind(config).err().unwrap().to_string();
+    let error = Endpoint::bind(config).err().unwrap().to_string();
     assert!(error.contains("in use") && error.contains(&address(&first)), "{error}");
 }
 
 #[tokio::test]
 async fn chosen_waits_for_the_next_message_and_arrives_without_one() {
-    let world = World::new();
-    let (one, two) = (Stub::new(1), Stub::new(2));
-    let (first, second) = (world.endpoint(&one), world.endpoint(&two));
-    let link = first.link(NodeId(2), address(&second));
-    until("the link is up", || one.is_up(2)).await;
+    let ([_, two], _endpoints, link) = linked().await;
     let chosen = |slot| {
         Message::Learner(LearnerMessage::Chosen { ballot: BALLOT, slot: Slot(slot), value: None })
     };

@@ -6,4 +6,6 @@ mod codec;
 mod links;
 mod refusals;
 mod support;
+#[path = "../../../paxos-core/tests/support/values.rs"]
+mod values;
 mod versions;

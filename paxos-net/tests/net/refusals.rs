@@ -8,7 +8,9 @@ use paxos_net::endpoint::{BindError, Endpoint};
 use paxos_net::identity::Identity;
 use paxos_net::protocol::VERSION;
 
-use crate::support::{self, CLUSTER, OTHER, Stub, World, address, raw, until};
+use crate::support::{
+    self, CLUSTER, OTHER, Stub, World, address, one_node, one_node_with, raw, until,
+};
 
 fn certificate_error(error: &ClientError) -> String {
     assert!(matches!(error, ClientError::Certificate(_)), "{error}");
@@ -18,8 +20,7 @@ fn certificate_error(error: &ClientError) -> String {
 
 #[tokio::test]
 async fn g2_a_missing_certificate_is_reported_in_the_first_round_trip() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let ada = world.leaf(&Identity::client(CLUSTER, "ada").unwrap());
     let target = endpoint.local_addr().unwrap();
     let (_endpoint, connection) = raw::dial(target, &ada.authority, None, "paxos-client/1")
@@ -54,14 +55,10 @@ async fn g2_a_client_of_another_authority_receives_the_reason() {
 
 #[tokio::test]
 async fn g3_a_client_on_the_peer_alpn_is_closed_with_code_and_text() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let target = endpoint.local_addr().unwrap();
+    let (world, stub, endpoint) = one_node();
     for identity in [Identity::client(CLUSTER, "ada"), Identity::admin(CLUSTER, "root")] {
-        let leaf = world.leaf(&identity.unwrap());
         let (_endpoint, connection) =
-            raw::dial(target, &leaf.authority, Some(&leaf), "paxos-peer/1").await.unwrap();
+            world.dial(&endpoint, &identity.unwrap(), "paxos-peer/1").await;
         match connection.closed().await {
             quinn::ConnectionError::ApplicationClosed(close) => {
                 assert_eq!(close.error_code, 258u32.into());
@@ -76,19 +73,11 @@ async fn g3_a_client_on_the_peer_alpn_is_closed_with_code_and_text() {
 
 #[tokio::test]
 async fn g4_a_huge_length_closes_the_connection_of_its_sender_only() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
+    let (world, _, endpoint) = one_node();
     let good = world.client(&[(1, &endpoint)]);
     good.status(NodeId(1)).await.unwrap();
 
-    let leaf = world.leaf(&Identity::client(CLUSTER, "eve").unwrap());
-    let target = endpoint.local_addr().unwrap();
-    let (_endpoint, connection) =
-        raw::dial(target, &leaf.authority, Some(&leaf), "paxos-client-json/1").await.unwrap();
-    let (mut send, mut receive) = connection.open_bi().await.unwrap();
-    send.write_all(&raw::frame(br#"{"version":13}"#)).await.unwrap();
-    raw::read(&mut receive).await;
+    let (_endpoint, connection, mut send, _receive) = world.raw_client(&endpoint).await;
     send.write_all(&[0xff, 0xff, 0xff, 0xff, 1, 2, 3]).await.unwrap();
     let reason = connection.closed().await.to_string();
     assert!(reason.contains("a frame exceeds the limit"), "{reason}");
@@ -98,13 +87,9 @@ async fn g4_a_huge_length_closes_the_connection_of_its_sender_only() {
 
 #[tokio::test]
 async fn sec6_the_second_undecodable_frame_of_a_peer_closes_its_connection() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let leaf = world.leaf(&Identity::peer(CLUSTER, NodeId(2)));
-    let target = endpoint.local_addr().unwrap();
+    let (world, stub, endpoint) = one_node();
     let (_endpoint, connection) =
-        raw::dial(target, &leaf.authority, Some(&leaf), "paxos-peer-json/1").await.unwrap();
+        world.dial(&endpoint, &Identity::peer(CLUSTER, NodeId(2)), "paxos-peer-json/1").await;
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
     let hello = format!(
         r#"{{"cluster":"{CLUSTER}","genesis":7,"service_version":1,"node":2,"incarnation":1,"nonce":1,"synced":{{"promised":{{"round":0,"node":0,"incarnation":0}},"next":0}},"version":{VERSION}}}"#
@@ -157,8 +142,7 @@ async fn the_port_of_a_closed_endpoint_is_free_after_an_abandoned_handshake() {
 
 #[tokio::test]
 async fn sec7_random_packets_do_not_disturb_clients() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     client.status(NodeId(1)).await.unwrap();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -172,8 +156,7 @@ async fn sec7_random_packets_do_not_disturb_clients() {
 
 #[tokio::test]
 async fn g7_sec12_an_unknown_protocol_is_refused_in_tls() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let leaf = world.leaf(&Identity::peer(CLUSTER, NodeId(2)));
     let target = endpoint.local_addr().unwrap();
     let refused = raw::dial(target, &leaf.authority, Some(&leaf), "paxos-peer/9").await;
@@ -206,17 +189,12 @@ async fn sec1_a_peer_of_another_authority_is_refused() {
 
 #[tokio::test]
 async fn clus9_sec13_two_clusters_of_one_authority_do_not_mix() {
-    let world = World::new();
-    let stub = Stub::new(1);
-    let endpoint = world.endpoint(&stub);
-    let target = endpoint.local_addr().unwrap();
+    let (world, stub, endpoint) = one_node();
     for (identity, alpn) in [
         (Identity::peer(OTHER, NodeId(2)), "paxos-peer/1"),
         (Identity::client(OTHER, "ada").unwrap(), "paxos-client/1"),
     ] {
-        let leaf = world.leaf(&identity);
-        let (_endpoint, connection) =
-            raw::dial(target, &leaf.authority, Some(&leaf), alpn).await.unwrap();
+        let (_endpoint, connection) = world.dial(&endpoint, &identity, alpn).await;
         let reason = connection.closed().await.to_string();
         assert!(reason.contains("another cluster"), "{reason}");
     }
@@ -235,8 +213,7 @@ async fn an_endpoint_refuses_the_certificate_of_another_node() {
 
 #[tokio::test]
 async fn a_client_refuses_the_certificate_of_another_cluster() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     let leaf =
         Authority::create(OTHER).unwrap().issue(&Identity::client(OTHER, "ada").unwrap()).unwrap();
     let mut config = world.client_config(&[(1, &endpoint)]);
@@ -249,9 +226,7 @@ async fn a_client_refuses_the_certificate_of_another_cluster() {
 async fn sec8_connections_succeed_after_address_validation() {
     let world = World::new();
     let (one, two) = (Stub::new(1), Stub::new(2));
-    let mut config = world.config(&two);
-    config.limits.half_open_retry = 0;
-    let second = Endpoint::bind(config).unwrap();
+    let second = world.endpoint_with(&two, |config| config.limits.half_open_retry = 0);
     let first = world.endpoint(&one);
     let _link = first.link(NodeId(2), address(&second));
     until("the link is up", || one.is_up(2)).await;
@@ -260,13 +235,12 @@ async fn sec8_connections_succeed_after_address_validation() {
 
 #[tokio::test]
 async fn sec8_handshakes_above_the_limit_are_refused_and_counted() {
-    let world = World::new();
-    let mut config = world.config(&Stub::new(1));
-    config.limits.half_open_max = 0;
-    let endpoint = Endpoint::bind(config).unwrap();
-    let mut config = world.client_config(&[(1, &endpoint)]);
-    config.timeout = std::time::Duration::from_millis(300);
-    let error = Client::new(config).unwrap().status(NodeId(1)).await.unwrap_err();
+    let (world, _, endpoint) = one_node_with(|it| it.half_open_max = 0);
+    let error = world
+        .impatient_client(&endpoint, std::time::Duration::from_millis(300))
+        .status(NodeId(1))
+        .await
+        .unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     assert!(endpoint.report().handshakes_refused > 0);
 }

@@ -15,7 +15,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::support::{Behavior, CLUSTER, Stub, World, address, raw, until};
+use crate::support::{Behavior, CLUSTER, Stub, World, address, one_node, raw, until};
 
 /// A program of another release, connected to a node of this one.
 struct Program {
@@ -157,8 +157,7 @@ async fn an_unknown_extended_call_is_unsupported() {
 
 #[tokio::test]
 async fn a_service_without_extended_calls_refuses_them_with_either_codec() {
-    let world = World::new();
-    let endpoint = world.endpoint(&Stub::new(1));
+    let (world, _, endpoint) = one_node();
     for codec in [Codec::Binary, Codec::Json] {
         let mut config = world.client_config(&[(1, &endpoint)]);
         config.codec = codec;

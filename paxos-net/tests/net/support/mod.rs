@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Batch, ClusterId, Configurations, Membership, Message, NodeId, Operation, Origin, Outcome,
-    ReadLevel, Reconfigure, Rejection, Replica, Status, Synced, Time, Value,
+    ClusterId, Configurations, Membership, Message, NodeId, Operation, Origin, Outcome, ReadLevel,
+    Reconfigure, Rejection, Replica, Status, Synced, Value,
 };
 use paxos_net::authority::Authority;
 use paxos_net::certs::Leaf;
@@ -29,6 +28,8 @@ use paxos_net::protocol::*;
 use paxos_net::service::{Caller, Service};
 use serde::Serialize;
 use tokio::sync::oneshot;
+
+use crate::values::batch_of;
 
 pub use sum::Sum;
 
@@ -130,6 +131,13 @@ impl Stub {
         assert_eq!(applied.outcomes, [Outcome::Reconfigured(slot.next())]);
     }
 
+    /// Waits for a request that was kept. Returns its caller and its id.
+    pub async fn first_held(&self) -> (Caller, u64) {
+        until("the request has arrived", || !self.held.lock().is_empty()).await;
+        let (caller, request) = &self.held.lock()[0];
+        (caller.clone(), request.id)
+    }
+
     /// Processes and answers the requests that were kept.
     pub fn release(&self) {
         for (caller, ClientRequest { id, call, .. }) in self.held.lock().drain(..) {
@@ -179,17 +187,10 @@ impl Stub {
                 Response::Refused(Refused::Rejected(Rejection::NotACommand))
             }
             Call::Operate(operation) => {
-                let commands = Commands {
-                    origin: Origin { node: self.node, incarnation: 1, number: 1 },
-                    identities: vec![identity.to_owned()],
-                    entries: vec![Entry { identity: 0, operation }],
-                };
-                let bytes = commands.encode();
-                let value =
-                    Value::Commands(Batch { stamp: Time(1), by: paxos_core::Ballot::ZERO, bytes });
                 let mut replica = self.replica.lock();
                 let slot = replica.next();
-                let mut applied = replica.apply(slot, &value).unwrap();
+                let mut applied =
+                    replica.apply(slot, &batch_of(slot.0, identity, operation)).unwrap();
                 Response::Done(applied.outcomes.remove(0))
             }
         }
@@ -306,7 +307,46 @@ impl World {
     }
 
     pub fn endpoint(&self, stub: &Arc<Stub>) -> Endpoint {
-        Endpoint::bind(self.config(stub)).unwrap()
+        self.endpoint_with(stub, |_| {})
+    }
+
+    pub fn endpoint_with(
+        &self,
+        stub: &Arc<Stub>,
+        change: impl FnOnce(&mut EndpointConfig),
+    ) -> Endpoint {
+        let mut config = self.config(stub);
+        change(&mut config);
+        Endpoint::bind(config).unwrap()
+    }
+
+    /// A client of node 1 with this timeout.
+    pub fn impatient_client(&self, endpoint: &Endpoint, timeout: Duration) -> Client {
+        Client::new(ClientConfig { timeout, ..self.client_config(&[(1, endpoint)]) }).unwrap()
+    }
+
+    /// A connection on which the test can send whatever it wants.
+    pub async fn dial(
+        &self,
+        to: &Endpoint,
+        identity: &Identity,
+        alpn: &str,
+    ) -> (quinn::Endpoint, quinn::Connection) {
+        let leaf = self.leaf(identity);
+        raw::dial(to.local_addr().unwrap(), &leaf.authority, Some(&leaf), alpn).await.unwrap()
+    }
+
+    /// The same for a client that has exchanged hellos.
+    pub async fn raw_client(
+        &self,
+        to: &Endpoint,
+    ) -> (quinn::Endpoint, quinn::Connection, quinn::SendStream, quinn::RecvStream) {
+        let eve = Identity::client(CLUSTER, "eve").unwrap();
+        let (client, connection) = self.dial(to, &eve, "paxos-client-json/1").await;
+        let (mut send, mut receive) = connection.open_bi().await.unwrap();
+        send.write_all(&raw::frame(br#"{"version":13}"#)).await.unwrap();
+        raw::read(&mut receive).await;
+        (client, connection, send, receive)
     }
 
     pub fn client(&self, nodes: &[(u64, &Endpoint)]) -> Client {
@@ -319,6 +359,17 @@ impl World {
         config.timeout = Duration::from_secs(30);
         config
     }
+}
+
+/// The endpoint of node 1, with its stub.
+pub fn one_node() -> (World, Arc<Stub>, Endpoint) {
+    one_node_with(|_| {})
+}
+
+pub fn one_node_with(change: impl FnOnce(&mut Limits)) -> (World, Arc<Stub>, Endpoint) {
+    let (world, stub) = (World::new(), Stub::new(1));
+    let endpoint = world.endpoint_with(&stub, |config| change(&mut config.limits));
+    (world, stub, endpoint)
 }
 
 pub fn address(endpoint: &Endpoint) -> String {
