@@ -1,19 +1,19 @@
 //! Crashes and failing disks: every acknowledged record must survive.
 
 use paxos_actors::log::{DiskSpace, LogError, MemoryDisk, OpenError};
-use paxos_core::{Record, Recovered, Slot};
+use paxos_core::{Random, Record, Recovered, Slot};
 
 use crate::support::*;
 
 /// A random group. Some groups need no sync, some are large.
-fn group(dice: &mut Dice, number: u64) -> Vec<Record> {
-    (0..=dice.roll(3))
-        .map(|_| match dice.roll(5) {
+fn group(random: &mut Random, number: u64) -> Vec<Record> {
+    (0..=random.below(3))
+        .map(|_| match random.below(5) {
             0 => promised(number),
-            1 | 2 => chosen(1 + dice.roll(30), 1),
+            1 | 2 => chosen(1 + random.below(30), 1),
             _ => {
-                let length = dice.roll(700) as usize;
-                accepted(1 + dice.roll(30), number, &"v".repeat(length))
+                let length = random.below(700) as usize;
+                accepted(1 + random.below(30), number, &"v".repeat(length))
             }
         })
         .collect()
@@ -43,9 +43,9 @@ impl Ledger {
     }
 
     /// Writes a random number of groups, or stops when the log fails.
-    fn write(&mut self, log: &mut paxos_actors::log::Log, dice: &mut Dice) {
-        for _ in 0..dice.roll(12) {
-            let group = group(dice, self.groups.len() as u64 + 1);
+    fn write(&mut self, log: &mut paxos_actors::log::Log, random: &mut Random) {
+        for _ in 0..random.below(12) {
+            let group = group(random, self.groups.len() as u64 + 1);
             self.groups.push(group);
             let group = &self.groups[self.groups.len() - 1];
             match log.append(group) {
@@ -55,7 +55,7 @@ impl Ledger {
                 Ok(()) => {}
                 Err(_) => return,
             }
-            if dice.roll(4) == 0 && log.idle().is_err() {
+            if random.below(4) == 0 && log.idle().is_err() {
                 return;
             }
         }
@@ -65,19 +65,19 @@ impl Ledger {
 #[test]
 fn disk1_acknowledged_records_survive_every_crash() {
     for seed in 0..4000 {
-        let mut dice = Dice(seed);
+        let mut random = Random::new(seed);
         let machine = Machine::new();
         let mut ledger = Ledger::default();
         for run in 0..6 {
             // In some runs the disk stops during an operation, in some during recovery.
-            machine.at().faults.stop_after = (dice.roll(2) == 0).then(|| dice.roll(25));
+            machine.at().faults.stop_after = (random.below(2) == 0).then(|| random.below(25));
             if let Ok((mut log, recovered)) = machine.open() {
                 ledger.accept(&recovered, &format!("seed {seed}, run {run}"));
-                ledger.write(&mut log, &mut dice);
+                ledger.write(&mut log, &mut random);
             }
             machine.at().faults.stop_after = None;
-            if dice.roll(4) > 0 {
-                machine.at().crash(|below| dice.roll(below));
+            if random.below(4) > 0 {
+                cut_power(&machine.disk, random.draw());
             }
         }
         let recovered = machine.open().unwrap_or_else(|error| panic!("seed {seed}: {error}")).1;
@@ -95,8 +95,7 @@ fn disk2_a_torn_write_survives_completely_or_not_at_all() {
         log.append(&[promised(1)]).unwrap();
         machine.at().faults.fail_next_sync = true;
         log.append(&large).unwrap_err();
-        let mut dice = Dice(seed);
-        machine.at().crash(|below| dice.roll(below));
+        cut_power(&machine.disk, seed);
         let recovered = machine.open().unwrap().1;
         let (without, with) = (vec![vec![promised(1)]], vec![vec![promised(1)], large.clone()]);
         let whole = recovered == fold(&with, 2);
@@ -131,8 +130,7 @@ fn a10_records_read_from_the_cache_after_a_failed_sync_become_durable() {
         drop(log);
         let (_, read) = machine.open().unwrap();
         assert_eq!(read.promised, ballot(7));
-        let mut dice = Dice(seed);
-        machine.at().crash(|below| dice.roll(below));
+        cut_power(&machine.disk, seed);
         assert_eq!(machine.open().unwrap().1.accepted, read.accepted, "seed {seed}");
     }
 }
@@ -229,8 +227,7 @@ fn a20_disk12_the_log_survives_a_disk_failure_after_every_operation() {
         machine.at().faults.stop_after = None;
         for seed in 0..4 {
             let machine = Machine::with(machine.copy());
-            let mut dice = Dice(seed);
-            machine.at().crash(|below| dice.roll(below));
+            cut_power(&machine.disk, seed);
             let what = format!("after {count} operations, seed {seed}");
             let recovered = machine.open().unwrap_or_else(|error| panic!("{what}: {error}")).1;
             assert_between(&recovered, &ledger, &what);
@@ -246,9 +243,7 @@ fn a20_creating_a_directory_can_fail_after_every_operation() {
             let machine = Machine::blank();
             machine.at().faults.stop_after = Some(count);
             machine.format().unwrap_err();
-            machine.at().faults.stop_after = None;
-            let mut dice = Dice(seed);
-            machine.at().crash(|below| dice.roll(below));
+            cut_power(&machine.disk, seed);
             match machine.open() {
                 Ok((_, recovered)) => assert_eq!(recovered, fold([], 1)),
                 Err(OpenError::MissingData { .. } | OpenError::NoIdentity { .. }) => {}
@@ -277,13 +272,12 @@ fn proc7_repeated_crashes_during_recovery_lose_nothing() {
     let (disk, expected) = torn();
     for count in 0..8 {
         for seed in 0..30 {
-            let mut dice = Dice(seed);
+            let mut random = Random::new(seed);
             let machine = Machine::with(disk.clone());
             for _ in 0..3 {
                 machine.at().faults.stop_after = Some(count);
                 let _ = machine.open();
-                machine.at().faults.stop_after = None;
-                machine.at().crash(|below| dice.roll(below));
+                cut_power(&machine.disk, random.draw());
             }
             let what = format!("after {count} operations, seed {seed}");
             let recovered = machine.open().unwrap_or_else(|error| panic!("{what}: {error}")).1;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use paxos_actors::log::{ChunkResult, MemoryDisk, SnapshotError, Snapshots};
-use paxos_core::{ClusterId, Manifest, Slot};
+use paxos_core::{ClusterId, Manifest, Random, Slot};
 
-use crate::support::Dice;
+use crate::support::cut_power;
 
 const PARTIAL: &str = "fetched.tmp";
 const MARKS: &str = "fetched.marks";
@@ -84,7 +84,7 @@ fn clus4_a_fetch_resumes_after_a_restart() {
 /// fails, or only the process crashes. The received part must be the beginning of the snapshot, and
 /// the fetch must be able to complete it. Returns how often the fetch could resume.
 fn crash_at_every_step(peer: &mut Peer, power: bool) -> u64 {
-    let (mut dice, mut resumed) = (Dice(3), 0);
+    let (mut random, mut resumed) = (Random::new(3), 0);
     for steps in 0.. {
         let disk = MemoryDisk::new().shared();
         disk.lock().faults.stop_after = Some(steps);
@@ -92,7 +92,7 @@ fn crash_at_every_step(peer: &mut Peer, power: bool) -> u64 {
         let mut left = disk.lock();
         left.faults.stop_after = None;
         if power {
-            left.crash(|bound| dice.roll(bound));
+            left.crash(|bound| random.below(bound));
         }
         drop(left);
         let mut target = open(&disk).unwrap();
@@ -196,8 +196,7 @@ fn a_snapshot_completed_after_a_failed_sync_survives_a_power_failure() {
             peer.send(&mut open(&disk).unwrap(), 99).unwrap(),
             ChunkResult::Complete(_)
         ));
-        let mut dice = Dice(chunks);
-        disk.lock().crash(|bound| dice.roll(bound));
+        cut_power(&disk, chunks);
         let stored = open(&disk).unwrap().newest();
         assert_eq!(stored.unwrap(), peer.snapshots.newest().unwrap(), "after {chunks} chunks");
     }

@@ -16,3 +16,5 @@ mod snapshots;
 mod sum;
 mod support;
 mod trim;
+#[path = "../../../paxos-core/tests/support/values.rs"]
+mod values;

@@ -3,16 +3,16 @@
 
 use paxos_actors::log::{Log, OpenError};
 use paxos_core::roles::acceptor::AcceptorReply;
-use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Batch, Configurations, Input, Learner,
-    LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Operation, Origin, Promise,
-    Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Replica, Restored, Role,
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Input, Learner,
+    LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Operation, Promise, Proposer,
+    ProposerMessage, ProposerOptions, Random, Record, Recovered, Replica, Restored, Role,
     SessionId, Slot, Time, Value,
 };
 
 use crate::sum::Sum;
 use crate::support::*;
+use crate::values::{batch, batch_of};
 
 /// A ballot of a given node.
 fn ballot_of(node: u64, round: u64) -> Ballot {
@@ -20,11 +20,7 @@ fn ballot_of(node: u64, round: u64) -> Ballot {
 }
 
 fn value(text: &'static str) -> Value {
-    Value::Commands(Batch {
-        stamp: Time(1),
-        by: paxos_core::Ballot::ZERO,
-        bytes: text.as_bytes().into(),
-    })
+    batch(1, text)
 }
 
 fn recover(recovered: &Recovered) -> Acceptor {
@@ -127,9 +123,7 @@ fn a4_a_repeated_accept_loses_no_value_in_a_power_failure() {
                     let again = accept(ballot_of(1, round), slot, value(text));
                     ask(&mut acceptor, &mut log, ballot_of(1, round), again);
                 }
-                machine.at().faults.stop_after = None;
-                let mut dice = Dice(seed);
-                machine.at().crash(|below| dice.roll(below));
+                cut_power(&machine.disk, seed);
                 let (mut log, recovered) = machine.open().unwrap();
                 let mut acceptor = recover(&recovered);
                 let next = promise(ask(
@@ -148,13 +142,13 @@ fn a4_a_repeated_accept_loses_no_value_in_a_power_failure() {
 
 #[test]
 fn b6_no_two_runs_of_a_node_use_the_same_ballot() {
-    let (machine, mut dice) = (Machine::new(), Dice(1));
+    let (machine, mut random) = (Machine::new(), Random::new(1));
     let genesis = || Configurations::genesis(identity().genesis);
     let (mut last, mut ballots, mut failed) = (None, 0, 0);
     for _ in 0..400 {
         // About every third start is interrupted during a random operation.
-        let interrupted = dice.roll(3) == 0;
-        machine.at().faults.stop_after = interrupted.then(|| dice.roll(8));
+        let interrupted = random.below(3) == 0;
+        machine.at().faults.stop_after = interrupted.then(|| random.below(8));
         if let Ok((log, _)) = machine.open() {
             let run = log.incarnation();
             let mut proposer = Proposer::new(NODE, run, ProposerOptions::default(), genesis());
@@ -170,8 +164,7 @@ fn b6_no_two_runs_of_a_node_use_the_same_ballot() {
         } else {
             failed += 1;
         }
-        machine.at().faults.stop_after = None;
-        machine.at().crash(|below| dice.roll(below));
+        cut_power(&machine.disk, random.draw());
     }
     assert!(ballots > 200 && failed > 20, "{ballots} ballots, {failed} interrupted starts");
 }
@@ -184,16 +177,7 @@ fn command(slot: u64) -> Value {
         1 => Operation::Open,
         _ => Operation::Run { session, sequence, command },
     };
-    let commands = Commands {
-        origin: Origin { node: NODE, incarnation: 1, number: slot },
-        identities: vec!["client/ada".to_owned()],
-        entries: vec![Entry { identity: 0, operation }],
-    };
-    Value::Commands(Batch {
-        stamp: Time(slot),
-        by: paxos_core::Ballot::ZERO,
-        bytes: commands.encode(),
-    })
+    batch_of(slot, "client/ada", operation)
 }
 
 /// Applies the effects of a learner.
@@ -249,9 +233,7 @@ fn a19_d7_a_restart_applies_every_command_exactly_once() {
             let machine = Machine::with(formatted.clone());
             machine.at().faults.stop_after = Some(count);
             live(&machine);
-            machine.at().faults.stop_after = None;
-            let mut dice = Dice(seed);
-            machine.at().crash(|below| dice.roll(below));
+            cut_power(&machine.disk, seed);
             let what = format!("after {count} operations, seed {seed}");
             let recovered = machine.open().unwrap_or_else(|error| panic!("{what}: {error}")).1;
             // The state and the applied slot are computed from the same records.

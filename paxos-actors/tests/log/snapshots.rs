@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use paxos_actors::log::{ChunkResult, Directory, MemoryDisk, SnapshotError, Snapshots};
-use paxos_core::{ClusterId, Manifest, Slot};
+use paxos_core::{ClusterId, Manifest, Random, Slot};
 
-use crate::support::Dice;
+use crate::support::cut_power;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -44,17 +44,14 @@ fn the_newest_snapshots_are_kept_and_readable() {
 
 #[test]
 fn clus4_a_crash_at_every_step_keeps_the_old_or_the_new_snapshot() {
-    let mut dice = Dice(1);
+    let mut random = Random::new(1);
     let mut seen_both = [false; 2];
     for steps in 0.. {
         let disk = MemoryDisk::new().shared();
         open(&disk, 2).unwrap().save(Slot(5), &state(5)).unwrap();
         disk.lock().faults.stop_after = Some(steps);
         let saved = open(&disk, 2).and_then(|mut snapshots| snapshots.save(Slot(9), &state(9)));
-        let mut left = disk.lock();
-        left.faults.stop_after = None;
-        left.crash(|bound| dice.roll(bound));
-        drop(left);
+        cut_power(&disk, random.draw());
         let stored = found(&disk);
         assert!(stored == [5] || stored == [5, 9], "after {steps} steps: {stored:?}");
         seen_both[stored.len() - 1] = true;
@@ -257,8 +254,7 @@ fn a_snapshot_found_after_a_process_crash_survives_a_power_failure() {
             let saved = open(&disk, 2).and_then(|mut snapshots| snapshots.save(Slot(9), &state(9)));
             disk.lock().faults.stop_after = None;
             let reported = found(&disk);
-            let mut dice = Dice(seed);
-            disk.lock().crash(|bound| dice.roll(bound));
+            cut_power(&disk, seed);
             assert_eq!(found(&disk), reported, "after {steps} steps");
             if saved.is_ok() {
                 return;

@@ -8,8 +8,10 @@ use paxos_actors::log::{
     DataIdentity, FormatError, Log, LogOptions, MemoryDisk, OpenError, format,
 };
 use paxos_core::{
-    Ballot, Batch, ClusterId, MemberRole, Membership, NodeId, Record, Recovered, Slot, Time, Value,
+    Ballot, ClusterId, MemberRole, Membership, NodeId, Random, Record, Recovered, Slot,
 };
+
+use crate::values::batch;
 
 pub const CLUSTER: ClusterId = ClusterId(0xfeed);
 pub const NODE: NodeId = NodeId(1);
@@ -107,7 +109,7 @@ pub fn promised(round: u64) -> Record {
 
 pub fn accepted(slot: u64, round: u64, text: &str) -> Record {
     let bytes = Bytes::copy_from_slice(text.as_bytes());
-    let value = Value::Commands(Batch { stamp: Time(slot), by: paxos_core::Ballot::ZERO, bytes });
+    let value = batch(slot, bytes);
     Record::Accepted { slot: Slot(slot), ballot: ballot(round), value }
 }
 
@@ -146,14 +148,9 @@ pub fn mark(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at + 16..at + 24].try_into().unwrap())
 }
 
-/// A small random number generator. The same seed gives the same numbers.
-pub struct Dice(pub u64);
-
-impl Dice {
-    pub fn roll(&mut self, below: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % below
-    }
+/// The power fails. The seed decides which unsynced changes survive.
+pub fn cut_power(disk: &Mutex<MemoryDisk>, seed: u64) {
+    let (mut disk, mut random) = (disk.lock(), Random::new(seed));
+    disk.faults.stop_after = None;
+    disk.crash(|bound| random.below(bound));
 }

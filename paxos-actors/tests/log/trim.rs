@@ -1,7 +1,7 @@
 //! Trimming the log and reusing its files, over many segments.
 
 use paxos_actors::log::{Disk, Log, LogError, MemoryDisk, OpenError};
-use paxos_core::{Record, Recovered, Slot};
+use paxos_core::{Random, Record, Recovered, Slot};
 
 use crate::crash::Ledger;
 use crate::support::*;
@@ -131,9 +131,7 @@ fn crash_in_release(check: impl Fn(Machine, &str)) {
             if let Ok((mut log, _)) = machine.open() {
                 let _ = log.release();
             }
-            machine.at().faults.stop_after = None;
-            let mut dice = Dice(seed);
-            machine.at().crash(|below| dice.roll(below));
+            cut_power(&machine.disk, seed);
             check(machine, &format!("after {count} operations, seed {seed}"));
         }
     }
@@ -169,8 +167,7 @@ fn a10_a_failed_sync_prevents_the_release_of_segments() {
     assert!(matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. })));
     for seed in 0..20 {
         let machine = Machine::with(machine.copy());
-        let mut dice = Dice(seed);
-        machine.at().crash(|below| dice.roll(below));
+        cut_power(&machine.disk, seed);
         let recovered = machine.open().unwrap().1;
         assert_eq!(slots(&recovered), (21..=30).collect::<Vec<_>>(), "seed {seed}");
     }
@@ -235,9 +232,7 @@ fn a16_after_a_power_failure_a_snapshot_covers_all_trimmed_slots() {
             let machine = Machine::with(before.clone());
             machine.at().faults.stop_after = Some(count);
             let _ = snapshot_and_trim(&machine);
-            machine.at().faults.stop_after = None;
-            let mut dice = Dice(seed);
-            machine.at().crash(|below| dice.roll(below));
+            cut_power(&machine.disk, seed);
             let what = format!("after {count} operations, seed {seed}");
             let recovered = machine.open().unwrap_or_else(|error| panic!("{what}: {error}")).1;
             let trim = recovered.trimmed.0;
@@ -254,16 +249,16 @@ fn a16_after_a_power_failure_a_snapshot_covers_all_trimmed_slots() {
 }
 
 /// A random group of records for slots near `slot`.
-fn group(dice: &mut Dice, number: u64, slot: u64) -> Vec<Record> {
-    (0..=dice.roll(3))
-        .map(|_| match dice.roll(12) {
+fn group(random: &mut Random, number: u64, slot: u64) -> Vec<Record> {
+    (0..=random.below(3))
+        .map(|_| match random.below(12) {
             0 => promised(number),
-            1 => trimmed(slot.saturating_sub(dice.roll(12))),
+            1 => trimmed(slot.saturating_sub(random.below(12))),
             2 => accepted(slot + 25, number, "far ahead"),
-            3..=5 => chosen(slot + dice.roll(4), 1),
+            3..=5 => chosen(slot + random.below(4), 1),
             _ => {
-                let length = dice.roll(900) as usize;
-                accepted(slot + dice.roll(4), number, &"v".repeat(length))
+                let length = random.below(900) as usize;
+                accepted(slot + random.below(4), number, &"v".repeat(length))
             }
         })
         .collect()
@@ -271,11 +266,11 @@ fn group(dice: &mut Dice, number: u64, slot: u64) -> Vec<Record> {
 
 /// Appends, trims and releases for a random number of steps, or until the log fails. Returns the
 /// number of released segments.
-fn live(log: &mut Log, ledger: &mut Ledger, slot: &mut u64, dice: &mut Dice) -> u32 {
+fn live(log: &mut Log, ledger: &mut Ledger, slot: &mut u64, random: &mut Random) -> u32 {
     let mut released = 0;
-    for _ in 0..dice.roll(40) {
-        *slot += dice.roll(3);
-        ledger.groups.push(group(dice, ledger.groups.len() as u64 + 1, *slot));
+    for _ in 0..random.below(40) {
+        *slot += random.below(3);
+        ledger.groups.push(group(random, ledger.groups.len() as u64 + 1, *slot));
         let group = &ledger.groups[ledger.groups.len() - 1];
         let needs_sync = group.iter().any(Record::needs_sync);
         if log.append(group).is_err() {
@@ -288,7 +283,7 @@ fn live(log: &mut Log, ledger: &mut Ledger, slot: &mut u64, dice: &mut Dice) -> 
             Ok(count) => released += count,
             Err(_) => return released,
         }
-        if dice.roll(4) == 0 && log.idle().is_err() {
+        if random.below(4) == 0 && log.idle().is_err() {
             return released;
         }
     }
@@ -299,24 +294,24 @@ fn live(log: &mut Log, ledger: &mut Ledger, slot: &mut u64, dice: &mut Dice) -> 
 fn a20_random_trims_and_crashes_lose_no_acknowledged_record() {
     let (mut released, mut reused, mut starts) = (0, 0, 0);
     for seed in 0..1500 {
-        let mut dice = Dice(seed);
+        let mut random = Random::new(seed);
         let machine = Machine::new();
         let (mut ledger, mut slot) = (Ledger::default(), 1);
-        let spare_segments = dice.roll(4) as u32;
+        let spare_segments = random.below(4) as u32;
         for run in 0..6 {
             // In some runs the disk stops during an operation, in some during recovery.
-            machine.at().faults.stop_after = (dice.roll(2) == 0).then(|| dice.roll(150));
+            machine.at().faults.stop_after = (random.below(2) == 0).then(|| random.below(150));
             if let Ok((mut log, recovered)) = machine.open_with(spare_segments) {
                 let what = format!("seed {seed}, run {run}");
                 ledger.accept(&recovered, &what);
                 starts += 1;
-                released += live(&mut log, &mut ledger, &mut slot, &mut dice);
+                released += live(&mut log, &mut ledger, &mut slot, &mut random);
             }
             machine.at().faults.stop_after = None;
             let (_, spares) = machine.segments_and_spares();
             reused += usize::from(spares.iter().any(|name| name.starts_with("spare-")));
-            if dice.roll(4) > 0 {
-                machine.at().crash(|below| dice.roll(below));
+            if random.below(4) > 0 {
+                cut_power(&machine.disk, random.draw());
             }
         }
         let what = format!("seed {seed}, last");
@@ -355,9 +350,7 @@ fn a_crash_while_a_spare_file_is_zeroed_does_not_affect_the_log() {
         let machine = Machine::with(machine.copy());
         machine.at().faults.stop_after = Some(1);
         machine.open().unwrap_err();
-        machine.at().faults.stop_after = None;
-        let mut dice = Dice(seed);
-        machine.at().crash(|below| dice.roll(below));
+        cut_power(&machine.disk, seed);
         let spares = machine.segments_and_spares().1;
         let held = |disk: &MemoryDisk, name: &String| disk.contents(name).unwrap().to_vec();
         let zeros = spares.iter().all(|name| held(&machine.at(), name).iter().all(|b| *b == 0));

@@ -3,11 +3,13 @@
 
 use paxos_core::roles::acceptor::AcceptorReply;
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Batch, Effect, Input, LearnerMessage,
-    Message, NodeId, ProposerMessage, Record, Recovered, Role, Slot, Time, Value,
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, LearnerMessage, Message,
+    NodeId, ProposerMessage, Record, Recovered, Role, Slot, Time, Value,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::values::batch;
 
 const ME: NodeId = NodeId(2);
 const SLOTS: u64 = 4;
@@ -23,11 +25,7 @@ enum Step {
 fn value(letter: u8) -> Value {
     match letter {
         0 => Value::Noop,
-        letter => Value::Commands(Batch {
-            stamp: Time(0),
-            by: paxos_core::Ballot::ZERO,
-            bytes: vec![letter].into(),
-        }),
+        letter => batch(0, vec![letter]),
     }
 }
 

@@ -10,6 +10,7 @@ use paxos_core::{
 };
 
 use crate::sum::Sum;
+use crate::support::voters;
 
 const ALPHA: u64 = 8;
 const HOUR: u64 = 3600;
@@ -23,8 +24,7 @@ type Stamp = (u64, u64);
 
 impl Log {
     fn new(version: FrameworkVersion) -> Self {
-        let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-        let membership = Membership::of_voters(voters).unwrap().with_alpha(ALPHA).unwrap();
+        let membership = voters(3).with_alpha(ALPHA).unwrap();
         let sessions = SessionLimits { max: 1, ..membership.sessions };
         let genesis = Membership { sessions, ..membership.with_service("sum", 1) };
         let mut log = Log(Replica::new(Configurations::genesis(genesis)));

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, Effect, ElectionMessage, Heartbeat, Input,
-    Learner, LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Membership, Message,
-    NodeId, Record, Recovered, Restored, Role, Slot, Status, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Effect, ElectionMessage, Heartbeat, Input, Learner,
+    LearnerMessage, LearnerOptions, LocalMessage, Member, MemberRole, Message, NodeId, Record,
+    Recovered, Restored, Role, Slot, Status, Time, Value,
 };
+
+use crate::support::{receive, voters};
+use crate::values::batch;
 
 const ME: NodeId = NodeId(1);
 const ALPHA: u64 = 4;
 
 fn learner(options: LearnerOptions) -> Learner {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let membership = Membership::of_voters(voters).unwrap().with_alpha(ALPHA).unwrap();
+    let membership = voters(3).with_alpha(ALPHA).unwrap();
     Learner::recover(
         ME,
         options,
@@ -31,17 +33,7 @@ fn ballot(round: u64, node: u64) -> Ballot {
 }
 
 fn value(text: &'static str) -> Value {
-    Value::Commands(Batch {
-        stamp: Time(0),
-        by: paxos_core::Ballot::ZERO,
-        bytes: text.as_bytes().into(),
-    })
-}
-
-fn receive(learner: &mut Learner, now: u64, from: u64, message: Message) -> Vec<Effect> {
-    let mut effects = Vec::new();
-    learner.handle(Time(now), Input::Message(NodeId(from), message), &mut effects);
-    effects
+    batch(0, text)
 }
 
 fn accept(learner: &mut Learner, ballot: Ballot, slot: u64, text: &'static str) -> Vec<Effect> {
@@ -329,8 +321,7 @@ fn only_peers_with_more_slots_are_asked() {
 
 #[test]
 fn announcements_contain_the_value_only_for_nodes_without_an_acceptor() {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let mut membership = Membership::of_voters(voters).unwrap();
+    let mut membership = voters(3);
     let reader = Member { role: MemberRole::Learner, address: String::new() };
     membership.members.insert(NodeId(4), reader);
     let mut learner = Learner::new(ME, Configurations::genesis(membership));
@@ -380,8 +371,7 @@ fn a_restart_continues_after_the_log_and_the_snapshot() {
 
 /// The slot below which the learner allows trimming after peers reported these snapshots.
 fn trim_allowed(replicas: u64, saved: &[(u64, u64)]) -> Option<Slot> {
-    let voters = (1..=5).map(|id| (NodeId(id), format!("n{id}:1")));
-    let mut membership = Membership::of_voters(voters).unwrap();
+    let mut membership = voters(5);
     membership.snapshot_replicas = replicas;
     let restored = Restored::nothing(Configurations::genesis(membership));
     let restored = Restored { next: Slot(20), ..restored };

@@ -22,4 +22,7 @@ mod stamps;
 mod status;
 #[path = "../support/sum.rs"]
 mod sum;
+mod support;
 mod upkeep;
+#[path = "../support/values.rs"]
+mod values;

@@ -4,20 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Configurations, Detector, DetectorChoice, Effect, Election,
-    ElectionMessage, ElectionOptions, ExtendedInput, Heartbeat, Input, Learner, LearnerMessage,
-    LinkMeasurement, LocalMessage, Manifest, Measurements, Membership, Message, NodeId, Quorums,
-    Role, Slot, SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time, Value,
+    AcceptorMessage, Ballot, Detector, DetectorChoice, Effect, Election, ElectionMessage,
+    ElectionOptions, ExtendedInput, Heartbeat, Input, Learner, LearnerMessage, LinkMeasurement,
+    LocalMessage, Manifest, Measurements, Message, NodeId, Quorums, Role, Slot, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions, Time, Value,
 };
+
+use crate::support::{genesis, receive};
 
 const MS: Duration = Duration::from_millis(1);
 const ME: NodeId = NodeId(1);
 const LEADER: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };
-
-fn genesis() -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), String::new()));
-    Configurations::genesis(Membership::of_voters(voters).unwrap())
-}
 
 fn link(millis: u32) -> LinkMeasurement {
     LinkMeasurement::of_round_trip(millis * MS)
@@ -37,9 +34,7 @@ impl<R: Role> Driver<R> {
     }
 
     fn receive(&mut self, from: u64, message: Message) -> Vec<Effect> {
-        let mut out = Vec::new();
-        self.role.handle(self.now, Input::Message(NodeId(from), message), &mut out);
-        out
+        receive(&mut self.role, self.now.0, from, message)
     }
 
     fn heartbeat(&mut self, from: u64, next: u64) {

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, Configurations, Effect, Election, ElectionMessage, ElectionOptions, ExtendedInput,
-    Heartbeat, Input, LocalMessage, Membership, Message, NodeId, Role, Slot, Time,
+    Ballot, Effect, Election, ElectionMessage, ElectionOptions, ExtendedInput, Heartbeat,
+    LocalMessage, Message, NodeId, Role, Slot, Time,
 };
+
+use crate::support::{genesis, receive};
 
 const ME: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
@@ -21,9 +23,7 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        let voters = [ME, OTHER, PREFERRED].map(|node| (node, String::new()));
-        let genesis = Configurations::genesis(Membership::of_voters(voters).unwrap());
-        let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis, 1, Time(0));
+        let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
         let priority =
             ExtendedInput::Priority { node: PREFERRED, priority: 1, reaches_quorum: true };
         role.handle_extended(Time(0), &priority, &mut Vec::new());
@@ -33,9 +33,7 @@ impl Leader {
     }
 
     fn receive(&mut self, from: NodeId, message: Message) {
-        let mut effects = Vec::new();
-        self.role.handle(self.now, Input::Message(from, message), &mut effects);
-        for effect in effects {
+        for effect in receive(&mut self.role, self.now.0, from.0, message) {
             if let Effect::Send(envelope) = effect
                 && let Message::Local(message) = envelope.message
             {

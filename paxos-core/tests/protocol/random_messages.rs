@@ -3,14 +3,17 @@
 use paxos_core::Resignation;
 use paxos_core::message::AcceptedValue;
 use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, Batch, Configurations, Effect, Election, ElectionMessage,
-    ElectionOptions, Heartbeat, Input, Learner, LearnerMessage, Manifest, Membership, Message,
-    NodeId, Promise, Proposal, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot,
-    SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Synced, Time, Value,
+    Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Election, ElectionMessage,
+    ElectionOptions, Heartbeat, Input, Learner, LearnerMessage, Manifest, Message, NodeId, Promise,
+    Proposal, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Role, Slot, SnapshotMessage,
+    SnapshotSync, SnapshotSyncOptions, Synced, Time, Value,
 };
 use paxos_core::{LocalMessage, RoleKind, receivers};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::support::voters;
+use crate::values::batch;
 
 const ME: NodeId = NodeId(1);
 
@@ -38,11 +41,7 @@ fn slot() -> impl Strategy<Value = Slot> {
 fn value_of(slot: Slot) -> Value {
     match slot.0 % 3 {
         0 => Value::Noop,
-        stamp => Value::Commands(Batch {
-            stamp: Time(stamp),
-            by: paxos_core::Ballot::ZERO,
-            bytes: b"x".as_slice().into(),
-        }),
+        stamp => batch(stamp, "x"),
     }
 }
 
@@ -173,8 +172,7 @@ struct SingleNode {
 
 impl SingleNode {
     fn new() -> Self {
-        let voters = (1..=3).map(|id| (NodeId(id), String::new()));
-        let membership = Membership::of_voters(voters).unwrap().with_alpha(4).unwrap();
+        let membership = voters(3).with_alpha(4).unwrap();
         let genesis = Configurations::genesis(membership);
         let (options, to) = (ElectionOptions::default(), || genesis.clone());
         let election = Election::new(ME, 1, options, to(), 1, Time(0));

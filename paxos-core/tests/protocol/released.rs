@@ -5,16 +5,12 @@ use std::time::Duration;
 use paxos_core::migrated::{MigratedBatch, MigratedOperation, StoredPart, command_hash};
 use paxos_core::roles::election::peers::PeerTable;
 use paxos_core::{
-    Ballot, Batch, Configurations, ExtendedEntry, Heartbeat, Membership, NodeId, Replica,
-    SessionId, Slot, StateMachine, Time, Value,
+    Ballot, Batch, ExtendedEntry, Heartbeat, NodeId, Replica, SessionId, Slot, StateMachine, Time,
+    Value,
 };
 
 use crate::sum::Sum;
-
-fn genesis() -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), String::new()));
-    Configurations::genesis(Membership::of_voters(voters).unwrap())
-}
+use crate::support::genesis;
 
 fn add(sequence: u64, by: u64) -> MigratedOperation {
     let stored = postcard::to_stdvec(&by).unwrap();

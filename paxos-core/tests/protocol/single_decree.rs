@@ -4,15 +4,15 @@
 use paxos_core::roles::acceptor::AcceptorReply;
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, Learner,
-    LocalMessage, Membership, Message, NodeId, Proposal, Proposer, ProposerOptions, Role, Slot,
-    Time, Value,
+    LocalMessage, Message, NodeId, Proposal, Proposer, ProposerOptions, Role, Slot, Time, Value,
 };
+
+use crate::support::voters;
 
 const NOW: Time = Time(0);
 
 fn three() -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), String::new()));
-    Configurations::genesis(Membership::of_voters(voters).unwrap())
+    Configurations::genesis(voters(3))
 }
 
 fn send(role: &mut impl Role, from: u64, message: Message) -> Vec<Effect> {

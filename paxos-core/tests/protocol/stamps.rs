@@ -1,24 +1,15 @@
 //! Tests of the timestamps that a leader gives to batches, and of replicated time.
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, Effect, ExtendedEntry, FrameworkVersion, Input,
-    Learner, LearnerMessage, LearnerOptions, LocalMessage, Membership, Message, NodeId, Promise,
-    Proposal, Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Restored,
-    Role, Slot, Time, Value,
+    AcceptorMessage, Ballot, Effect, ExtendedEntry, FrameworkVersion, Learner, LearnerMessage,
+    LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage,
+    ProposerOptions, Record, Recovered, Refusal, Restored, Slot, Time,
 };
 
+use crate::support::{genesis, receive};
+use crate::values::batch;
+
 const ME: NodeId = NodeId(1);
-
-fn genesis() -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    Configurations::genesis(Membership::of_voters(voters).unwrap())
-}
-
-fn receive(role: &mut dyn Role, now: u64, from: u64, message: Message) -> Vec<Effect> {
-    let mut effects = Vec::new();
-    role.handle(Time(now), Input::Message(NodeId(from), message), &mut effects);
-    effects
-}
 
 /// Tells the leader the first slot not known to be chosen, and replicated time there.
 fn advance(leader: &mut Proposer, now: u64, next: u64, clock: u64) -> Vec<Effect> {
@@ -97,11 +88,7 @@ fn replicated_time_is_the_latest_timestamp_and_survives_a_restart() {
     let mut learner = Learner::new(ME, genesis());
     let mut log = Recovered::default();
     for (slot, stamp) in [(1, 5), (2, 9), (3, 3)] {
-        let value = Value::Commands(Batch {
-            stamp: Time(stamp),
-            by: paxos_core::Ballot::ZERO,
-            bytes: b"x".as_slice().into(),
-        });
+        let value = batch(stamp, "x");
         let (slot, value) = (Slot(slot), Some(value));
         log.absorb(Record::Chosen { slot, ballot, value: value.clone() });
         let chosen = LearnerMessage::Chosen { ballot, slot, value };

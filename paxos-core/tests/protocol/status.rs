@@ -1,19 +1,15 @@
 //! Tests of the status that each role reports.
 
 use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, Configurations, Election, ElectionMessage, ElectionOptions,
-    Heartbeat, Input, LocalMessage, Manifest, Membership, Message, NodeId, Promise, Proposal,
-    Proposer, ProposerMessage, ProposerOptions, Role, Slot, SnapshotSync, SnapshotSyncOptions,
-    Status, Time,
+    Acceptor, AcceptorMessage, Ballot, Election, ElectionMessage, ElectionOptions, Heartbeat,
+    Input, LocalMessage, Manifest, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage,
+    ProposerOptions, Role, Slot, SnapshotSync, SnapshotSyncOptions, Status, Time,
 };
+
+use crate::support::genesis;
 
 const ME: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
-
-fn genesis() -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    Configurations::genesis(Membership::of_voters(voters).unwrap())
-}
 
 fn ballot(round: u64, node: NodeId) -> Ballot {
     Ballot { round, node, incarnation: 1 }

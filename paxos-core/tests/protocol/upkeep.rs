@@ -7,21 +7,18 @@ use paxos_core::upkeep::{
 };
 use paxos_core::{
     Acceptor, AcceptorMessage, Ballot, Batch, Configurations, DivergenceCheck, Effect,
-    ElectionPhase, ExtendedMessage, Input, LeaderChange, LocalMessage, Membership,
-    MembershipStatus, Message, NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions,
-    Quorums, Refusal, Replica, Role, Time, Upkeep, Value,
+    ElectionPhase, ExtendedMessage, Input, LeaderChange, LocalMessage, MembershipStatus, Message,
+    NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions, Quorums, Refusal, Replica, Role,
+    Time, Upkeep, Value,
 };
 
 use crate::sum::Sum;
+use crate::support::voters;
 
 const ME: NodeId = NodeId(1);
 const BALLOT: Ballot = Ballot { round: 1, node: ME, incarnation: 1 };
 const DATE: Duration = Duration::from_secs(1_800_000_000);
 const MS: Duration = Duration::from_millis(1);
-
-fn voters(count: u64) -> Membership {
-    Membership::of_voters((1..=count).map(|id| (NodeId(id), format!("n{id}:1")))).unwrap()
-}
 
 /// A leader whose proposals are applied after a delay.
 struct Leader {

@@ -13,6 +13,8 @@ use paxos_core::{
     SnapshotSync, SnapshotSyncOptions, Status, Time, Value, receivers,
 };
 
+use crate::support::voters;
+
 pub const ME: NodeId = NodeId(1);
 
 const ROLES: [RoleKind; 5] = [
@@ -83,8 +85,7 @@ pub struct Seen {
 
 /// Three voters with a window of two slots.
 pub fn genesis(lease: Duration) -> Configurations {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let membership = Membership::of_voters(voters).unwrap().with_alpha(2).unwrap();
+    let membership = voters(3).with_alpha(2).unwrap();
     Configurations::genesis(Membership { lease, ..membership })
 }
 

@@ -1,12 +1,14 @@
 //! Scenarios B: which values a new leader adopts, under which ballot, and which votes count.
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Configurations, Input, Learner, LearnerMessage, Membership,
-    Message, NodeId, Promise, ProposerMessage, Quorums, Random, Role, Slot, Time, Value,
+    AcceptorMessage, Ballot, Configurations, Input, Learner, LearnerMessage, Membership, Message,
+    NodeId, Promise, ProposerMessage, Quorums, Random, Role, Slot, Time, Value,
 };
 
 use super::cluster::{Cluster, TicketState};
 use super::{SECONDS, elect, put_x_in_flight, retransmit, with_x_in_flight};
+
+use crate::values::batch;
 
 #[test]
 fn b1_the_value_with_the_highest_ballot_is_adopted_from_any_promise() {
@@ -176,11 +178,7 @@ fn b7_two_nodes_with_one_id_raise_an_alarm_and_choose_nothing() {
     assert_eq!(cluster.alarms(2), 0);
     // The other n1 has the same incarnation and so the same ballot.
     let ballot = cluster.ballot(1).unwrap();
-    let value = Value::Commands(Batch {
-        stamp: Time(0),
-        by: paxos_core::Ballot::ZERO,
-        bytes: b"y".as_slice().into(),
-    });
+    let value = batch(0, "y");
     let duplicate = AcceptorMessage::Accept { ballot, slot: Slot(1), value };
     cluster.inject(1, 2, Message::Acceptor(duplicate));
     cluster.deliver("n1 -> n2 accept 1.n1.1 #1 'y'");

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use paxos_core::roles::acceptor::AcceptorReply;
 use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands, Entry};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Batch, Configurations, Membership, NodeId,
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Membership, NodeId,
     Operation, Origin, Outcome, Record, Recovered, Rejection, Replica, SessionId, SessionLimits,
-    Slot, Time, Value,
+    Slot, Time,
 };
 
 use crate::sum::Sum;
+use crate::values::{batch, batch_of};
 
 #[test]
 fn cli6_a_command_of_the_maximum_size_fits_into_all_messages() {
@@ -24,11 +25,7 @@ fn cli6_a_command_of_the_maximum_size_fits_into_all_messages() {
     // A value larger than a page gets its own page, so an acceptor can report every accepted value.
     let mut log = Recovered::default();
     for slot in 1..=3 {
-        let value = Value::Commands(Batch {
-            stamp: Time(0),
-            by: paxos_core::Ballot::ZERO,
-            bytes: bytes.clone(),
-        });
+        let value = batch(0, bytes.clone());
         let ballot = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
         log.absorb(Record::Accepted { slot: Slot(slot), ballot, value });
     }
@@ -58,14 +55,7 @@ fn replica() -> Replica<Sum> {
 /// Applies one operation of a client in the next slot.
 fn apply(replica: &mut Replica<Sum>, identity: &str, operation: Operation) -> Outcome {
     let slot = replica.next();
-    let commands = Commands {
-        origin: Origin { node: NodeId(1), incarnation: 1, number: slot.0 },
-        identities: vec![identity.to_owned()],
-        entries: vec![Entry { identity: 0, operation }],
-    };
-    let batch =
-        Batch { stamp: Time(slot.0), by: paxos_core::Ballot::ZERO, bytes: commands.encode() };
-    replica.apply(slot, &Value::Commands(batch)).unwrap().outcomes.remove(0)
+    replica.apply(slot, &batch_of(slot.0, identity, operation)).unwrap().outcomes.remove(0)
 }
 
 fn open(replica: &mut Replica<Sum>, identity: &str) -> SessionId {
