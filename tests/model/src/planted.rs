@@ -41,139 +41,120 @@ const CRASHES: Configuration = Configuration { crashes: true, unsynced: 1, ..Con
 impl BugSearch {
     /// All planted bugs.
     pub fn every() -> Vec<BugSearch> {
-        let search = |name, configuration, rule, bug| BugSearch { name, configuration, rule, bug };
-        let synced = Configuration { unsynced: 0, ..CRASHES };
-        let tail = Configuration { unsynced: 2, ..CRASHES };
-        let pages = Configuration { slots: 2, commands: 2, ..TINY };
-        let learners = Configuration { learners: true, ..Configuration::SMALL };
-        let runs = Configuration { restarts: 1, campaigns: 2, ..Configuration::PAIR };
-        vec![
-            search(
-                "an answer is sent before its sync",
-                CRASHES,
-                Rule::Agreement,
-                Arc::new(AnswersBeforeSync(|_| true)),
-            ),
-            search(
-                "a repeated answer is sent before the sync that it depends on",
-                tail,
-                Rule::Durability,
-                Arc::new(AnswersBeforeSync(|records| records.is_empty())),
-            ),
-            search(
-                "an acceptor forgets its promise",
-                TINY,
-                Rule::Agreement,
-                Arc::new(ForgetsPromise),
-            ),
-            search(
-                "an acceptor restarts without its promise",
-                synced,
-                Rule::Agreement,
-                Arc::new(SkipsRecords(|record| matches!(record, Record::Promised(_)))),
-            ),
-            search(
-                "an acceptor restarts without its accepted values",
-                synced,
-                Rule::Agreement,
-                Arc::new(SkipsRecords(|record| matches!(record, Record::Accepted { .. }))),
-            ),
-            search(
-                "a proposer ignores reported values",
-                TINY,
-                Rule::Agreement,
-                Arc::new(EditsPromises(|page| page.accepted.clear())),
-            ),
-            search(
-                "the first page of a promise is treated as the whole promise",
-                pages,
-                Rule::Agreement,
-                Arc::new(EditsPromises(|page| page.next = None)),
-            ),
-            search(
-                "a phase 1 quorum is one acceptor short",
-                TINY,
-                Rule::Agreement,
-                Arc::new(CountsTwice(RoleKind::Proposer)),
-            ),
-            search(
-                "a phase 2 quorum is one acceptor short",
-                learners,
-                Rule::Learned,
-                Arc::new(CountsTwice(RoleKind::Learner)),
-            ),
-            search(
-                "two runs of a node use the same ballot",
-                runs,
-                Rule::Agreement,
-                Arc::new(RepeatsIncarnation),
-            ),
-            search(
-                "acceptors receive different values",
-                Configuration::SMALL,
-                Rule::OneValue,
-                Arc::new(SendsDifferentValues),
-            ),
-            search(
-                "a command is rejected and still proposed",
-                TINY,
-                Rule::Validity,
-                Arc::new(RejectsAndProposes),
-            ),
-        ]
-        .into_iter()
-        .chain(Self::of_changes())
-        .chain(Self::of_snapshots())
-        .collect()
-    }
-
-    fn of_changes() -> [BugSearch; 7] {
-        let search = |name, configuration, rule, bug| BugSearch { name, configuration, rule, bug };
-        let once: Arc<dyn Bug> = Arc::new(PromisedOnce);
-        let once_name = "phase 1 asks only the acceptors that govern the first open slot";
-        [
-            search(once_name, Configuration::REPLACED, Rule::Agreement, Arc::clone(&once)),
-            search(once_name, Configuration::REPLACED, Rule::Promised, once),
-            search(
-                "the window counts open slots only",
-                Configuration { commands: 3, ..Configuration::AHEAD },
-                Rule::Window,
-                Arc::new(CountsOpenSlots),
-            ),
-            search(
-                "the votes for all slots are counted by the first membership",
-                Configuration::JOINED,
-                Rule::Learned,
-                Arc::new(CountsByFirstMembership),
-            ),
-            search(
-                "a membership change takes effect as soon as it is known",
-                Configuration::AHEAD,
-                Rule::Learned,
-                Arc::new(TakesEffectAtOnce),
-            ),
-            search(
-                "a membership change is valid whatever membership it is based on",
-                Configuration::RIVALS,
-                Rule::Memberships,
-                Arc::new(AnyBase),
-            ),
-            search(
-                "a read waits only for the slots of its own confirmation round",
-                Configuration::READS,
-                Rule::Reads,
-                Arc::new(ReadsUseTheirOwnRound),
-            ),
-        ]
-    }
-
-    fn of_snapshots() -> Vec<BugSearch> {
         let mut searches = Vec::new();
         let mut add = |name, configurations: &[Configuration], rule, bug: Arc<dyn Bug>| {
             for &configuration in configurations {
                 searches.push(BugSearch { name, configuration, rule, bug: Arc::clone(&bug) });
             }
         };
+        let synced = Configuration { unsynced: 0, ..CRASHES };
+        let tail = Configuration { unsynced: 2, ..CRASHES };
+        let pages = Configuration { slots: 2, commands: 2, ..TINY };
+        let learners = Configuration { learners: true, ..Configuration::SMALL };
+        let runs = Configuration { restarts: 1, campaigns: 2, ..Configuration::PAIR };
+        add(
+            "an answer is sent before its sync",
+            &[CRASHES],
+            Rule::Agreement,
+            Arc::new(AnswersBeforeSync(|_| true)),
+        );
+        add(
+            "a repeated answer is sent before the sync that it depends on",
+            &[tail],
+            Rule::Durability,
+            Arc::new(AnswersBeforeSync(|records| records.is_empty())),
+        );
+        add("an acceptor forgets its promise", &[TINY], Rule::Agreement, Arc::new(ForgetsPromise));
+        add(
+            "an acceptor restarts without its promise",
+            &[synced],
+            Rule::Agreement,
+            Arc::new(SkipsRecords(|record| matches!(record, Record::Promised(_)))),
+        );
+        add(
+            "an acceptor restarts without its accepted values",
+            &[synced],
+            Rule::Agreement,
+            Arc::new(SkipsRecords(|record| matches!(record, Record::Accepted { .. }))),
+        );
+        add(
+            "a proposer ignores reported values",
+            &[TINY],
+            Rule::Agreement,
+            Arc::new(EditsPromises(|page| page.accepted.clear())),
+        );
+        add(
+            "the first page of a promise is treated as the whole promise",
+            &[pages],
+            Rule::Agreement,
+            Arc::new(EditsPromises(|page| page.next = None)),
+        );
+        add(
+            "a phase 1 quorum is one acceptor short",
+            &[TINY],
+            Rule::Agreement,
+            Arc::new(CountsTwice(RoleKind::Proposer)),
+        );
+        add(
+            "a phase 2 quorum is one acceptor short",
+            &[learners],
+            Rule::Learned,
+            Arc::new(CountsTwice(RoleKind::Learner)),
+        );
+        add(
+            "two runs of a node use the same ballot",
+            &[runs],
+            Rule::Agreement,
+            Arc::new(RepeatsIncarnation),
+        );
+        add(
+            "acceptors receive different values",
+            &[Configuration::SMALL],
+            Rule::OneValue,
+            Arc::new(SendsDifferentValues),
+        );
+        add(
+            "a command is rejected and still proposed",
+            &[TINY],
+            Rule::Validity,
+            Arc::new(RejectsAndProposes),
+        );
+
+        for rule in [Rule::Agreement, Rule::Promised] {
+            let name = "phase 1 asks only the acceptors that govern the first open slot";
+            add(name, &[Configuration::REPLACED], rule, Arc::new(PromisedOnce));
+        }
+        add(
+            "the window counts open slots only",
+            &[Configuration { commands: 3, ..Configuration::AHEAD }],
+            Rule::Window,
+            Arc::new(CountsOpenSlots),
+        );
+        add(
+            "the votes for all slots are counted by the first membership",
+            &[Configuration::JOINED],
+            Rule::Learned,
+            Arc::new(CountsByFirstMembership),
+        );
+        add(
+            "a membership change takes effect as soon as it is known",
+            &[Configuration::AHEAD],
+            Rule::Learned,
+            Arc::new(TakesEffectAtOnce),
+        );
+        add(
+            "a membership change is valid whatever membership it is based on",
+            &[Configuration::RIVALS],
+            Rule::Memberships,
+            Arc::new(AnyBase),
+        );
+        add(
+            "a read waits only for the slots of its own confirmation round",
+            &[Configuration::READS],
+            Rule::Reads,
+            Arc::new(ReadsUseTheirOwnRound),
+        );
+
         add(
             "a proposer ignores the trim point of a promise",
             &[Configuration::TRIMMED, Configuration::BEHIND, Configuration::RECOVERED],

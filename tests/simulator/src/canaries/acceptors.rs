@@ -232,7 +232,7 @@ impl PlantedBug for PromisesUntilRestart {
 }
 
 /// Changes the promises that acceptors send.
-fn promises(
+pub(super) fn promises(
     mut change: impl FnMut(NodeId, &mut paxos_core::Promise) + 'static,
 ) -> Box<dyn PlantedBug> {
     effects(move |context, mut effect| {

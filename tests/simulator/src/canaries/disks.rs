@@ -122,22 +122,18 @@ pub(super) enum DiskBug {
 
 impl PlantedBug for DiskBug {
     fn disk(&mut self, _: NodeId, disk: &Arc<Mutex<MemoryDisk>>) -> Box<dyn Disk + Send> {
-        Box::new(FaultyDisk::of(disk, *self))
+        Box::new(FaultyDisk { disk: disk.clone(), bug: *self, written: false })
     }
 }
 
 #[derive(Debug)]
-pub(super) struct FaultyDisk {
+struct FaultyDisk {
     disk: Arc<Mutex<MemoryDisk>>,
     bug: DiskBug,
     written: bool,
 }
 
 impl FaultyDisk {
-    pub(super) fn of(disk: &Arc<Mutex<MemoryDisk>>, bug: DiskBug) -> Self {
-        FaultyDisk { disk: disk.clone(), bug, written: false }
-    }
-
     fn full(&self, done: Result<(), DiskError>) -> Result<(), DiskError> {
         done.map_err(|error| match self.bug {
             DiskBug::FullIsFatal if error.is_no_space() => {
@@ -283,7 +279,7 @@ fn is_damaged(node: NodeId, disk: &MemoryDisk) -> bool {
 }
 
 /// Changes the recovered log before the roles get it.
-struct ChangesRecovery(fn(&mut Recovered));
+pub(super) struct ChangesRecovery(pub(super) fn(&mut Recovered));
 
 impl PlantedBug for ChangesRecovery {
     fn recovered(&mut self, _: NodeId, recovered: &mut Recovered) {

@@ -1,15 +1,16 @@
 //! Bugs in elections and leadership transfers.
 
 use paxos_core::{
-    Ballot, Configurations, DiskCondition, Effect, Election, ElectionMessage, ElectionOptions,
-    ElectionPolicy, Envelope, Heartbeat, Input, LocalMessage, Membership, Message, NodeId,
-    ProposerMessage, Role, Slot, Time,
+    Ballot, Configurations, DiskCondition, Election, ElectionMessage, ElectionOptions,
+    ElectionPolicy, Heartbeat, Input, LocalMessage, Message, NodeId, ProposerMessage, Role,
+    RoleKind, Slot, Time,
 };
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};
+use super::lone_leader::{BALLOT, ME, three_voters};
 use super::plans::{frequent_faults, with_frequent};
-use super::role_bugs::{edit, effects, proposers, roles};
+use super::role_bugs::{edit, ignoring, proposers, roles, sent};
 use super::{Canary, Property};
 use crate::simulation::{AnyRole, FaultKind, Plan, PlantedBug};
 
@@ -71,7 +72,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a node that lacks trimmed slots lets a more complete node lead",
         source: "B26",
         detected_by: Scenario(a_candidate_lacks_trimmed_slots),
-        bug: campaigns_with_missing_slots,
+        bug: || ignoring(RoleKind::Election, |it| matches!(it, LocalMessage::MissingSlots { .. })),
     },
     Canary {
         id: "leads-with-a-stalled-disk",
@@ -79,7 +80,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a leader with a stalled disk transfers leadership",
         source: "B19",
         detected_by: Scenario(a_disk_of_the_leader_stalls),
-        bug: ignores_stalled_disks,
+        bug: || ignoring(RoleKind::Election, |it| matches!(it, LocalMessage::DiskCondition { .. })),
     },
     Canary {
         id: "ready-before-elected-is-dropped",
@@ -130,15 +131,10 @@ fn never_steps_down() -> Box<dyn PlantedBug> {
 }
 
 fn heartbeats_without_log_position() -> Box<dyn PlantedBug> {
-    effects(|_, mut effect| {
-        if let Effect::Send(Envelope {
-            message: Message::Election(ElectionMessage::Heartbeat(heartbeat)),
-            ..
-        }) = &mut effect
-        {
+    sent(|message| {
+        if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
             heartbeat.next = Slot::FIRST;
         }
-        vec![effect]
     })
 }
 
@@ -171,24 +167,6 @@ fn campaigns_despite_a_live_leader() -> Box<dyn PlantedBug> {
     })
 }
 
-fn campaigns_with_missing_slots() -> Box<dyn PlantedBug> {
-    roles(|context, role, input, out| {
-        let missing_slots =
-            matches!(input, Input::Message(_, Message::Local(LocalMessage::MissingSlots { .. })));
-        if !missing_slots || !matches!(role, AnyRole::Election(_)) {
-            role.handle(context.now, input, out);
-        }
-    })
-}
-
-fn ignores_stalled_disks() -> Box<dyn PlantedBug> {
-    roles(|context, role, input, out| {
-        if !matches!(input, Input::Message(_, Message::Local(LocalMessage::DiskCondition { .. }))) {
-            role.handle(context.now, input, out);
-        }
-    })
-}
-
 fn drops_an_early_ready() -> Box<dyn PlantedBug> {
     roles(|context, role, input, out| match (&*role, &input) {
         (
@@ -199,66 +177,67 @@ fn drops_an_early_ready() -> Box<dyn PlantedBug> {
     })
 }
 
+/// The election role of node 1 of three, with a planted bug.
+struct Elector<'a> {
+    election: Election,
+    bug: &'a mut dyn PlantedBug,
+}
+
+impl<'a> Elector<'a> {
+    fn new(bug: &'a mut dyn PlantedBug, options: ElectionOptions) -> Self {
+        let genesis = three_voters();
+        bug.on_start(&genesis);
+        let members = Configurations::genesis(genesis);
+        Elector { election: Election::new(ME, 1, options, members, 1, Time(0)), bug }
+    }
+
+    /// Handles an input. Returns whether the role sends this message to its proposer.
+    fn sends(&mut self, message: &str, now: Time, input: Input) -> bool {
+        let (role, mut out) = (&mut AnyRole::Election(&mut self.election), Vec::new());
+        self.bug.handle(ME, role, now, input, &mut out);
+        out.iter().any(|effect| effect.to_string().starts_with(&format!("n1 -> n1 {message}")))
+    }
+}
+
+fn local(message: LocalMessage) -> Input {
+    Input::Message(ME, Message::Local(message))
+}
+
+/// The heartbeat of a peer that can lead. It is sent every 50 ms.
+fn heartbeat(from: u64, sequence: u64, rest: Heartbeat) -> Input {
+    let sent = Time(sequence * 50_000);
+    let heartbeat = Heartbeat { incarnation: 1, sequence, sent, can_lead: true, ..rest };
+    Input::Message(NodeId(from), Message::Election(ElectionMessage::Heartbeat(heartbeat)))
+}
+
 /// The disk of a leader stalls while it hears two followers that can lead.
 fn a_disk_of_the_leader_stalls(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let (me, ballot) = (NodeId(1), Ballot { round: 1, node: NodeId(1), incarnation: 1 });
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let genesis = Membership::of_voters(voters).map_err(|error| error.to_string())?;
-    bug.on_start(&genesis);
-    let (options, configurations) = (ElectionOptions::default(), Configurations::genesis(genesis));
-    let mut election = Election::new(me, 1, options, configurations, 1, Time(0));
-    let heartbeat =
-        Heartbeat { sequence: 1, incarnation: 1, can_lead: true, ..Heartbeat::default() };
-    let heartbeat = Message::Election(ElectionMessage::Heartbeat(heartbeat));
-    let mut out = Vec::new();
-    for (from, message) in [
-        (me, Message::Local(LocalMessage::Elected { ballot })),
-        (NodeId(2), heartbeat.clone()),
-        (NodeId(3), heartbeat),
-        (me, Message::Local(LocalMessage::DiskCondition { condition: DiskCondition::Stalled })),
-    ] {
-        let input = Input::Message(from, message);
-        bug.handle(me, &mut AnyRole::Election(&mut election), Time(1), input, &mut out);
-    }
-    let transfers = |effect: &Effect| effect.to_string().starts_with("n1 -> n1 pause");
-    out.iter()
-        .any(transfers)
-        .then_some(())
-        .ok_or_else(|| "the leader does not transfer leadership".to_owned())
+    let mut node = Elector::new(bug, ElectionOptions::default());
+    let inputs = [
+        local(LocalMessage::Elected { ballot: BALLOT }),
+        heartbeat(2, 1, Heartbeat::default()),
+        heartbeat(3, 1, Heartbeat::default()),
+        local(LocalMessage::DiskCondition { condition: DiskCondition::Stalled }),
+    ];
+    let transfers = inputs.into_iter().any(|input| node.sends("pause", Time(1), input));
+    transfers.then_some(()).ok_or_else(|| "the leader does not transfer leadership".to_owned())
 }
 
 /// There is no leader, and one node lacks slots that another has trimmed. It must campaign only
 /// after it no longer hears that other node.
 fn a_candidate_lacks_trimmed_slots(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let (me, ahead, third) = (NodeId(1), NodeId(2), NodeId(3));
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let genesis = Membership::of_voters(voters).map_err(|error| error.to_string())?;
-    bug.on_start(&genesis);
-    let configurations = Configurations::genesis(genesis);
-    let options = ElectionOptions::default();
-    let mut election = Election::new(me, 1, options, configurations, 1, Time(0));
-    let mut campaigns = |now, input| {
-        let mut out = Vec::new();
-        bug.handle(me, &mut AnyRole::Election(&mut election), now, input, &mut out);
-        out.iter().any(|effect| effect.to_string() == "n1 -> n1 campaign")
-    };
-    let heartbeat = |sequence: u64, next| {
-        let (sent, can_lead) = (Time(sequence * 50_000), true);
-        let rest = Heartbeat { incarnation: 1, ..Heartbeat::default() };
-        let heartbeat = Heartbeat { sequence, sent, next, can_lead, ..rest };
-        Message::Election(ElectionMessage::Heartbeat(heartbeat))
-    };
-    let missing_slots = Message::Local(LocalMessage::MissingSlots { peer: ahead, end: Slot(90) });
-    let mut campaigned = [campaigns(Time(0), Input::Message(me, missing_slots)), false];
+    let mut node = Elector::new(bug, ElectionOptions::default());
+    let mut campaigns = |now, input| node.sends("campaign", now, input);
+    let at = |next| Heartbeat { next: Slot(next), ..Heartbeat::default() };
+    let missing_slots = local(LocalMessage::MissingSlots { peer: NodeId(2), end: Slot(90) });
+    let mut campaigned = [campaigns(Time(0), missing_slots), false];
     for sequence in 1..200 {
         let (now, is_silent) = (Time(sequence * 50_000), sequence >= 100);
         if !is_silent {
-            let heartbeats = Input::Message(ahead, heartbeat(sequence, Slot(99)));
-            campaigned[0] |= campaigns(now, heartbeats);
+            campaigned[0] |= campaigns(now, heartbeat(2, sequence, at(99)));
         }
-        let heartbeats = Input::Message(third, heartbeat(sequence, Slot(1)));
         campaigned[usize::from(is_silent)] |=
-            campaigns(now, heartbeats) | campaigns(now, Input::Timeout);
+            campaigns(now, heartbeat(3, sequence, at(1))) | campaigns(now, Input::Timeout);
     }
     match campaigned {
         [true, _] => Err("it campaigns although it lacks slots".to_owned()),
@@ -270,46 +249,19 @@ fn a_candidate_lacks_trimmed_slots(bug: &mut dyn PlantedBug) -> Result<(), Strin
 /// For every policy: a node that no longer hears the leader does not campaign while another node
 /// hears it. It campaigns when that node does not hear the leader either.
 fn a_link_to_the_leader_is_gone(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let (me, leader, other) = (NodeId(1), NodeId(3), NodeId(2));
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let genesis = Membership::of_voters(voters).map_err(|error| error.to_string())?;
-    bug.on_start(&genesis);
-    let ballot = Ballot { round: 1, node: leader, incarnation: 1 };
-    for rule in [ElectionPolicy::Heartbeat, ElectionPolicy::Fixed, ElectionPolicy::Phi] {
-        let options = ElectionOptions { policy: rule, ..ElectionOptions::default() };
-        let configurations = Configurations::genesis(genesis.clone());
-        let mut election = Election::new(me, 1, options, configurations, 1, Time(0));
-        let mut campaigns = |now, input| {
-            let mut out = Vec::new();
-            bug.handle(me, &mut AnyRole::Election(&mut election), now, input, &mut out);
-            let campaigns = |effect: &Effect| effect.to_string() == "n1 -> n1 campaign";
-            out.iter().any(campaigns)
-        };
-        let heartbeat = |sequence: u64, leading: Option<Ballot>, leader| {
-            let (incarnation, sent) = (1, Time(sequence * 50_000));
-            let heartbeat = Heartbeat {
-                incarnation,
-                sequence,
-                sent,
-                leading,
-                leader,
-                next: Slot::FIRST,
-                can_lead: true,
-                ..Heartbeat::default()
-            };
-            Message::Election(ElectionMessage::Heartbeat(heartbeat))
-        };
-        let led = Some(ballot);
-        campaigns(Time(50_000), Input::Message(leader, heartbeat(1, led, led)));
+    let led = Some(Ballot { round: 1, node: NodeId(3), incarnation: 1 });
+    let hears = |leader| Heartbeat { leader, next: Slot::FIRST, ..Heartbeat::default() };
+    for policy in [ElectionPolicy::Heartbeat, ElectionPolicy::Fixed, ElectionPolicy::Phi] {
+        let mut node = Elector::new(bug, ElectionOptions { policy, ..ElectionOptions::default() });
+        let mut campaigns = |now, input| node.sends("campaign", now, input);
+        campaigns(Time(50_000), heartbeat(3, 1, Heartbeat { leading: led, ..hears(led) }));
         // Node n2 hears the leader for 90 s, then no node hears it for 30 s.
         let mut campaigned = [false; 2];
         for sequence in 2..2400 {
-            let now = Time(sequence * 50_000);
-            let is_silent = sequence >= 1800;
-            let heartbeats =
-                Input::Message(other, heartbeat(sequence, None, led.filter(|_| !is_silent)));
+            let (now, is_silent) = (Time(sequence * 50_000), sequence >= 1800);
+            let heartbeat = heartbeat(2, sequence, hears(led.filter(|_| !is_silent)));
             campaigned[usize::from(is_silent)] |=
-                campaigns(now, heartbeats) | campaigns(now, Input::Timeout);
+                campaigns(now, heartbeat) | campaigns(now, Input::Timeout);
         }
         match campaigned {
             [true, _] => return Err("it campaigns although a quorum hears the leader".to_owned()),

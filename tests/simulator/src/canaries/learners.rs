@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Effect, Envelope, Input, LearnerMessage, Membership, Message, NodeId,
-    Role, Slot, Value,
+    AcceptorMessage, Ballot, Effect, Envelope, Input, LearnerMessage, Message, NodeId, Role, Slot,
+    Value,
 };
 
 use super::Detection::Seeds;
 use super::plans::{competing_candidates, frequent_faults};
+use super::proposers::another;
 use super::role_bugs::{effects, learners};
 use super::{Canary, Property};
 use crate::simulation::PlantedBug;
@@ -84,10 +85,6 @@ fn vote(input: &mut Input) -> Option<(&mut NodeId, &mut Ballot, Slot)> {
 
 /// The nodes that voted, by learner, ballot and slot.
 type Votes = BTreeMap<(NodeId, Ballot, Slot), BTreeSet<NodeId>>;
-
-fn another(membership: &Membership, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
-    membership.quorums.acceptors().find(|node| !nodes.contains(node))
-}
 
 fn duplicate_votes_count() -> Box<dyn PlantedBug> {
     let mut votes = Votes::new();

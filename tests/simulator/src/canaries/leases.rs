@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Configurations, Effect, ElectionMessage,
-    Envelope, Input, LocalMessage, Membership, Message, NodeId, Promise, Proposer, ProposerMessage,
-    ProposerOptions, ReadLevel, Recovered, Role, RoundId, Slot, Time,
+    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, ElectionMessage, Envelope,
+    Input, LocalMessage, Membership, Message, NodeId, ProposerMessage, ProposerOptions, ReadLevel,
+    Recovered, Role, RoleKind, RoundId, Slot, Time,
 };
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};
+use super::lone_leader::{BALLOT, LoneLeader, ME, three_voters};
 use super::plans::latest_framework;
-use super::role_bugs::{acceptors, edit, proposers};
+use super::reads::confirms_a_deposed_leader;
+use super::role_bugs::{acceptors, edit, ignoring, proposers};
 use super::{Canary, Property};
 use crate::simulation::{AnyRole, FaultKind, FaultRate, Plan, PlantedBug, Settings};
 
@@ -22,7 +24,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "an acceptor grants no lease below its promised ballot",
         source: "S13",
         detected_by: Seeds(long_leases),
-        bug: grants_lease_to_deposed_leader,
+        bug: || confirms_a_deposed_leader(true),
     },
     Canary {
         id: "promises-despite-a-lease",
@@ -70,7 +72,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a leader gives up its lease if its clock stood still",
         source: "C13",
         detected_by: Scenario(lease_with_a_stopped_clock),
-        bug: lease_outlives_a_stopped_clock,
+        bug: || ignoring(RoleKind::Proposer, |it| matches!(it, LocalMessage::ClockStopped)),
     },
     Canary {
         id: "grants-the-initial-length",
@@ -90,9 +92,6 @@ pub(super) const CANARIES: &[Canary] = &[
     },
 ];
 
-const ME: NodeId = NodeId(1);
-const BALLOT: Ballot = Ballot { round: 1, node: ME, incarnation: 1 };
-
 /// Three voters with constant partitions, pauses and leadership transfers. Leases are longer than
 /// the time after which a leader is suspected.
 fn long_leases(plan: Plan) -> Plan {
@@ -103,13 +102,9 @@ fn long_leases(plan: Plan) -> Plan {
         (FaultKind::Pause, 900, 500),
         (FaultKind::LeadershipTransfer, 2000, 1),
     ] {
-        let (interval, duration) =
-            (Duration::from_millis(interval), Duration::from_millis(duration));
-        plan.faults.insert(fault, FaultRate { interval, duration });
+        plan.faults.insert(fault, FaultRate::of_millis(interval, duration));
     }
-    [FaultKind::ClockJump, FaultKind::Freeze].iter().for_each(|it| {
-        plan.faults.remove(it);
-    });
+    plan.faults.retain(|kind, _| !matches!(kind, FaultKind::ClockJump | FaultKind::Freeze));
     let (think_time, fault_period) = (Duration::from_millis(100), Duration::from_secs(20));
     Plan { think_time, fault_period, latency: Duration::from_millis(5), ..plan }
 }
@@ -118,10 +113,7 @@ fn long_leases(plan: Plan) -> Plan {
 fn changing_leases(plan: Plan) -> Plan {
     let mut plan =
         latest_framework(long_leases(plan)).with_lease(Duration::from_millis(100), 50_000);
-    let rate = |interval, duration| FaultRate {
-        interval: Duration::from_millis(interval),
-        duration: Duration::from_millis(duration),
-    };
+    let rate = FaultRate::of_millis;
     plan.faults = [(FaultKind::Crash, rate(500, 20)), (FaultKind::Pause, rate(1500, 1000))].into();
     plan.adaptation.lease_interval = Some(Duration::from_secs(1));
     plan
@@ -151,19 +143,6 @@ impl PlantedBug for IgnoresStoredLength {
     fn uses_stored_lease(&self) -> bool {
         false
     }
-}
-
-fn grants_lease_to_deposed_leader() -> Box<dyn PlantedBug> {
-    acceptors(|context, acceptor, input, out| match input {
-        Input::Message(from, Message::Acceptor(AcceptorMessage::Confirm { ballot, round }))
-            if ballot < acceptor.promised() =>
-        {
-            let confirmed = ProposerMessage::Confirmed { ballot, round, granted: true };
-            let message = Message::Proposer(confirmed);
-            out.push(Effect::Send(Envelope { from: context.me, to: from, message }));
-        }
-        input => acceptor.handle(context.now, input, out),
-    })
 }
 
 fn is_prepare(input: &Input) -> bool {
@@ -224,23 +203,13 @@ fn lease_outlives_the_transfer() -> Box<dyn PlantedBug> {
     })
 }
 
-fn lease_outlives_a_stopped_clock() -> Box<dyn PlantedBug> {
-    proposers(|context, proposer, input, out| {
-        if !matches!(input, Input::Message(_, Message::Local(LocalMessage::ClockStopped))) {
-            proposer.handle(context.now, input, out);
-        }
-    })
-}
-
-fn genesis() -> Result<Membership, String> {
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let membership = Membership::of_voters(voters).map_err(|error| error.to_string())?;
-    Ok(Membership { lease: Duration::from_millis(200), ..membership })
+fn genesis() -> Membership {
+    Membership { lease: Duration::from_millis(200), ..three_voters() }
 }
 
 /// An acceptor restarted a tenth of a lease ago, and a node campaigns.
 fn campaign_after_a_restart(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let genesis = genesis()?;
+    let genesis = genesis();
     bug.on_start(&genesis);
     let options = AcceptorOptions { lease: genesis.lease, ..AcceptorOptions::default() };
     let start = Time(1_000_000);
@@ -262,93 +231,49 @@ fn campaign_after_a_restart(bug: &mut dyn PlantedBug) -> Result<(), String> {
     }
 }
 
-/// A leader with a lease, and the planted bug.
-struct Leader<'a> {
-    bug: &'a mut dyn PlantedBug,
-    proposer: Proposer,
-}
-
-impl<'a> Leader<'a> {
-    /// The leader requested the lease at 10 ms and got it at 160 ms.
-    fn with_a_lease(bug: &'a mut dyn PlantedBug) -> Result<Self, String> {
-        let genesis = genesis()?;
-        bug.on_start(&genesis);
-        let configurations = Configurations::genesis(genesis);
-        let long = Duration::from_secs(10);
-        let (retransmit, confirm_every, quorum_timeout) = (long, long, long);
-        let rest = ProposerOptions::default();
-        let options = ProposerOptions { retransmit, confirm_every, quorum_timeout, ..rest };
-        let proposer = Proposer::new(ME, 1, options, configurations.clone());
-        let mut leader = Leader { bug, proposer };
-        leader.receive(10, ME, Message::Local(LocalMessage::Campaign { given_up: None }));
-        for acceptor in [1, 2].map(NodeId) {
-            let (first, next, trimmed, accepted) = (Slot::FIRST, None, Slot(0), Vec::new());
-            let page = Promise { ballot: BALLOT, first, next, trimmed, accepted };
-            leader.receive(10, acceptor, Message::Proposer(ProposerMessage::Promise(page)));
-        }
-        leader.handle(10, Input::Timeout);
-        let (next, clock) = (Slot(2), Time(0));
-        let advanced = LocalMessage::Advanced { next, configurations, clock };
-        leader.receive(10, ME, Message::Local(advanced));
-        for acceptor in [1, 2].map(NodeId) {
-            let granted = ProposerMessage::Confirmed { ballot: BALLOT, round: 1, granted: true };
-            leader.receive(160, acceptor, Message::Proposer(granted));
-        }
-        match leader.reads_by_lease(170) {
-            true => Ok(leader),
-            false => Err("the leader does not use its valid lease".to_owned()),
-        }
-    }
-
-    fn handle(&mut self, millis: u64, input: Input) -> Vec<Effect> {
-        let mut out = Vec::new();
-        let now = Time(millis * 1000);
-        self.bug.handle(ME, &mut AnyRole::Proposer(&mut self.proposer), now, input, &mut out);
-        out
-    }
-
-    fn receive(&mut self, millis: u64, from: NodeId, message: Message) -> Vec<Effect> {
-        self.handle(millis, Input::Message(from, message))
-    }
-
-    fn reads_by_lease(&mut self, millis: u64) -> bool {
-        let (ticket, next, level) = (millis, Slot(2), ReadLevel::Lease);
-        let stamped = Message::Local(LocalMessage::ConfirmRead { ticket, next, level });
-        let out = self.receive(millis, ME, stamped);
-        out.iter().any(|effect| matches!(effect, Effect::ReadReady { .. }))
-    }
+/// The leader requested the lease at 10 ms and got it at 160 ms.
+fn with_a_lease(bug: &mut dyn PlantedBug) -> Result<LoneLeader<'_>, String> {
+    let long = Duration::from_secs(10);
+    let (retransmit, confirm_every, quorum_timeout) = (long, long, long);
+    let options =
+        ProposerOptions { retransmit, confirm_every, quorum_timeout, ..Default::default() };
+    let mut leader = LoneLeader::new(bug, &genesis(), options);
+    leader.handle(10, Input::Timeout);
+    leader.advance(10, 2, Configurations::genesis(genesis()));
+    leader.confirm(160, &[1, 2], 1, true);
+    leader.read(170, 2, ReadLevel::Lease).ok_or("the leader does not use its valid lease")?;
+    Ok(leader)
 }
 
 /// A lease of 200 ms ends 190.476 ms after it was requested.
 fn lease_expires(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let mut leader = Leader::with_a_lease(bug)?;
-    match leader.reads_by_lease(205) {
-        true => Err("the leader uses an expired lease".to_owned()),
-        false => Ok(()),
+    let mut leader = with_a_lease(bug)?;
+    match leader.read(205, 2, ReadLevel::Lease) {
+        Some(_) => Err("the leader uses an expired lease".to_owned()),
+        None => Ok(()),
     }
 }
 
 /// The virtual machine of a leader was suspended, and its clock stood still. Answers to earlier
 /// requests must not renew the lease.
 fn lease_with_a_stopped_clock(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let mut leader = Leader::with_a_lease(bug)?;
-    leader.receive(171, ME, Message::Local(LocalMessage::ClockStopped));
-    let late = ProposerMessage::Confirmed { ballot: BALLOT, round: 1, granted: true };
-    leader.receive(172, NodeId(3), Message::Proposer(late));
-    match leader.reads_by_lease(173) {
-        true => Err("the leader uses its lease although its clock stood still".to_owned()),
-        false => Ok(()),
+    let mut leader = with_a_lease(bug)?;
+    leader.local(171, LocalMessage::ClockStopped);
+    leader.confirm(172, &[3], 1, true);
+    match leader.read(173, 2, ReadLevel::Lease) {
+        Some(_) => Err("the leader uses its lease although its clock stood still".to_owned()),
+        None => Ok(()),
     }
 }
 
 fn lease_during_a_transfer(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let mut leader = Leader::with_a_lease(bug)?;
+    let mut leader = with_a_lease(bug)?;
     let until = Time(2_000_000);
-    leader.receive(171, ME, Message::Local(LocalMessage::PauseProposals { ballot: BALLOT, until }));
+    leader.local(171, LocalMessage::PauseProposals { ballot: BALLOT, until });
     let (ballot, to) = (BALLOT, NodeId(2));
-    leader.receive(172, ME, Message::Local(LocalMessage::TransferTo { ballot, to }));
-    match leader.reads_by_lease(173) {
-        true => Err("the leader uses a lease that it gave up".to_owned()),
-        false => Ok(()),
+    leader.local(172, LocalMessage::TransferTo { ballot, to });
+    match leader.read(173, 2, ReadLevel::Lease) {
+        Some(_) => Err("the leader uses a lease that it gave up".to_owned()),
+        None => Ok(()),
     }
 }

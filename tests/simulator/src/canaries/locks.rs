@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::Detection::Seeds;
 use super::plans::frequent_faults;
-use super::role_bugs::{edit, effects, replicas};
+use super::role_bugs::{edit, replicas, sent};
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
 use crate::simulation::snapshot_fields::{State, edit_replica};
@@ -194,17 +194,14 @@ fn share_all(_: &Batch, _: &mut State, locks: &mut Json) {
 
 /// This bug is visible only by real time. The log itself is consistent.
 fn leaders_stamp_ahead() -> Box<dyn PlantedBug> {
-    effects(|_, mut effect| {
-        if let Effect::Send(envelope) = &mut effect
-            && let Message::Acceptor(AcceptorMessage::Accept { ballot, value, .. }) =
-                &mut envelope.message
+    sent(|message| {
+        if let Message::Acceptor(AcceptorMessage::Accept { ballot, value, .. }) = message
             && let Value::Commands(batch) = value
             // Change only the batches that this leader stamped.
             && batch.by == *ballot
         {
             batch.stamp = batch.stamp.after(Duration::from_millis(50));
         }
-        vec![effect]
     })
 }
 

@@ -69,10 +69,7 @@ pub(super) const CANARIES: &[Canary] = &[
 /// partitioned and crash.
 pub(super) fn frequent_membership_changes(plan: Plan) -> Plan {
     let plan = plan.of_voters(3).with_window(8);
-    let rate = |interval, duration| FaultRate {
-        interval: Duration::from_millis(interval),
-        duration: Duration::from_millis(duration),
-    };
+    let rate = FaultRate::of_millis;
     let faults = BTreeMap::from([
         (FaultKind::MembershipChange, rate(500, 0)),
         (FaultKind::Partition, rate(900, 500)),

@@ -13,6 +13,7 @@ mod leaderships;
 mod learners;
 mod leases;
 mod locks;
+mod lone_leader;
 mod memberships;
 mod plans;
 mod proposers;

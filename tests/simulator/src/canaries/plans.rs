@@ -17,15 +17,11 @@ pub(super) fn drifting_clocks(plan: Plan) -> Plan {
     // No leases: with them, few requests would reach a deposed leader.
     let plan = plan.with_lease(Duration::ZERO, DRIFT_PPM);
     let mut plan = plan.of_voters(3).with_usual_faults();
-    [FaultKind::ClockJump, FaultKind::Freeze].iter().for_each(|it| {
-        plan.faults.remove(it);
-    });
+    plan.faults.retain(|kind, _| !matches!(kind, FaultKind::ClockJump | FaultKind::Freeze));
     for (fault, interval, duration) in
         [(FaultKind::Partition, 300, 250), (FaultKind::Pause, 600, 400)]
     {
-        let (interval, duration) =
-            (Duration::from_millis(interval), Duration::from_millis(duration));
-        plan.faults.insert(fault, FaultRate { interval, duration });
+        plan.faults.insert(fault, FaultRate::of_millis(interval, duration));
     }
     let (clients, operations, think_time) = (8, 80, Duration::from_millis(200));
     let (fault_period, latency) = (Duration::from_secs(12), Duration::from_millis(2));
@@ -44,8 +40,7 @@ pub(super) fn drifting_clocks(plan: Plan) -> Plan {
 /// Three voters with unreliable links: leaders change often, and many messages arrive late.
 pub(super) fn frequent_leader_changes(plan: Plan) -> Plan {
     let mut plan = plan.of_voters(3).with_window(8).with_usual_faults();
-    let (interval, duration) = (Duration::from_millis(300), Duration::from_millis(300));
-    plan.faults = [(FaultKind::Partition, FaultRate { interval, duration })].into();
+    plan.faults = [(FaultKind::Partition, FaultRate::of_millis(300, 300))].into();
     let (clients, operations, think_time) = (8, 100, Duration::from_millis(50));
     let (fault_period, latency) = (Duration::from_secs(12), Duration::from_millis(60));
     let (loss, reordering, settings) = (150, 250, Settings::default());

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, Membership,
-    Message, NodeId, Promise, Proposer, ProposerMessage, Role, Slot, Value,
+    Message, NodeId, Promise, Proposer, ProposerMessage, Role, RoleKind, Slot, Value,
 };
 use serde_json::json;
 
 use super::Detection::Seeds;
 use super::plans::{competing_candidates, frequent_faults};
-use super::role_bugs::{edit, proposers};
+use super::role_bugs::{edit, ignoring, proposers};
 use super::{Canary, Property};
 use crate::simulation::{Plan, PlantedBug};
 
@@ -125,7 +125,9 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "an idle leader proposes an empty batch when a timer of the service is due",
         source: "CLI2",
         detected_by: Seeds(with_service_timers),
-        bug: no_timed_batches_when_idle,
+        bug: || {
+            ignoring(RoleKind::Proposer, |it| matches!(it, LocalMessage::ServiceDeadline { .. }))
+        },
     },
 ];
 
@@ -157,7 +159,7 @@ impl Promises {
 }
 
 /// An acceptor that is not in the set.
-fn another(membership: &Membership, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
+pub(super) fn another(membership: &Membership, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
     membership.quorums.acceptors().find(|node| !nodes.contains(node))
 }
 
@@ -365,13 +367,4 @@ fn accepts_are_sent_once() -> Box<dyn PlantedBug> {
 /// The usual plan with a service timer that is due at the end.
 fn with_service_timers(plan: Plan) -> Plan {
     Plan { service_timers: true, ..frequent_faults(plan) }
-}
-
-fn no_timed_batches_when_idle() -> Box<dyn PlantedBug> {
-    proposers(|context, proposer, input, out| {
-        if !matches!(input, Input::Message(_, Message::Local(LocalMessage::ServiceDeadline { .. })))
-        {
-            proposer.handle(context.now, input, out);
-        }
-    })
 }

@@ -1,20 +1,20 @@
 //! Bugs in linearizable reads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use paxos_core::{
     AcceptorMessage, Ballot, Configurations, Effect, Envelope, Input, LocalMessage, MemberRole,
-    Membership, Message, NodeId, Origin, Promise, Proposer, ProposerMessage, ProposerOptions,
-    ReadLevel, Reconfigure, Role, Slot, Time,
+    Message, NodeId, Origin, Proposer, ProposerMessage, ProposerOptions, ReadLevel, Reconfigure,
+    Role, Slot,
 };
 use serde_json::json;
 
 use super::Detection::{Scenario, Seeds};
+use super::lone_leader::{LoneLeader, ME, three_voters};
 use super::plans::{drifting_clocks, frequent_faults};
 use super::role_bugs::{acceptors, edit, proposers};
 use super::{Canary, Property};
-use crate::simulation::{AnyRole, PlantedBug};
+use crate::simulation::PlantedBug;
 
 pub(super) const CANARIES: &[Canary] = &[
     Canary {
@@ -63,7 +63,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "an acceptor confirms no ballot below its promised ballot",
         source: "the rule of `Confirm`",
         detected_by: Seeds(drifting_clocks),
-        bug: confirms_a_deposed_leader,
+        bug: || confirms_a_deposed_leader(false),
     },
 ];
 
@@ -126,98 +126,37 @@ fn reads_confirmed_by_older_round() -> Box<dyn PlantedBug> {
 /// round for it. Answers to the first round must not release the read. In simulated runs, only one
 /// seed in a thousand delays them enough.
 fn answer_to_an_older_round(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let me = NodeId(1);
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let genesis = Membership::of_voters(voters).map_err(|error| error.to_string())?;
-    bug.on_start(&genesis);
-    let configurations = Configurations::genesis(genesis);
-    let mut proposer = Proposer::new(me, 1, ProposerOptions::default(), configurations.clone());
-    let mut handle = |input| {
-        let mut out = Vec::new();
-        bug.handle(me, &mut AnyRole::Proposer(&mut proposer), Time(1), input, &mut out);
-        out
-    };
-    let local = |local| Input::Message(me, Message::Local(local));
-    let ballot = Ballot { round: 1, node: me, incarnation: 1 };
-    handle(local(LocalMessage::Campaign { given_up: None }));
-    for acceptor in [1, 2] {
-        let (first, next, trimmed, accepted) = (Slot::FIRST, None, Slot(0), Vec::new());
-        let page = Promise { ballot, first, next, trimmed, accepted };
-        let promise = Message::Proposer(ProposerMessage::Promise(page));
-        handle(Input::Message(NodeId(acceptor), promise));
-    }
-    handle(Input::Timeout);
-    handle(local(LocalMessage::Advanced { next: Slot(2), configurations, clock: Time(0) }));
-    let (ticket, next, level) = (7, Slot(2), ReadLevel::Linearizable);
-    handle(local(LocalMessage::ConfirmRead { ticket, next, level }));
-    let mut answered = |round| {
-        let released = [1, 2].map(|acceptor| {
-            let confirmed = ProposerMessage::Confirmed { ballot, round, granted: false };
-            let effects = handle(Input::Message(NodeId(acceptor), Message::Proposer(confirmed)));
-            effects.iter().any(|effect| matches!(effect, Effect::ReadReady { ticket: 7, .. }))
-        });
-        released.contains(&true)
-    };
-    if answered(1) {
+    let mut leader = LoneLeader::new(bug, &three_voters(), ProposerOptions::default());
+    leader.handle(10, Input::Timeout);
+    leader.advance(10, 2, Configurations::genesis(three_voters()));
+    leader.read(10, 2, ReadLevel::Linearizable);
+    if leader.confirm(10, &[1, 2], 1, false).is_some() {
         return Err("a round that started before the read has confirmed it".to_owned());
     }
-    if answered(2) { Ok(()) } else { Err("its own round does not confirm the read".to_owned()) }
+    leader.confirm(10, &[1, 2], 2, false).ok_or("its own round does not confirm the read")?;
+    Ok(())
 }
 
 /// A leader starts a confirmation round for a read. No answer arrives before it learns of a new
 /// membership. The new members then answer the next round, but do not know the earlier slots.
 fn membership_change_between_two_rounds(bug: &mut dyn PlantedBug) -> Result<(), String> {
-    let me = NodeId(1);
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let genesis = Membership::of_voters(voters).and_then(|genesis| genesis.with_alpha(4));
-    let genesis = genesis.map_err(|error| error.to_string())?;
-    bug.on_start(&genesis);
+    let genesis = three_voters().with_alpha(4).map_err(|error| error.to_string())?;
+    let mut leader = LoneLeader::new(bug, &genesis, ProposerOptions::default());
     let next = genesis.without(NodeId(2));
     let next = next.and_then(|left| left.added(MemberRole::Voter, "n4:1".to_owned()));
     let membership = next.map_err(|error| error.to_string())?;
     let before = Configurations::genesis(genesis);
-    let origin = Origin { node: me, incarnation: 1, number: 1 };
+    let origin = Origin { node: ME, incarnation: 1, number: 1 };
     let change = Reconfigure { base: Slot::FIRST, membership, origin, by: String::new() };
     let after = before.changed(Slot(2), &change).map_err(|error| error.to_string())?;
 
-    let mut proposer = Proposer::new(me, 1, ProposerOptions::default(), before.clone());
-    let mut now = Time(1);
-    let mut handle = |input| {
-        // The next round is due shortly after the first.
-        now = if input == Input::Timeout { now.after(Duration::from_millis(60)) } else { now };
-        let mut out = Vec::new();
-        bug.handle(me, &mut AnyRole::Proposer(&mut proposer), now, input, &mut out);
-        out
-    };
-    let local = |local| Input::Message(me, Message::Local(local));
-    let ballot = Ballot { round: 1, node: me, incarnation: 1 };
-    let promise = |acceptor| {
-        let (first, next, trimmed, accepted) = (Slot::FIRST, None, Slot(0), Vec::new());
-        let page = Promise { ballot, first, next, trimmed, accepted };
-        Input::Message(NodeId(acceptor), Message::Proposer(ProposerMessage::Promise(page)))
-    };
-    let advanced = |next, configurations| {
-        local(LocalMessage::Advanced { next: Slot(next), configurations, clock: Time(0) })
-    };
-    handle(local(LocalMessage::Campaign { given_up: None }));
-    for input in [promise(1), promise(2), advanced(3, before)] {
-        handle(input);
-    }
-    let (ticket, next, level) = (7, Slot(3), ReadLevel::Linearizable);
-    handle(local(LocalMessage::ConfirmRead { ticket, next, level }));
-    for input in [advanced(9, after), promise(4), Input::Timeout] {
-        handle(input);
-    }
-    let mut ready = None;
-    for (round, acceptor) in (1..4).flat_map(|round| [(round, 1), (round, 4)]) {
-        let confirmed = ProposerMessage::Confirmed { ballot, round, granted: false };
-        for effect in handle(Input::Message(NodeId(acceptor), Message::Proposer(confirmed))) {
-            if let Effect::ReadReady { ticket: 7, next, .. } = effect {
-                ready.get_or_insert(next);
-            }
-        }
-    }
-    match ready {
+    leader.advance(10, 3, before);
+    leader.read(10, 3, ReadLevel::Linearizable);
+    leader.advance(10, 9, after);
+    leader.promise(10, 4);
+    // The next round is due shortly after the first.
+    leader.handle(70, Input::Timeout);
+    match (1..4).find_map(|round| leader.confirm(70, &[1, 4], round, false)) {
         Some(Slot(9)) => Ok(()),
         Some(next) => Err(format!("the state up to slot {next} may lack chosen values")),
         None => Err("no round confirms the read".to_owned()),
@@ -291,18 +230,14 @@ fn any_node_reads() -> Box<dyn PlantedBug> {
     })
 }
 
-fn confirms_a_deposed_leader() -> Box<dyn PlantedBug> {
-    acceptors(|context, acceptor, input, out| match input {
+pub(super) fn confirms_a_deposed_leader(granted: bool) -> Box<dyn PlantedBug> {
+    acceptors(move |context, acceptor, input, out| match input {
         Input::Message(from, Message::Acceptor(AcceptorMessage::Confirm { ballot, round }))
             if ballot < acceptor.promised() =>
         {
-            let confirmed = ProposerMessage::Confirmed { ballot, round, granted: false };
-            out.push(Effect::Send(envelope(context.me, from, confirmed)));
+            let message = Message::Proposer(ProposerMessage::Confirmed { ballot, round, granted });
+            out.push(Effect::Send(Envelope { from: context.me, to: from, message }));
         }
         input => acceptor.handle(context.now, input, out),
     })
-}
-
-fn envelope(from: NodeId, to: NodeId, message: ProposerMessage) -> Envelope {
-    Envelope { from, to, message: Message::Proposer(message) }
 }

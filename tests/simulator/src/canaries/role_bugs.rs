@@ -2,8 +2,8 @@
 
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput};
 use paxos_core::{
-    Acceptor, Applied, Effect, Input, Learner, Membership, NodeId, Proposer, Replica, Role, Slot,
-    Time, Undecodable, Upkeep, Value,
+    Acceptor, Applied, Effect, Input, Learner, LocalMessage, Membership, Message, NodeId, Proposer,
+    Replica, Role, RoleKind, Slot, Time, Undecodable, Upkeep, Value,
 };
 pub(super) use paxos_probes::role_state::edit;
 
@@ -89,6 +89,24 @@ pub(super) fn effects(
         let mut effects = Vec::new();
         role.handle(context.now, input, &mut effects);
         out.extend(effects.into_iter().flat_map(|effect| change(context, effect)));
+    })
+}
+
+/// Changes the messages that roles send without a sync.
+pub(super) fn sent(change: fn(&mut Message)) -> Box<dyn PlantedBug> {
+    effects(move |_, mut effect| {
+        if let Effect::Send(envelope) = &mut effect {
+            change(&mut envelope.message);
+        }
+        vec![effect]
+    })
+}
+
+/// Roles of one kind ignore the local messages that match.
+pub(super) fn ignoring(kind: RoleKind, matches: fn(&LocalMessage) -> bool) -> Box<dyn PlantedBug> {
+    roles(move |context, role, input, out| match &input {
+        Input::Message(_, Message::Local(message)) if role.kind() == kind && matches(message) => {}
+        _ => role.handle(context.now, input, out),
     })
 }
 

@@ -1,21 +1,20 @@
 //! Bugs in snapshots, log compaction and catching up.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{
-    Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Membership, Message,
-    NodeId, Promise, ProposerMessage, Recovered, Role, Slot, Time,
+    Configurations, Effect, Envelope, Input, LearnerMessage, LocalMessage, Message, NodeId,
+    ProposerMessage, Role, RoleKind, Slot, Time,
 };
 use serde_json::json;
 
 use super::Detection::Seeds;
-use super::disks::{DiskBug, FaultyDisk};
+use super::acceptors::promises;
+use super::disks::{ChangesRecovery, DiskBug};
+use super::lone_leader::three_voters;
 use super::plans::frequent_faults;
-use super::role_bugs::{edit, effects, learners, proposers, roles};
+use super::role_bugs::{edit, ignoring, learners, proposers, roles, sent};
 use super::{Canary, Property};
 use crate::simulation::snapshot_fields::{Sessions, State, edit_snapshot};
 use crate::simulation::{AnyRole, DRIFT_PPM, FaultKind, FaultRate, Plan, PlantedBug};
@@ -59,7 +58,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a promise reports which slots are trimmed",
         source: "B5",
         detected_by: Seeds(frequent_snapshots),
-        bug: promise_without_trim_point,
+        bug: || promises(|_, promise| promise.trimmed = Slot(0)),
     },
     Canary {
         id: "restart-forgets-the-trim",
@@ -67,7 +66,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "trimmed slots stay trimmed after every restart",
         source: "A20",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(ForgetsTrim),
+        bug: || Box::new(ChangesRecovery(|recovered| recovered.trimmed = Slot(0))),
     },
     Canary {
         id: "snapshot-without-sessions",
@@ -91,7 +90,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a snapshot gets its final name only after it is synced",
         source: "DISK3",
         detected_by: Seeds(frequent_faults),
-        bug: || Box::new(NoSnapshotSync),
+        bug: || Box::new(DiskBug::NoSnapshotSync),
     },
     Canary {
         id: "fills-under-wrong-slots",
@@ -115,7 +114,9 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "slots that every peer has trimmed are replaced by a fetched snapshot",
         source: "CLUS5",
         detected_by: Seeds(frequent_snapshots),
-        bug: snapshots_are_not_fetched,
+        bug: || {
+            ignoring(RoleKind::SnapshotSync, |it| matches!(it, LocalMessage::MissingSlots { .. }))
+        },
     },
     Canary {
         id: "membership-missing-from-a-snapshot",
@@ -182,13 +183,10 @@ fn small_pages(plan: Plan) -> Plan {
 }
 
 fn trims_before_the_snapshot_is_synced() -> Box<dyn PlantedBug> {
-    effects(|_, mut effect| {
-        if let Effect::Send(Envelope { message: Message::Local(message), .. }) = &mut effect
-            && let LocalMessage::SnapshotsDurable { end, oldest, .. } = message
-        {
+    sent(|message| {
+        if let Message::Local(LocalMessage::SnapshotsDurable { end, oldest, .. }) = message {
             *oldest = end.plus(5);
         }
-        vec![effect]
     })
 }
 
@@ -197,8 +195,8 @@ fn witness_trims_at_the_first_snapshot() -> Box<dyn PlantedBug> {
         if let Input::Message(me, Message::Local(LocalMessage::SnapshotsDurable { end, .. })) =
             &input
         {
-            let message = Message::Local(LocalMessage::TrimAllowed { below: *end });
-            out.push(Effect::Send(Envelope { from: *me, to: *me, message }));
+            let message = LocalMessage::TrimAllowed { below: *end };
+            out.push(Effect::Send(Envelope::local(*me, message)));
         }
         learner.handle(context.now, input, out);
     })
@@ -217,32 +215,10 @@ fn witness_trims_by_a_past_membership() -> Box<dyn PlantedBug> {
             membership.has_enough_snapshots(&holders.map(|(node, _)| *node).collect::<Vec<_>>())
         };
         if let Some(below) = saved.values().copied().filter(chosen_values).max() {
-            let message = Message::Local(LocalMessage::TrimAllowed { below });
-            out.push(Effect::Send(Envelope { from: context.me, to: context.me, message }));
+            let message = LocalMessage::TrimAllowed { below };
+            out.push(Effect::Send(Envelope::local(context.me, message)));
         }
     })
-}
-
-fn promise_without_trim_point() -> Box<dyn PlantedBug> {
-    effects(|_, mut effect| {
-        if let Effect::Persist(persist) = &mut effect {
-            for envelope in &mut persist.then {
-                if let Message::Proposer(ProposerMessage::Promise(page)) = &mut envelope.message {
-                    page.trimmed = Slot(0);
-                }
-            }
-        }
-        vec![effect]
-    })
-}
-
-/// Recovery loses the trim point.
-struct ForgetsTrim;
-
-impl PlantedBug for ForgetsTrim {
-    fn recovered(&mut self, _: NodeId, recovered: &mut Recovered) {
-        recovered.trimmed = Slot(0);
-    }
 }
 
 /// Changes the state that a node restores from its snapshot.
@@ -260,22 +236,12 @@ fn without_sessions(state: &mut State) {
 
 fn without_memberships(state: &mut State) {
     // A restarted node knows the membership that it was formatted with.
-    let voters = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
-    let membership = Membership::of_voters(voters).expect("three voters have quorums");
-    let membership = membership.with_alpha(state.configurations.alpha()).expect("known");
+    let membership = three_voters().with_alpha(state.configurations.alpha()).expect("known");
     state.configurations = Configurations::genesis(membership);
 }
 
 fn without_time(state: &mut State) {
     state.time = Time(0);
-}
-
-struct NoSnapshotSync;
-
-impl PlantedBug for NoSnapshotSync {
-    fn disk(&mut self, _: NodeId, disk: &Arc<Mutex<MemoryDisk>>) -> Box<dyn Disk + Send> {
-        Box::new(FaultyDisk::of(disk, DiskBug::NoSnapshotSync))
-    }
 }
 
 /// If the requested slots are trimmed, the learner sends later values under the requested slots.
@@ -328,25 +294,11 @@ fn restores_an_older_snapshot() -> Box<dyn PlantedBug> {
     })
 }
 
-fn snapshots_are_not_fetched() -> Box<dyn PlantedBug> {
-    roles(|context, role, input, out| {
-        let is_missing_slots =
-            matches!(&input, Input::Message(_, Message::Local(LocalMessage::MissingSlots { .. })));
-        if !(is_missing_slots && matches!(role, AnyRole::SnapshotSync(_))) {
-            role.handle(context.now, input, out);
-        }
-    })
-}
-
 fn first_page_counts_as_all() -> Box<dyn PlantedBug> {
-    proposers(|context, proposer, input, out| {
-        let input = match input {
-            Input::Message(from, Message::Proposer(ProposerMessage::Promise(page))) => {
-                let page = Promise { next: None, ..page };
-                Input::Message(from, Message::Proposer(ProposerMessage::Promise(page)))
-            }
-            input => input,
-        };
+    proposers(|context, proposer, mut input, out| {
+        if let Input::Message(_, Message::Proposer(ProposerMessage::Promise(page))) = &mut input {
+            page.next = None;
+        }
         proposer.handle(context.now, input, out);
     })
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, Effect, ExtendedMessage, LocalMessage, Message, NodeId,
-    Replica, Slot, Time, Value,
+    AcceptorMessage, Ballot, Batch, ExtendedMessage, LocalMessage, Message, NodeId, Replica, Slot,
+    Time, Value,
 };
 
 use super::Detection::Seeds;
 use super::plans::{frequent_faults, latest_framework};
-use super::role_bugs::{effects, replicas, upkeeps};
+use super::role_bugs::{replicas, sent, upkeeps};
 use super::{Canary, Property};
 use crate::simulation::{Comparison, FaultKind, FaultRate, Plan, PlantedBug, Services, Settings};
 
@@ -105,16 +105,13 @@ impl PlantedBug for NoTicks {
 }
 
 fn leaders_stamp_behind() -> Box<dyn PlantedBug> {
-    effects(|_, mut effect| {
-        if let Effect::Send(envelope) = &mut effect
-            && let Message::Acceptor(AcceptorMessage::Accept { ballot, value, .. }) =
-                &mut envelope.message
+    sent(|message| {
+        if let Message::Acceptor(AcceptorMessage::Accept { ballot, value, .. }) = message
             && let Value::Commands(batch) = value
             && batch.by == *ballot
         {
             batch.stamp = Time(batch.stamp.0 / 2);
         }
-        vec![effect]
     })
 }
 

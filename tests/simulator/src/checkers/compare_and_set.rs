@@ -7,16 +7,7 @@
 use std::collections::HashSet;
 
 /// A completed or unknown operation on one register.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call {
-    /// The time of the call on one monotonic clock.
-    pub invoked: u64,
-    /// The time of the answer; `None` if there was none. Reads without an answer carry no
-    /// information and must be left out.
-    pub answered: Option<u64>,
-    /// The operation and its result.
-    pub action: Action,
-}
+pub type Call = super::registers::Call<Action>;
 
 /// An operation and its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

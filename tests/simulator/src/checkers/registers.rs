@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 
 /// A completed or unknown operation on one register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct Call<A = Action> {
     /// The time of the call on one monotonic clock.
     pub invoked: u64,
     /// The time of the answer; `None` if there was none. Reads without an answer carry no
     /// information and must be left out.
     pub answered: Option<u64>,
     /// The operation and its result.
-    pub action: Action,
+    pub action: A,
 }
 
 /// An operation and its result.

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
 use paxos_core::{
-    ElectionPolicy, Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Replica,
-    Time,
+    Envelope, FrameworkVersion, Membership, NodeId, Random, ReadLevel, Replica, Time,
 };
 
 use super::client::{Client, ClientOperation, PendingOperation};
@@ -50,11 +49,6 @@ impl Cluster {
     /// A cluster with this number of voters, a network without faults and four clients.
     pub fn of(voters: u64) -> Self {
         Self::planned(voters, 1, |plan| plan)
-    }
-
-    /// The same cluster with this election policy.
-    pub fn with_policy(voters: u64, policy: &ElectionPolicy) -> Self {
-        Self::planned(voters, 1, |plan| plan.with_policy(policy))
     }
 
     /// The same cluster with a seed and a changed plan.
@@ -144,9 +138,18 @@ impl Cluster {
     /// If this takes longer than [`PROGRESS_WITHIN`].
     #[track_caller]
     pub fn run_until_led(&mut self) -> u64 {
-        self.run_until("a node leads", PROGRESS_WITHIN, |cluster| cluster.leader().is_some());
+        self.await_leader(PROGRESS_WITHIN);
         self.run_until_more(10);
         self.leader().expect("the leader does not change without faults")
+    }
+
+    /// Runs the cluster until it has a leader, and returns that node.
+    ///
+    /// # Panics
+    /// If that takes longer.
+    pub fn await_leader(&mut self, within: Duration) -> u64 {
+        self.run_until("a node leads", within, |cluster| cluster.leader().is_some());
+        self.leader().expect("it has just been found")
     }
 
     /// Runs the cluster until this number of further operations has succeeded.

@@ -167,6 +167,14 @@ pub struct FaultRate {
     pub duration: Duration,
 }
 
+impl FaultRate {
+    /// The rate with both times in milliseconds.
+    pub fn of_millis(interval: u64, duration: u64) -> Self {
+        let [interval, duration] = [interval, duration].map(Duration::from_millis);
+        FaultRate { interval, duration }
+    }
+}
+
 impl Plan {
     /// Draws a plan.
     pub fn draw(random: &mut Random) -> Self {

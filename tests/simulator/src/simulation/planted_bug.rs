@@ -180,56 +180,46 @@ impl AnyRole<'_> {
             AnyRole::SnapshotSync(_) => RoleKind::SnapshotSync,
         }
     }
+
+    fn role(&self) -> &dyn Role {
+        match self {
+            AnyRole::Acceptor(role) => *role,
+            AnyRole::Proposer(role) => *role,
+            AnyRole::Learner(role) => *role,
+            AnyRole::Election(role) => *role,
+            AnyRole::SnapshotSync(role) => *role,
+        }
+    }
+
+    fn role_mut(&mut self) -> &mut dyn Role {
+        match self {
+            AnyRole::Acceptor(role) => *role,
+            AnyRole::Proposer(role) => *role,
+            AnyRole::Learner(role) => *role,
+            AnyRole::Election(role) => *role,
+            AnyRole::SnapshotSync(role) => *role,
+        }
+    }
 }
 
 impl Role for AnyRole<'_> {
     fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
-        match self {
-            AnyRole::Acceptor(role) => role.handle(now, input, out),
-            AnyRole::Proposer(role) => role.handle(now, input, out),
-            AnyRole::Learner(role) => role.handle(now, input, out),
-            AnyRole::Election(role) => role.handle(now, input, out),
-            AnyRole::SnapshotSync(role) => role.handle(now, input, out),
-        }
+        self.role_mut().handle(now, input, out);
     }
 
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
-        match self {
-            AnyRole::Acceptor(role) => role.handle_extended(now, input, out),
-            AnyRole::Proposer(role) => role.handle_extended(now, input, out),
-            AnyRole::Learner(role) => role.handle_extended(now, input, out),
-            AnyRole::Election(role) => role.handle_extended(now, input, out),
-            AnyRole::SnapshotSync(role) => role.handle_extended(now, input, out),
-        }
+        self.role_mut().handle_extended(now, input, out);
     }
 
     fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        match self {
-            AnyRole::Acceptor(role) => role.poll_extended(),
-            AnyRole::Proposer(role) => role.poll_extended(),
-            AnyRole::Learner(role) => role.poll_extended(),
-            AnyRole::Election(role) => role.poll_extended(),
-            AnyRole::SnapshotSync(role) => role.poll_extended(),
-        }
+        self.role_mut().poll_extended()
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        match self {
-            AnyRole::Acceptor(role) => role.next_deadline(),
-            AnyRole::Proposer(role) => role.next_deadline(),
-            AnyRole::Learner(role) => role.next_deadline(),
-            AnyRole::Election(role) => role.next_deadline(),
-            AnyRole::SnapshotSync(role) => role.next_deadline(),
-        }
+        self.role().next_deadline()
     }
 
     fn describe(&self, status: &mut Status) {
-        match self {
-            AnyRole::Acceptor(role) => role.describe(status),
-            AnyRole::Proposer(role) => role.describe(status),
-            AnyRole::Learner(role) => role.describe(status),
-            AnyRole::Election(role) => role.describe(status),
-            AnyRole::SnapshotSync(role) => role.describe(status),
-        }
+        self.role().describe(status);
     }
 }
