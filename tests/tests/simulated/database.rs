@@ -10,68 +10,30 @@ use paxos_actors::{Context, DiskStateMachine, OnDisk};
 use paxos_testkit::{FindingKind, Local, Random, check, cluster};
 use paxos_tests::disk_counters::{DiskCounters, TIMER};
 
-/// A planted bug: each command is committed at once, with the old position.
-struct CommitsEachCommand(Store, Vec<u8>);
-
-impl DiskStateMachine for CommitsEachCommand {
-    const NAME: &'static str = "eager";
-    type Config = StoreConfig;
-    type View = <Store as DiskStateMachine>::View;
-    type Command = StoreCommand;
-    type Reply = StoreReply;
-    type Query = StoreQuery;
-    type Answer = Vec<(String, String)>;
-
-    fn open(config: &StoreConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let (store, mark) = Store::open(config, folder)?;
-        Ok((CommitsEachCommand(store, mark.clone().unwrap_or_default()), mark))
-    }
-
-    fn apply(
-        &mut self,
-        context: &mut Context<'_>,
-        command: StoreCommand,
-    ) -> io::Result<StoreReply> {
-        let reply = self.0.apply(context, command)?;
-        self.0.commit(&self.1).map(|()| reply)
-    }
-
-    fn query(&self, query: StoreQuery) -> io::Result<Self::Answer> {
-        self.0.query(query)
-    }
-
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        self.1 = mark.to_vec();
-        self.0.commit(mark)
-    }
-
-    fn view(&self) -> io::Result<Self::View> {
-        self.0.view()
-    }
-
-    fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()> {
-        Store::export(view, version, to)
-    }
-
-    fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
-        self.0.import(version, from)
-    }
+/// A store with a planted bug. If `EAGER`, each command is committed at once, with the old
+/// position. Otherwise, a view shows the newest commit.
+struct Faulty<const EAGER: bool> {
+    store: Store,
+    mark: Vec<u8>,
+    newest: SharedView,
 }
 
-/// A planted bug: a view shows the newest commit.
-struct LiveView(Store, Arc<Mutex<Option<<Store as DiskStateMachine>::View>>>);
+type SharedView = Arc<Mutex<Option<<Store as DiskStateMachine>::View>>>;
+type CommitsEachCommand = Faulty<true>;
+type LiveView = Faulty<false>;
 
-impl DiskStateMachine for LiveView {
-    const NAME: &'static str = "live";
+impl<const EAGER: bool> DiskStateMachine for Faulty<EAGER> {
+    const NAME: &'static str = "faulty";
     type Config = StoreConfig;
-    type View = Arc<Mutex<Option<<Store as DiskStateMachine>::View>>>;
+    type View = SharedView;
     type Command = StoreCommand;
     type Reply = StoreReply;
     type Query = ();
     type Answer = ();
 
     fn open(config: &StoreConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        Store::open(config, folder).map(|(store, mark)| (LiveView(store, Arc::default()), mark))
+        let (store, mark) = Store::open(config, folder)?;
+        Ok((Faulty { store, mark: mark.clone().unwrap_or_default(), newest: Arc::default() }, mark))
     }
 
     fn apply(
@@ -79,7 +41,11 @@ impl DiskStateMachine for LiveView {
         context: &mut Context<'_>,
         command: StoreCommand,
     ) -> io::Result<StoreReply> {
-        self.0.apply(context, command)
+        let reply = self.store.apply(context, command)?;
+        if EAGER {
+            self.store.commit(&self.mark)?;
+        }
+        Ok(reply)
     }
 
     fn query(&self, (): ()) -> io::Result<()> {
@@ -87,20 +53,21 @@ impl DiskStateMachine for LiveView {
     }
 
     fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        self.0.commit(mark)?;
-        self.0.view().map(|view| *self.1.lock().unwrap() = Some(view))
+        self.mark = mark.to_vec();
+        self.store.commit(mark)?;
+        self.store.view().map(|view| *self.newest.lock().unwrap() = Some(view))
     }
 
-    fn view(&self) -> io::Result<Self::View> {
-        Ok(self.1.clone())
+    fn view(&self) -> io::Result<SharedView> {
+        Ok(if EAGER { Arc::new(Mutex::new(Some(self.store.view()?))) } else { self.newest.clone() })
     }
 
-    fn export(view: Self::View, version: u32, to: &mut dyn Write) -> io::Result<()> {
+    fn export(view: SharedView, version: u32, to: &mut dyn Write) -> io::Result<()> {
         Store::export(view.lock().unwrap().take().unwrap(), version, to)
     }
 
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
-        self.0.import(version, from)
+        self.store.import(version, from)
     }
 }
 

@@ -12,5 +12,7 @@ mod planned_steps;
 mod scenarios;
 mod service_commands;
 mod simulation;
+#[path = "../../../paxos-core/tests/support/values.rs"]
+mod values;
 mod virtual_time;
 mod wide_area;

@@ -97,13 +97,16 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(run(1).unwrap().hash, run(2).unwrap().hash);
 }
 
+fn passing(seed: u64, change: impl Fn(Plan) -> Plan) -> Report {
+    run_with(seed, change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"))
+}
+
 /// Runs a plan with one seed after the other, until a run contains the situation. Every run must
 /// pass all checks.
 #[track_caller]
 fn first_run_with(situation: Situation, change: impl Fn(Plan) -> Plan) -> Report {
     for seed in 0..SEARCHED_SEEDS {
-        let report =
-            run_with(seed, &change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        let report = passing(seed, &change);
         if report.situations.contains(&situation) {
             return report;
         }
@@ -125,20 +128,12 @@ fn short(plan: Plan, voters: u64) -> Plan {
     }
 }
 
-fn rate(interval_ms: u64, duration_ms: u64) -> FaultRate {
-    FaultRate {
-        interval: Duration::from_millis(interval_ms),
-        duration: Duration::from_millis(duration_ms),
-    }
-}
-
 /// Runs seeds until their counts together meet the condition. Every run must pass all checks.
 #[track_caller]
 fn run_until_counts(change: impl Fn(Plan) -> Plan, suffice: impl Fn(AdaptationCounts) -> bool) {
     let mut counts = AdaptationCounts::default();
     for seed in 0..SEARCHED_SEEDS {
-        let report =
-            run_with(seed, &change).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        let report = passing(seed, &change);
         counts += report.counts.adaptation;
         if suffice(counts) {
             return;
@@ -183,7 +178,7 @@ fn wrong_measurements_break_no_rule() {
 fn leaders_hand_back_to_a_higher_priority_after_crashes() {
     let preferring = |plan| {
         let mut plan = Plan { fault_period: Duration::from_secs(30), ..short(plan, 3) };
-        plan.faults.insert(FaultKind::Crash, rate(5000, 2000));
+        plan.faults.insert(FaultKind::Crash, FaultRate::of_millis(5000, 2000));
         plan.adaptation.has_priorities = true;
         plan
     };
@@ -209,8 +204,8 @@ fn a_witness_trims_only_slots_that_survive_the_loss_of_a_disk() {
         let mut plan = short(plan, 3);
         plan.membership.members.get_mut(&NodeId(3)).unwrap().role = MemberRole::Witness;
         plan.settings.snapshots.every_bytes = 64;
-        plan.faults.insert(FaultKind::Crash, rate(1000, 2000));
-        plan.faults.insert(FaultKind::DiskLost, rate(2500, 0));
+        plan.faults.insert(FaultKind::Crash, FaultRate::of_millis(1000, 2000));
+        plan.faults.insert(FaultKind::DiskLost, FaultRate::of_millis(2500, 0));
         plan
     });
 }
@@ -236,8 +231,8 @@ fn a_leader_that_lacks_trimmed_slots_gives_up() {
 fn a_planned_transfer_occurs_even_if_the_fault_period_has_no_leader() {
     let report = first_run_with(Situation::OverdueTransferFindsNoLeader, |plan| {
         let mut plan = short(plan, 3).with_lease(Duration::from_secs(1), 0);
-        plan.faults.insert(FaultKind::CrashAll, rate(20, 20));
-        plan.faults.insert(FaultKind::LeadershipTransfer, rate(1000, 0));
+        plan.faults.insert(FaultKind::CrashAll, FaultRate::of_millis(20, 20));
+        plan.faults.insert(FaultKind::LeadershipTransfer, FaultRate::of_millis(1000, 0));
         plan
     });
     assert!(report.faults.counts.contains_key(&FaultKind::LeadershipTransfer));
@@ -424,7 +419,7 @@ fn a_node_hosts_an_acceptor_as_long_as_it_is_needed() {
 fn a_run_ends_when_every_node_knows_all_chosen_slots() {
     first_run_with(Situation::LastChosenSlotIsUnknown, |plan| {
         let mut plan = short(plan, 1).with_service(Service::Lock);
-        plan.faults.insert(FaultKind::Crash, rate(2500, 5000));
+        plan.faults.insert(FaultKind::Crash, FaultRate::of_millis(2500, 5000));
         Plan { operations: 3, service_timers: false, ..plan }
     });
 }
@@ -433,8 +428,7 @@ fn a_run_ends_when_every_node_knows_all_chosen_slots() {
 fn a_failed_run_has_a_reproducible_trace() {
     // A single node has no link that can be cut, so the planned fault never happens.
     let alone = |plan: Plan| {
-        let rate = FaultRate { interval: Duration::from_secs(1), duration: Duration::from_secs(1) };
-        let faults = [(FaultKind::Partition, rate)].into();
+        let faults = [(FaultKind::Partition, FaultRate::of_millis(1000, 1000))].into();
         Plan { faults, ..plan.only_reordering().of_voters(1) }
     };
     let trace = |seed| {
@@ -454,7 +448,7 @@ fn d15_simulated_followers_get_every_message_once() {
     let (mut heard, mut moved, mut lagged) = (0, 0, 0);
     for seed in 0..CHATS {
         let chat = |plan: Plan| plan.with_usual_faults().with_service(Service::Chat);
-        let report = run_with(seed, chat).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        let report = passing(seed, chat);
         heard += report.received_messages;
         moved += report.moved;
         lagged += report.lagged;
@@ -471,7 +465,7 @@ fn f2_simulated_locks_have_one_holder_at_a_time() {
     let mut locks = LockCounts::default();
     for seed in 0..LOCKS {
         let lock = |plan: Plan| plan.with_usual_faults().with_service(Service::Lock);
-        let report = run_with(seed, lock).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        let report = passing(seed, lock);
         locks += report.locks;
     }
     let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } = locks;

@@ -89,7 +89,7 @@ fn a_range_of_seeds_prints_its_result() {
 }
 
 /// Runs a scenario with three running nodes and a client of all of them.
-fn three_nodes<F: Future<Output = ()>>(scenario: impl FnOnce(Cluster, Client) -> F) {
+pub fn three_nodes<F: Future<Output = ()>>(scenario: impl FnOnce(Cluster, Client) -> F) {
     in_virtual_time(async {
         let trace = Trace::new(Printed::Nothing);
         let mut cluster = Cluster::new(3, 1, Duration::from_millis(2), trace).unwrap();

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Batch, Configurations, Context, Membership, NodeId, Operation, Origin, Replica, SessionId,
-    StateMachine, Time, Value,
+    Configurations, Context, Membership, NodeId, Operation, Replica, SessionId, StateMachine,
 };
 use paxos_simulator::checkers::replication::Replication;
 use serde::{Deserialize, Serialize};
+
+use crate::values::batch_of;
 
 /// Stores up to 8 words. Which word it removes when it is full depends on the order of a `HashMap`,
 /// which differs between instances.
@@ -44,19 +44,6 @@ impl StateMachine for Nondeterministic {
     }
 }
 
-fn batch(slot: u64, operation: Operation) -> Value {
-    let commands = Commands {
-        origin: Origin { node: NodeId(1), incarnation: 1, number: slot },
-        identities: vec!["client/ada".to_owned()],
-        entries: vec![Entry { identity: 0, operation }],
-    };
-    Value::Commands(Batch {
-        stamp: Time(slot),
-        by: paxos_core::Ballot::ZERO,
-        bytes: commands.encode(),
-    })
-}
-
 #[test]
 fn d17_the_next_check_detects_a_nondeterministic_state_machine() {
     const CHECK_EVERY: u64 = 16;
@@ -65,11 +52,11 @@ fn d17_the_next_check_detects_a_nondeterministic_state_machine() {
     let genesis = Configurations::genesis(Membership::of_voters(voters).unwrap());
     let mut replicas =
         [1, 2, 3].map(|node| (NodeId(node), Replica::<Nondeterministic>::new(genesis.clone())));
-    let mut values = vec![batch(1, Operation::Open)];
+    let mut values = vec![batch_of(1, "client/ada", Operation::Open)];
     for sequence in 1..CHECK_EVERY * 20 {
         let command = postcard::to_stdvec(&sequence).unwrap().into();
         let operation = Operation::Run { session: SessionId(1), sequence, command };
-        values.push(batch(sequence + 1, operation));
+        values.push(batch_of(sequence + 1, "client/ada", operation));
     }
     let mut found = None;
     for value in &values {

@@ -4,7 +4,7 @@ use paxos_core::SnapshotSyncOptions;
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 
-use super::{millis, rules, seconds};
+use super::{clusters_with, millis, seconds};
 
 /// Rare snapshots that are fetched slowly, in many chunks.
 fn slowly(plan: Plan) -> Plan {
@@ -71,23 +71,20 @@ fn clus4_a_crashed_receiver_continues_with_the_synced_chunks() {
 
 #[test]
 fn b26_a_node_that_fetches_a_snapshot_does_not_become_leader() {
-    for rule in rules() {
-        for seed in 0..8 {
-            let mut cluster = Cluster::planned(3, seed, |plan| slowly(plan).with_policy(&rule));
-            let leader = cluster.run_until_led();
-            let lags = leader % 3 + 1;
-            cluster.isolate(lags);
-            cluster.run_until_more(2000);
-            cluster.heal();
-            cluster.run_until("it fetches", seconds(60), |cluster| cluster.fetched(lags) >= 32);
-            let answered = cluster.answered();
-            cluster.crash(leader);
-            // A new leader works as soon as after any other crash.
-            cluster.run_until("operations are answered", seconds(2), |cluster| {
-                assert!(!cluster.leads(lags), "seed {seed}, {rule:?}");
-                cluster.answered() >= answered + 10
-            });
-            cluster.finish();
-        }
+    for mut cluster in clusters_with(3, 0..8, slowly) {
+        let leader = cluster.run_until_led();
+        let lags = leader % 3 + 1;
+        cluster.isolate(lags);
+        cluster.run_until_more(2000);
+        cluster.heal();
+        cluster.run_until("it fetches", seconds(60), |cluster| cluster.fetched(lags) >= 32);
+        let answered = cluster.answered();
+        cluster.crash(leader);
+        // A new leader works as soon as after any other crash.
+        cluster.run_until("operations are answered", seconds(2), |cluster| {
+            assert!(!cluster.leads(lags));
+            cluster.answered() >= answered + 10
+        });
+        cluster.finish();
     }
 }

@@ -17,6 +17,13 @@ fn leased(lease: Duration) -> Cluster {
     Cluster::planned(3, 1, |plan| plan.with_lease(lease, 50_000))
 }
 
+/// Runs the cluster until a node other than `old` leads, and returns that node.
+fn await_other_leader(cluster: &mut Cluster, old: u64, within: Duration) -> u64 {
+    let other = |it: &Cluster| it.nodes().into_iter().find(|node| *node != old && it.leads(*node));
+    cluster.run_until("another leads", within, |cluster| other(cluster).is_some());
+    other(cluster).unwrap()
+}
+
 #[test]
 fn s13_c6_the_lease_of_a_partitioned_leader_ends_before_the_next_one_leads() {
     // Shorter than the time after which a leader is suspected, about as long, and longer.
@@ -114,9 +121,7 @@ fn c8_a_leader_that_is_paused_during_a_read_answers_no_stale_value() {
         cluster.run_for(phase * Duration::from_micros(10));
         answered += u64::from(cluster.is_answered(read));
         cluster.pause(old, seconds(2));
-        cluster.run_until("another leads", seconds(2), |cluster| {
-            cluster.nodes().into_iter().any(|node| node != old && cluster.leads(node))
-        });
+        await_other_leader(&mut cluster, old, seconds(2));
         cluster.run_until_more(5);
         // This read is sent after other nodes have answered writes that the paused leader does not
         // know. The leader gets both reads when it resumes.
@@ -143,9 +148,7 @@ fn c9_a_restarted_acceptor_makes_no_promise_for_one_lease_length() {
         cluster.run_for(millis(1));
         assert!(others.iter().all(|other| !cluster.leads(*other)), "at {:?}", cluster.now());
     }
-    cluster.run_until("another leads", seconds(5), |cluster| {
-        others.iter().any(|other| cluster.leads(*other))
-    });
+    await_other_leader(&mut cluster, old, seconds(5));
     cluster.finish();
 }
 
@@ -228,10 +231,7 @@ fn c13_a_leader_with_a_stopped_clock_reads_no_stale_value_after_the_first_heartb
         cluster.ignore_leases();
         cluster.freeze(old, seconds(2));
         let start = cluster.now();
-        cluster.run_until("another leads", seconds(2), |cluster| {
-            cluster.nodes().into_iter().any(|node| node != old && cluster.leads(node))
-        });
-        let next = cluster.nodes().into_iter().find(|it| *it != old && cluster.leads(*it)).unwrap();
+        let next = await_other_leader(&mut cluster, old, seconds(2));
         cluster.cut(old, next);
         cluster.run_until_more(5);
         // Half a heartbeat interval after the machine resumed.

@@ -14,14 +14,33 @@ mod reordering;
 mod replies;
 mod roles;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use paxos_core::ElectionPolicy;
+use paxos_simulator::simulation::Plan;
+use paxos_simulator::simulation::cluster::Cluster;
 
-/// All election policies and failure detectors. Election scenarios run under each.
-fn rules() -> [ElectionPolicy; 3] {
-    [ElectionPolicy::Heartbeat, ElectionPolicy::Fixed, ElectionPolicy::Phi]
+/// A cluster for each election policy and seed. The output of a failed test ends with both.
+fn clusters(voters: u64, seeds: Range<u64>) -> impl Iterator<Item = Cluster> {
+    clusters_with(voters, seeds, |plan| plan)
 }
+
+fn clusters_with(
+    voters: u64,
+    seeds: Range<u64>,
+    change: fn(Plan) -> Plan,
+) -> impl Iterator<Item = Cluster> {
+    POLICIES.into_iter().flat_map(move |policy| {
+        seeds.clone().map(move |seed| {
+            println!("{voters} voters, {policy:?}, seed {seed}");
+            Cluster::planned(voters, seed, |plan| change(plan.with_policy(&policy)))
+        })
+    })
+}
+
+const POLICIES: [ElectionPolicy; 3] =
+    [ElectionPolicy::Heartbeat, ElectionPolicy::Fixed, ElectionPolicy::Phi];
 
 const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)

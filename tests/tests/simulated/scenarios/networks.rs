@@ -5,83 +5,67 @@ use paxos_core::ElectionOptions;
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 
-use super::{millis, rules, seconds};
+use super::{POLICIES, clusters, clusters_with, millis, seconds};
 
 #[test]
 fn net1_loss_to_one_node_deposes_no_leader_and_loss_everywhere_stops_no_progress() {
-    for rule in rules() {
-        for seed in 0..3 {
-            let mut cluster = Cluster::planned(5, seed, |plan| plan.with_policy(&rule));
-            let leader = cluster.run_until_led();
-            let follower = leader % 5 + 1;
-            let led = cluster.leaders();
-            cluster.set_loss_to(follower, 300);
-            cluster.run_for(seconds(20));
-            assert_eq!(
-                cluster.leaders(),
-                led,
-                "seed {seed}: a quorum heard the leader all the time"
-            );
-            let before = cluster.answered();
-            for loss in [10, 100, 300] {
-                cluster.set_message_faults(loss, 0, 0);
-                cluster.run_until_more(100);
-            }
-            assert!(cluster.faults().lost > 500 && cluster.answered() > before);
-            cluster.finish();
+    for mut cluster in clusters(5, 0..3) {
+        let leader = cluster.run_until_led();
+        let follower = leader % 5 + 1;
+        let led = cluster.leaders();
+        cluster.set_loss_to(follower, 300);
+        cluster.run_for(seconds(20));
+        assert_eq!(cluster.leaders(), led, "a quorum heard the leader all the time");
+        let before = cluster.answered();
+        for loss in [10, 100, 300] {
+            cluster.set_message_faults(loss, 0, 0);
+            cluster.run_until_more(100);
         }
+        assert!(cluster.faults().lost > 500 && cluster.answered() > before);
+        cluster.finish();
     }
 }
 
 #[test]
 fn net2_duplicated_messages_count_once_even_if_they_arrive_late() {
-    for rule in rules() {
-        for seed in 0..2 {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-            cluster.set_message_faults(0, 1000, 0);
-            let leader = cluster.run_until_led();
-            // Copies from the time of one leader arrive in the time of the next one.
-            cluster.run_for(seconds(10));
-            cluster.crash(leader);
-            cluster.run_until_more(100);
-            // Both remaining nodes may have won an election.
-            let led = cluster.leaders();
-            cluster.restart(leader);
-            cluster.run_for(seconds(30));
-            assert!(cluster.faults().duplicated > 5000, "{:?}", cluster.faults());
-            assert_eq!(cluster.leaders(), led, "seed {seed}: a copied message deposed a leader");
-            cluster.finish();
-        }
+    for mut cluster in clusters(3, 0..2) {
+        cluster.set_message_faults(0, 1000, 0);
+        let leader = cluster.run_until_led();
+        // Copies from the time of one leader arrive in the time of the next one.
+        cluster.run_for(seconds(10));
+        cluster.crash(leader);
+        cluster.run_until_more(100);
+        // Both remaining nodes may have won an election.
+        let led = cluster.leaders();
+        cluster.restart(leader);
+        cluster.run_for(seconds(30));
+        assert!(cluster.faults().duplicated > 5000, "{:?}", cluster.faults());
+        assert_eq!(cluster.leaders(), led, "a copied message deposed a leader");
+        cluster.finish();
     }
 }
 
 #[test]
 fn net3_reordered_messages_cause_no_errors() {
-    for rule in rules() {
-        for seed in 0..3 {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-            cluster.set_message_faults(0, 0, 1000);
-            cluster.run_until_more(100);
-            // Heartbeats may also be late by more than the timeout, so there is a leader only now
-            // and then.
-            cluster
-                .run_until("there is a leader", seconds(20), |cluster| cluster.leader().is_some());
-            let leader = cluster.leader().unwrap();
-            cluster.crash(leader);
-            cluster.run_until_more(100);
-            cluster.restart(leader);
-            cluster.run_until_more(100);
-            assert!(cluster.faults().reordered > 3000);
-            cluster.finish();
-        }
+    for mut cluster in clusters(3, 0..3) {
+        cluster.set_message_faults(0, 0, 1000);
+        cluster.run_until_more(100);
+        // Heartbeats may also be late by more than the timeout, so there is a leader only now
+        // and then.
+        let leader = cluster.await_leader(seconds(20));
+        cluster.crash(leader);
+        cluster.run_until_more(100);
+        cluster.restart(leader);
+        cluster.run_until_more(100);
+        assert!(cluster.faults().reordered > 3000);
+        cluster.finish();
     }
 }
 
 #[test]
 fn net4_delays_below_the_timeout_and_a_clogged_link_cause_no_election() {
-    for rule in rules() {
-        let mut cluster =
-            Cluster::planned(3, 1, |plan| Plan { latency: millis(80), ..plan.with_policy(&rule) });
+    let distant = |plan| Plan { latency: millis(80), ..plan };
+    for mut cluster in clusters_with(3, 1..2, distant) {
         let leader = cluster.run_until_led();
         let led = cluster.leaders();
         cluster.run_for(seconds(60));
@@ -104,8 +88,7 @@ fn net4_delays_below_the_timeout_and_a_clogged_link_cause_no_election() {
 
 #[test]
 fn net5_a_slow_link_delays_only_its_own_node() {
-    for rule in rules() {
-        let mut cluster = Cluster::planned(3, 1, |plan| plan.with_policy(&rule));
+    for mut cluster in clusters(3, 1..2) {
         let leader = cluster.run_until_led();
         let led = cluster.leaders();
         cluster.run_for(seconds(20));
@@ -137,11 +120,10 @@ fn net5_a_slow_link_delays_only_its_own_node() {
 
 #[test]
 fn net8_a_flapping_link_causes_a_bounded_number_of_ballots() {
-    for rule in rules() {
-        let timeout = ElectionOptions::default().suspect_after;
-        for period in [timeout / 2, timeout, timeout * 2] {
-            for alone in [true, false] {
-                let mut cluster = Cluster::with_policy(5, &rule);
+    let timeout = ElectionOptions::default().suspect_after;
+    for period in [timeout / 2, timeout, timeout * 2] {
+        for alone in [true, false] {
+            for mut cluster in clusters(5, 1..2) {
                 let leader = cluster.run_until_led();
                 let (round, before) = (cluster.round(), cluster.answered());
                 let began = cluster.now();
@@ -168,17 +150,15 @@ fn net8_a_flapping_link_causes_a_bounded_number_of_ballots() {
 
 #[test]
 fn net8_each_isolated_leader_costs_at_most_two_ballots() {
-    for rule in rules() {
+    for rule in POLICIES {
         let (mut answers, times, seeds) = (0, 60, 3);
         for seed in 0..seeds {
             let mut cluster = Cluster::planned(5, seed, |plan| plan.with_policy(&rule));
             cluster.run_until_led();
             let (round, before) = (cluster.round(), cluster.answered());
             for _ in 0..times {
-                cluster.run_until("there is a leader", seconds(5), |cluster| {
-                    cluster.leader().is_some()
-                });
-                cluster.leader().into_iter().for_each(|leader| cluster.isolate(leader));
+                let leader = cluster.await_leader(seconds(5));
+                cluster.isolate(leader);
                 cluster.run_for(millis(300));
                 cluster.heal();
                 cluster.run_for(millis(300));

@@ -4,7 +4,7 @@ use paxos_core::{ElectionOptions, ProposerOptions};
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 
-use super::{millis, rules, seconds};
+use super::{clusters, clusters_with, millis, seconds};
 
 /// The time within which a failed leader is detected and replaced: twice the sum of the suspicion
 /// timeout, its random spread, and the timeout of a campaign.
@@ -21,9 +21,8 @@ fn in_order_from(cluster: &Cluster, first: u64) -> Vec<u64> {
 
 #[test]
 fn net6_a_majority_continues_within_two_timeouts_and_a_minority_stops() {
-    for rule in rules() {
-        for with_leader in [true, false] {
-            let mut cluster = Cluster::with_policy(5, &rule);
+    for with_leader in [true, false] {
+        for mut cluster in clusters(5, 1..2) {
             let leader = cluster.run_until_led();
             let order = in_order_from(&cluster, leader);
             let minority = if with_leader { [order[0], order[1]] } else { [order[3], order[4]] };
@@ -55,8 +54,7 @@ fn net6_a_majority_continues_within_two_timeouts_and_a_minority_stops() {
 
 #[test]
 fn net6_an_isolated_follower_causes_no_election() {
-    for rule in rules() {
-        let mut cluster = Cluster::with_policy(3, &rule);
+    for mut cluster in clusters(3, 1..2) {
         let leader = cluster.run_until_led();
         let (led, round) = (cluster.leaders(), cluster.round());
         cluster.isolate(leader % 3 + 1);
@@ -70,8 +68,7 @@ fn net6_an_isolated_follower_causes_no_election() {
 
 #[test]
 fn b16_net7_a_leader_that_receives_nothing_steps_down() {
-    for rule in rules() {
-        let mut cluster = Cluster::with_policy(3, &rule);
+    for mut cluster in clusters(3, 1..2) {
         let leader = cluster.run_until_led();
         let led = cluster.leaders();
         for node in in_order_from(&cluster, leader).into_iter().skip(1) {
@@ -96,8 +93,7 @@ fn b16_net7_a_leader_that_receives_nothing_steps_down() {
 
 #[test]
 fn net7_a_follower_that_cannot_hear_the_leader_learns_from_others_that_it_is_alive() {
-    for rule in rules() {
-        let mut cluster = Cluster::with_policy(3, &rule);
+    for mut cluster in clusters(3, 1..2) {
         let leader = cluster.run_until_led();
         let follower = leader % 3 + 1;
         let (led, round) = (cluster.leaders(), cluster.round());
@@ -113,8 +109,7 @@ fn net7_a_follower_that_cannot_hear_the_leader_learns_from_others_that_it_is_ali
 
 #[test]
 fn net7_a_leader_that_no_node_can_hear_is_replaced() {
-    for rule in rules() {
-        let mut cluster = Cluster::with_policy(5, &rule);
+    for mut cluster in clusters(5, 1..2) {
         let leader = cluster.run_until_led();
         let led = cluster.leaders();
         for node in in_order_from(&cluster, leader).into_iter().skip(1) {
@@ -132,93 +127,74 @@ fn net7_a_leader_that_no_node_can_hear_is_replaced() {
 /// Only one node can reach a quorum, and it is not the leader.
 #[test]
 fn net9_b15_the_only_node_with_a_quorum_becomes_leader() {
-    for rule in rules() {
-        for seed in 0..5 {
-            let mut cluster = Cluster::planned(5, seed, |plan| plan.with_policy(&rule));
-            let leader = cluster.run_until_led();
-            let order = in_order_from(&cluster, leader);
-            let hub = order[2];
-            let (led, round) = (cluster.leaders(), cluster.round());
-            let links: Vec<_> =
-                order.iter().filter(|node| **node != hub).map(|n| (hub, *n)).collect();
-            cluster.keep_only(&links);
-            cluster.run_until("the hub leads", seconds(10), |cluster| {
-                cluster.leader() == Some(hub) && !cluster.leads(leader)
-            });
-            cluster.run_until_more(100);
-            cluster.run_for(seconds(20));
-            let changes = cluster.leaders() - led;
-            assert!(changes <= 2, "seed {seed}: {changes} changes of the leader");
-            assert!(
-                cluster.round() <= round + 10,
-                "seed {seed}: {} rounds",
-                cluster.round() - round
-            );
-            cluster.finish();
-        }
+    for mut cluster in clusters(5, 0..5) {
+        let leader = cluster.run_until_led();
+        let order = in_order_from(&cluster, leader);
+        let hub = order[2];
+        let (led, round) = (cluster.leaders(), cluster.round());
+        let links: Vec<_> = order.iter().filter(|node| **node != hub).map(|n| (hub, *n)).collect();
+        cluster.keep_only(&links);
+        cluster.run_until("the hub leads", seconds(10), |cluster| {
+            cluster.leader() == Some(hub) && !cluster.leads(leader)
+        });
+        cluster.run_until_more(100);
+        cluster.run_for(seconds(20));
+        let changes = cluster.leaders() - led;
+        assert!(changes <= 2, "{changes} changes of the leader");
+        assert!(cluster.round() <= round + 10, "{} rounds", cluster.round() - round);
+        cluster.finish();
     }
 }
 
 /// The leader is partitioned, and the only node that reaches a quorum lags behind.
 #[test]
 fn net10_b15_a_lagging_node_wins_and_learns_missing_values_from_promises() {
-    for rule in rules() {
-        for seed in 0..5 {
-            let mut cluster = Cluster::planned(5, seed, |plan| plan.with_policy(&rule));
-            let leader = cluster.run_until_led();
-            let order = in_order_from(&cluster, leader);
-            let hub = order[1];
-            cluster.isolate(hub);
-            cluster.run_until_more(200);
-            let behind = cluster.applied(hub);
-            assert!(behind + 20 < cluster.applied(leader));
-            let (led, round) = (cluster.leaders(), cluster.round());
-            let links: Vec<_> = order[2..].iter().map(|node| (hub, *node)).collect();
-            cluster.keep_only(&links);
-            cluster.run_until("the hub leads", seconds(10), |cluster| {
-                cluster.leader() == Some(hub) && !cluster.leads(leader)
-            });
-            cluster.run_until_more(100);
-            assert!(cluster.applied(hub) > cluster.applied(leader), "the new leader has caught up");
-            let changes = cluster.leaders() - led;
-            assert!(changes <= 2, "seed {seed}: {changes} changes of the leader");
-            assert!(
-                cluster.round() <= round + 10,
-                "seed {seed}: {} rounds",
-                cluster.round() - round
-            );
-            cluster.finish();
-        }
+    for mut cluster in clusters(5, 0..5) {
+        let leader = cluster.run_until_led();
+        let order = in_order_from(&cluster, leader);
+        let hub = order[1];
+        cluster.isolate(hub);
+        cluster.run_until_more(200);
+        let behind = cluster.applied(hub);
+        assert!(behind + 20 < cluster.applied(leader));
+        let (led, round) = (cluster.leaders(), cluster.round());
+        let links: Vec<_> = order[2..].iter().map(|node| (hub, *node)).collect();
+        cluster.keep_only(&links);
+        cluster.run_until("the hub leads", seconds(10), |cluster| {
+            cluster.leader() == Some(hub) && !cluster.leads(leader)
+        });
+        cluster.run_until_more(100);
+        assert!(cluster.applied(hub) > cluster.applied(leader), "the new leader has caught up");
+        let changes = cluster.leaders() - led;
+        assert!(changes <= 2, "{changes} changes of the leader");
+        assert!(cluster.round() <= round + 10, "{} rounds", cluster.round() - round);
+        cluster.finish();
     }
 }
 
 #[test]
 fn net11_b15_three_nodes_in_a_line_change_their_leader_at_most_once() {
-    for rule in rules() {
-        for seed in 0..4 {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-            let leader = cluster.run_until_led();
-            let order = in_order_from(&cluster, leader);
-            let led = cluster.leaders();
-            // The two ends cannot reach each other. The leader is one of them.
-            cluster.cut(order[0], order[2]);
-            cluster.run_until_more(100);
-            let round = cluster.round();
-            cluster.run_for(seconds(40));
-            let changes = cluster.leaders() - led;
-            assert!(changes <= 1, "seed {seed}: {changes} changes of the leader");
-            assert_eq!(cluster.round(), round, "seed {seed}: ballots stop growing");
-            cluster.run_until_more(100);
-            cluster.finish();
-        }
+    for mut cluster in clusters(3, 0..4) {
+        let leader = cluster.run_until_led();
+        let order = in_order_from(&cluster, leader);
+        let led = cluster.leaders();
+        // The two ends cannot reach each other. The leader is one of them.
+        cluster.cut(order[0], order[2]);
+        cluster.run_until_more(100);
+        let round = cluster.round();
+        cluster.run_for(seconds(40));
+        let changes = cluster.leaders() - led;
+        assert!(changes <= 1, "{changes} changes of the leader");
+        assert_eq!(cluster.round(), round, "ballots stop growing");
+        cluster.run_until_more(100);
+        cluster.finish();
     }
 }
 
 #[test]
 fn net12_two_halves_with_one_common_node_agree_on_a_leader() {
-    for rule in rules() {
-        for (voters, seed) in [(5, 1), (5, 2), (7, 3), (7, 4)] {
-            let mut cluster = Cluster::planned(voters, seed, |plan| plan.with_policy(&rule));
+    for (voters, seed) in [(5, 1), (5, 2), (7, 3), (7, 4)] {
+        for mut cluster in clusters(voters, seed..seed + 1) {
             let leader = cluster.run_until_led();
             let order = in_order_from(&cluster, leader);
             // The leader is in one half. The bridge belongs to neither half.
@@ -245,11 +221,8 @@ fn net12_two_halves_with_one_common_node_agree_on_a_leader() {
 
 #[test]
 fn b17_a_node_that_returns_after_a_long_partition_deposes_no_leader() {
-    for rule in rules() {
-        let mut cluster = Cluster::planned(3, 1, |plan| Plan {
-            think_time: millis(2000),
-            ..plan.with_policy(&rule)
-        });
+    let paced = |plan| Plan { think_time: millis(2000), ..plan };
+    for mut cluster in clusters_with(3, 1..2, paced) {
         let leader = cluster.run_until_led();
         let (led, round) = (cluster.leaders(), cluster.round());
         let alone = leader % 3 + 1;

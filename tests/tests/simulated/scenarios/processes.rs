@@ -4,7 +4,7 @@
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 
-use super::{millis, rules, seconds};
+use super::{clusters, clusters_with, millis, seconds};
 
 #[test]
 fn a2_disk13_acknowledged_writes_survive_a_power_failure_of_all_nodes() {
@@ -28,67 +28,40 @@ fn a2_disk13_acknowledged_writes_survive_a_power_failure_of_all_nodes() {
 
 #[test]
 fn b14_two_rival_candidates_agree_on_a_leader() {
-    for rule in rules() {
-        for seed in 0..5 {
-            let mut cluster = Cluster::planned(3, seed, |plan| Plan {
-                latency: millis(100),
-                ..plan.with_policy(&rule)
-            });
-            let leader = cluster.run_until_led();
-            cluster.crash(leader);
-            let rivals = [leader % 3 + 1, (leader + 1) % 3 + 1];
-            let round = cluster.round();
-            rivals.into_iter().for_each(|node| cluster.campaign(node));
-            cluster.run_for(seconds(60));
-            let ballots = cluster.round() - round;
-            assert!(ballots <= 20, "seed {seed}: {ballots} ballots");
-            let (stable, round) = (cluster.leader(), cluster.round());
-            assert!(stable.is_some());
-            cluster.run_for(seconds(60));
-            assert_eq!((cluster.leader(), cluster.round()), (stable, round), "seed {seed}");
-            cluster.finish();
-        }
+    let distant = |plan| Plan { latency: millis(100), ..plan };
+    for mut cluster in clusters_with(3, 0..5, distant) {
+        let leader = cluster.run_until_led();
+        cluster.crash(leader);
+        let rivals = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        let round = cluster.round();
+        rivals.into_iter().for_each(|node| cluster.campaign(node));
+        cluster.run_for(seconds(60));
+        let ballots = cluster.round() - round;
+        assert!(ballots <= 20, "{ballots} ballots");
+        let (stable, round) = (cluster.leader(), cluster.round());
+        assert!(stable.is_some());
+        cluster.run_for(seconds(60));
+        assert_eq!((cluster.leader(), cluster.round()), (stable, round));
+        cluster.finish();
     }
 }
 
 #[test]
 fn b19_disk11_a_stalled_disk_or_a_pause_of_the_leader_causes_at_most_one_change() {
-    for rule in rules() {
-        for seed in 0..5 {
-            for stalls in [true, false] {
-                let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-                let leader = cluster.run_until_led();
-                let (led, round) = (cluster.leaders(), cluster.round());
-                if stalls {
-                    cluster.stall_disk(leader, seconds(3));
-                } else {
-                    cluster.pause(leader, millis(1500));
-                }
-                cluster.run_for(seconds(30));
-                let changes = cluster.leaders() - led;
-                assert!(changes <= 1, "seed {seed}, disk: {stalls}: {changes} changes");
-                assert!(cluster.round() <= round + 3, "seed {seed}: {}", cluster.round() - round);
-                // The history check covers reads and commands that the leader held in the meantime.
-                cluster.run_until_more(100);
-                cluster.finish();
+    for stalls in [true, false] {
+        for mut cluster in clusters(3, 0..5) {
+            let leader = cluster.run_until_led();
+            let (led, round) = (cluster.leaders(), cluster.round());
+            if stalls {
+                cluster.stall_disk(leader, seconds(3));
+            } else {
+                cluster.pause(leader, millis(1500));
             }
-        }
-    }
-}
-
-#[test]
-fn a_leader_with_a_stalled_disk_transfers_leadership_and_stays_a_follower() {
-    for rule in rules() {
-        for seed in 0..5 {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-            let stalled = cluster.run_until_led();
-            cluster.stall_disk(stalled, seconds(30));
-            cluster.run_for(seconds(5));
-            let next = cluster.leader();
-            assert!(next.is_some() && next != Some(stalled), "seed {seed}: {next:?} leads");
-            cluster.campaign(stalled % 3 + 1);
-            cluster.run_for(seconds(5));
-            assert_ne!(cluster.leader(), Some(stalled), "seed {seed}");
+            cluster.run_for(seconds(30));
+            let changes = cluster.leaders() - led;
+            assert!(changes <= 1, "disk: {stalls}: {changes} changes");
+            assert!(cluster.round() <= round + 3, "{}", cluster.round() - round);
+            // The history check covers reads and commands that the leader held in the meantime.
             cluster.run_until_more(100);
             cluster.finish();
         }
@@ -96,107 +69,100 @@ fn a_leader_with_a_stalled_disk_transfers_leadership_and_stays_a_follower() {
 }
 
 #[test]
+fn a_leader_with_a_stalled_disk_transfers_leadership_and_stays_a_follower() {
+    for mut cluster in clusters(3, 0..5) {
+        let stalled = cluster.run_until_led();
+        cluster.stall_disk(stalled, seconds(30));
+        cluster.run_for(seconds(5));
+        let next = cluster.leader();
+        assert!(next.is_some() && next != Some(stalled), "{next:?} leads");
+        cluster.campaign(stalled % 3 + 1);
+        cluster.run_for(seconds(5));
+        assert_ne!(cluster.leader(), Some(stalled));
+        cluster.run_until_more(100);
+        cluster.finish();
+    }
+}
+
+#[test]
 fn b20_a_leader_is_elected_within_a_few_timeouts_after_a_restart_of_all_nodes() {
-    for rule in rules() {
-        for seed in 0..20 {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-            cluster.run_until_led();
-            cluster.nodes().into_iter().for_each(|node| cluster.crash(node));
-            cluster.run_for(seconds(5));
-            let round = cluster.round();
-            cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
-            cluster
-                .run_until("there is a leader", seconds(2), |cluster| cluster.leader().is_some());
-            cluster.run_until_more(20);
-            assert!(cluster.round() <= round + 4, "seed {seed}: {}", cluster.round() - round);
-            cluster.finish();
-        }
+    for mut cluster in clusters(3, 0..20) {
+        cluster.run_until_led();
+        cluster.nodes().into_iter().for_each(|node| cluster.crash(node));
+        cluster.run_for(seconds(5));
+        let round = cluster.round();
+        cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+        cluster.await_leader(seconds(2));
+        cluster.run_until_more(20);
+        assert!(cluster.round() <= round + 4, "{}", cluster.round() - round);
+        cluster.finish();
     }
 }
 
 #[test]
 fn b22_pending_requests_are_answered_despite_changes_of_leader() {
-    for rule in rules() {
-        for seed in 0..4 {
-            let busy = |plan: Plan| Plan { think_time: millis(10), ..plan.with_policy(&rule) };
-            let mut cluster = Cluster::planned(3, seed, busy);
-            cluster.run_until_led();
-            for turn in 0..12 {
-                let moment = cluster.draw(50);
-                cluster.run_for(millis(moment));
-                let Some(leader) = cluster.leader() else { continue };
-                match turn % 3 {
-                    0 => cluster.campaign(leader % 3 + 1),
-                    1 => cluster.pause(leader, millis(700)),
-                    _ => {
-                        cluster.crash(leader);
-                        cluster.run_for(millis(500));
-                        cluster.restart(leader);
-                    }
+    let paced = |plan| Plan { think_time: millis(10), ..plan };
+    for mut cluster in clusters_with(3, 0..4, paced) {
+        cluster.run_until_led();
+        for turn in 0..12 {
+            let moment = cluster.draw(50);
+            cluster.run_for(millis(moment));
+            let Some(leader) = cluster.leader() else { continue };
+            match turn % 3 {
+                0 => cluster.campaign(leader % 3 + 1),
+                1 => cluster.pause(leader, millis(700)),
+                _ => {
+                    cluster.crash(leader);
+                    cluster.run_for(millis(500));
+                    cluster.restart(leader);
                 }
-                cluster.run_for(seconds(1));
             }
-            assert!(cluster.leaders() > 8, "seed {seed}: leaders hardly changed");
-            // Every client gets an answer, and the history check confirms that all answers are
-            // correct.
-            cluster.finish();
+            cluster.run_for(seconds(1));
         }
+        assert!(cluster.leaders() > 8, "leaders hardly changed");
+        // Every client gets an answer, and the history check confirms that all answers are
+        // correct.
+        cluster.finish();
     }
 }
 
 #[test]
 fn proc2_a_leader_that_was_paused_steps_down_before_it_answers() {
-    for rule in rules() {
-        for pause in [millis(100), millis(400), seconds(2), seconds(10), seconds(60)] {
-            for seed in 0..2 {
-                let mut cluster = Cluster::planned(3, seed, |plan| Plan {
-                    think_time: millis(60),
-                    ..plan.with_policy(&rule)
-                });
-                let leader = cluster.run_until_led();
-                let (led, round) = (cluster.leaders(), cluster.round());
-                cluster.pause(leader, pause);
-                cluster.run_for(pause);
-                // The old leader resumes with queued reads and commands from before the pause.
-                cluster.run_for(millis(1000));
-                if pause >= seconds(2) {
-                    assert!(
-                        !cluster.leads(leader),
-                        "the old leader was replaced and must notice it"
-                    );
-                }
-                cluster.run_for(seconds(10));
-                let changes = cluster.leaders() - led;
-                assert!(changes <= 1, "{pause:?}, seed {seed}: {changes} changes");
-                assert!(
-                    cluster.round() <= round + 3,
-                    "{pause:?}: {} rounds",
-                    cluster.round() - round
-                );
-                cluster.run_until_more(50);
-                cluster.finish();
+    for pause in [millis(100), millis(400), seconds(2), seconds(10), seconds(60)] {
+        let paced = |plan| Plan { think_time: millis(60), ..plan };
+        for mut cluster in clusters_with(3, 0..2, paced) {
+            let leader = cluster.run_until_led();
+            let (led, round) = (cluster.leaders(), cluster.round());
+            cluster.pause(leader, pause);
+            cluster.run_for(pause);
+            // The old leader resumes with queued reads and commands from before the pause.
+            cluster.run_for(millis(1000));
+            if pause >= seconds(2) {
+                assert!(!cluster.leads(leader), "the old leader was replaced and must notice it");
             }
+            cluster.run_for(seconds(10));
+            let changes = cluster.leaders() - led;
+            assert!(changes <= 1, "{pause:?}: {changes} changes");
+            assert!(cluster.round() <= round + 3, "{pause:?}: {} rounds", cluster.round() - round);
+            cluster.run_until_more(50);
+            cluster.finish();
         }
     }
 }
 
 #[test]
 fn proc2_the_leader_stays_if_all_nodes_were_paused_together() {
-    for rule in rules() {
-        for pause in [millis(400), seconds(2), seconds(60)] {
-            for seed in 0..5 {
-                let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
-                let leader = cluster.run_until_led();
-                let (led, round) = (cluster.leaders(), cluster.round());
-                // For example, a host that runs all nodes was suspended.
-                cluster.nodes().into_iter().for_each(|node| cluster.pause(node, pause));
-                cluster.run_for(pause + seconds(5));
-                let what =
-                    format!("{pause:?}, seed {seed}: a common pause must not cause an election");
-                assert_eq!((cluster.leaders(), cluster.round()), (led, round), "{what}");
-                assert_eq!(cluster.leader(), Some(leader), "{what}");
-                cluster.finish();
-            }
+    for pause in [millis(400), seconds(2), seconds(60)] {
+        for mut cluster in clusters(3, 0..5) {
+            let leader = cluster.run_until_led();
+            let (led, round) = (cluster.leaders(), cluster.round());
+            // For example, a host that runs all nodes was suspended.
+            cluster.nodes().into_iter().for_each(|node| cluster.pause(node, pause));
+            cluster.run_for(pause + seconds(5));
+            let what = format!("{pause:?}: a common pause must not cause an election");
+            assert_eq!((cluster.leaders(), cluster.round()), (led, round), "{what}");
+            assert_eq!(cluster.leader(), Some(leader), "{what}");
+            cluster.finish();
         }
     }
 }
@@ -204,9 +170,8 @@ fn proc2_the_leader_stays_if_all_nodes_were_paused_together() {
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn proc6_a_leader_is_elected_soon_after_many_restarts() {
-    for rule in rules() {
-        for (seed, together) in [(1, true), (2, true), (3, false), (4, false)] {
-            let mut cluster = Cluster::planned(3, seed, |plan| plan.with_policy(&rule));
+    for (seed, together) in [(1, true), (2, true), (3, false), (4, false)] {
+        for mut cluster in clusters(3, seed..seed + 1) {
             cluster.run_until_led();
             let round = cluster.round();
             let (mut starts, turns) = (0, 40);
@@ -227,8 +192,7 @@ fn proc6_a_leader_is_elected_soon_after_many_restarts() {
                 cluster.round() - round
             );
             let round = cluster.round();
-            cluster
-                .run_until("there is a leader", seconds(3), |cluster| cluster.leader().is_some());
+            cluster.await_leader(seconds(3));
             cluster.run_until_more(50);
             assert!(cluster.round() <= round + 4, "too many rounds after the last restart");
             cluster.finish();

@@ -1,26 +1,11 @@
 //! Scenario NET13 with the production actors over QUIC in virtual time: messages between a client
 //! and the leader are lost in one or both directions.
 
-use std::future::Future;
-use std::time::Duration;
-
 use paxos_core::{NodeId, ReadLevel};
 use paxos_net::Client;
 use paxos_simulator::simulation::Sum;
-use paxos_virtual::{Cluster, Printed, Trace, in_virtual_time};
 
-/// Runs a scenario with three running nodes and client 0, which knows all of them.
-fn three_nodes<F: Future<Output = ()>>(scenario: impl FnOnce(Cluster, Client) -> F) {
-    in_virtual_time(async {
-        let trace = Trace::new(Printed::Nothing);
-        let mut cluster = Cluster::new(3, 1, Duration::from_millis(2), trace).unwrap();
-        for node in cluster.nodes() {
-            cluster.start(node).unwrap();
-        }
-        let client = cluster.client(0, None).unwrap();
-        scenario(cluster, client).await;
-    });
-}
+use crate::virtual_time::three_nodes;
 
 async fn leader(client: &Client) -> NodeId {
     loop {
