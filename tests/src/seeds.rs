@@ -142,16 +142,19 @@ struct SeedReport<R> {
     result: Result<R, String>,
 }
 
+/// The processor time of this process.
+pub fn processor_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
 /// Runs seeds and prints a report for each.
 fn worker<R: SeedRuns>(runs: &R, seeds: Range<u64>) -> ExitCode {
-    let processor_time = || {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
-    };
     for seed in seeds {
         let before = processor_time();
         let result = runs.run(seed);
-        let report = SeedReport { seed, seconds: processor_time() - before, result };
+        let report =
+            SeedReport { seed, seconds: (processor_time() - before).as_secs_f64(), result };
         println!("{}", serde_json::to_string(&report).unwrap_or_default());
     }
     ExitCode::SUCCESS

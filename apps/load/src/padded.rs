@@ -65,29 +65,14 @@ pub fn restart_enabled() -> io::Result<Infallible> {
 }
 
 #[cfg(test)]
+#[path = "../../../paxos-core/tests/support/sum.rs"]
+mod sum;
+
+#[cfg(test)]
 mod tests {
+    use super::sum::Sum;
     use super::*;
     use paxos_core::{SessionId, Slot};
-
-    #[derive(Default, Serialize, Deserialize)]
-    struct Sum(u64);
-
-    impl StateMachine for Sum {
-        const NAME: &'static str = "sum";
-        type Command = u64;
-        type Reply = u64;
-        type Query = ();
-        type Answer = u64;
-
-        fn apply(&mut self, _: &mut Context<'_>, by: u64) -> u64 {
-            self.0 += by;
-            self.0
-        }
-
-        fn query(&self, (): ()) -> u64 {
-            self.0
-        }
-    }
 
     #[test]
     fn padding_enlarges_the_command_but_not_the_state() {
@@ -96,6 +81,6 @@ mod tests {
         assert!(postcard::to_stdvec(&command).unwrap().len() > 1000);
         let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
         assert_eq!(padded.apply(&mut context, command), 7);
-        assert_eq!((padded.query(()), padded.snapshot(1)), (7, Sum(7).snapshot(1)));
+        assert_eq!((padded.query(()), padded.snapshot(1)), (7, padded.0.snapshot(1)));
     }
 }

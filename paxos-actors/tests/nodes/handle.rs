@@ -4,8 +4,6 @@
 #[allow(dead_code, reason = "its main is not called here")]
 mod own_detector;
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,6 +19,7 @@ use tokio::time::timeout;
 
 use self::own_detector::LongestSilence;
 use crate::election_policy::HighestNodeLeads;
+use crate::own_service::fixtures::web::answer;
 use crate::sum::Sum;
 use crate::support::{Cluster, addresses, until};
 
@@ -57,13 +56,6 @@ async fn add(client: &Client, key: &str) -> u64 {
 
 async fn next<T>(receiver: &mut UnboundedReceiver<T>) -> T {
     timeout(Duration::from_secs(60), receiver.recv()).await.unwrap().unwrap()
-}
-
-fn metrics(server: SocketAddr) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(server).unwrap(), String::new());
-    write!(stream, "GET /metrics HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\r\n").unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
 }
 
 /// Reports the number of a task when the task is dropped.
@@ -185,7 +177,11 @@ async fn a_handle_its_client_and_its_options_survive_a_promotion() {
     next_event.await.unwrap();
     assert!(graph.has_changed().unwrap() && graph.borrow().contains("acceptor, proposer"));
     until("the observer sees votes", async || votes.load(Ordering::Relaxed) > 0).await;
-    assert!(metrics(node.http_address().unwrap()).contains("paxos_leader"));
+    assert!(
+        answer(200, node.http_address().unwrap(), "GET /metrics", "")
+            .await
+            .contains("paxos_leader")
+    );
     let admin = &cluster.admin;
     until("it leads", async || {
         admin.transfer(NodeId(1), Some(NodeId(2))).await.ok();
@@ -220,7 +216,10 @@ async fn a_node_with_an_own_policy_and_detector_serves_http() {
     let known = *nodes[0].leadership().wait_for(|it| it.leader.is_some()).await.unwrap();
     assert_eq!((known.leader, known.fencing_number), (Some(NodeId(3)), None));
     let server = nodes[0].http_address().unwrap();
-    until("the metrics name it", async || metrics(server).contains("paxos_leader 3\n")).await;
+    until("the metrics name it", async || {
+        answer(200, server, "GET /metrics", "").await.contains("paxos_leader 3\n")
+    })
+    .await;
     for node in nodes {
         node.stop().await;
     }

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use paxos_actors::ClusterFile;
 use paxos_app::ports::free_addresses;
 use paxos_core::NodeId;
-use paxos_net::Credentials;
 use paxos_net::client::ClientConfig;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -135,6 +134,13 @@ impl Cluster {
     pub fn with_http(app: &'static str, command: &[&str]) -> Cluster {
         let mut cluster = Cluster::create(app, RoleLayout::Combined, command);
         cluster.http = (1..).zip(free_addresses(3).expect("there are free ports")).collect();
+        cluster
+    }
+
+    /// The same with running nodes.
+    pub fn started_with_http(app: &'static str, command: &[&str]) -> Cluster {
+        let mut cluster = Cluster::with_http(app, command);
+        cluster.start_all();
         cluster
     }
 
@@ -469,10 +475,8 @@ impl Cluster {
     /// # Panics
     /// If the files of the cluster cannot be read.
     pub fn client_config(&self) -> ClientConfig {
-        let file = ClusterFile::load(&self.file()).expect("the cluster file is valid");
-        let folder = self.folder().join("client");
-        let credentials = Credentials::load(&folder).expect("the certificate is valid");
-        ClientConfig { timeout: TIMEOUT, ..file.client(credentials) }
+        let config = ClientConfig::load(self.file(), self.folder().join("client"));
+        ClientConfig { timeout: TIMEOUT, ..config.expect("the files are valid") }
     }
 
     /// The configuration of a library client that connects to one node only.
@@ -492,4 +496,15 @@ impl Cluster {
 /// If the path is not valid UTF-8.
 pub fn path_text(path: &Path) -> &str {
     path.to_str().expect("temporary folders have valid UTF-8 names")
+}
+
+/// Replaces a folder by a copy of another one.
+///
+/// # Panics
+/// If that fails.
+pub fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
+    fs::remove_dir_all(&to).ok();
+    let mut cp = std::process::Command::new("cp");
+    cp.arg("-a").args([from.as_ref(), to.as_ref()]);
+    run_command(cp).assert_ok();
 }

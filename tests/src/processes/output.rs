@@ -37,6 +37,11 @@ impl CommandOutput {
         self.stdout.trim_end_matches('\n')
     }
 
+    /// `Some` if the command succeeded, for [`until`](super::until).
+    pub fn ok(&self) -> Option<()> {
+        (self.code == Some(0)).then_some(())
+    }
+
     /// Asserts that the command failed with this exit code. Returns its stderr without the last
     /// line break.
     ///

@@ -77,9 +77,7 @@ fn a_cluster_continues_after_all_certificates_have_expired() {
 
     // The running nodes use the new certificates.
     cluster.run(&["certs", "renew", "--all"]).assert_ok();
-    until("the nodes use the new certificates", || {
-        (cluster.run(&["get", "hits"]).code == Some(0)).then_some(())
-    });
+    until("the nodes use the new certificates", || cluster.run(&["get", "hits"]).ok());
     assert_eq!(cluster.incr("hits", 1), 1);
     let key = cluster.folder().join("client/key.pem");
     assert!(fs::read_to_string(key).unwrap().contains("PRIVATE KEY"));

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use disk_kv::{Store, StoreConfig};
@@ -11,8 +10,8 @@ use paxos_actors::{
     DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, NodeSettings, OnDisk,
 };
 use paxos_tests::disk_counters::{DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER};
-use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::output::{run_app, run_command};
+use paxos_tests::processes::cluster::{copy, path_text};
+use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, until};
 use serde_json::{Value, json};
 
@@ -58,13 +57,6 @@ fn await_hits(cluster: &Cluster, node: u64, hits: u64) {
 
 fn database(cluster: &Cluster, node: u64) -> PathBuf {
     cluster.node_folder(node).join("data/database")
-}
-
-fn copy(from: PathBuf, to: PathBuf) {
-    fs::remove_dir_all(&to).ok();
-    let mut cp = Command::new("cp");
-    cp.arg("-a").args([from, to]);
-    run_command(cp).assert_ok();
 }
 
 /// Sets a counter in the database of a stopped node.
@@ -114,9 +106,7 @@ fn a_lagging_node_and_a_new_one_import_an_export() {
     until("the new node has the value", || {
         cluster.run(&query).stdout.contains(":60}").then_some(())
     });
-    until("the new node is a voter", || {
-        (cluster.run_as_admin(&["members", "promote", &new]).code == Some(0)).then_some(())
-    });
+    until("the new node is a voter", || cluster.run_as_admin(&["members", "promote", &new]).ok());
     cluster.run_as_admin(&["members", "remove", "1"]).assert_ok();
     assert_eq!(incr(&cluster, "60", "hits"), 61);
 }

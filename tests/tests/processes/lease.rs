@@ -70,7 +70,5 @@ fn a_restarted_node_fails_the_check_until_it_has_outwaited_a_long_lease() {
     let is_silent = check.stdout.contains(&format!("node {one} has just started"));
     assert!(is_silent && check.code == Some(1), "{check:?}");
     assert_eq!(cluster.node_status(other)["elects_after_ms"], Value::Null);
-    until("the check passes", || {
-        (cluster.run(&["status", "--check"]).code == Some(0)).then_some(())
-    });
+    until("the check passes", || cluster.run(&["status", "--check"]).ok());
 }

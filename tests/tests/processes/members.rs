@@ -75,7 +75,7 @@ fn r12_a_learner_stays_a_learner_after_a_restart_and_is_promoted_when_caught_up(
     cluster.start_all();
     cluster.start(node);
     assert_eq!(members(&cluster)[3], (4, "learner".to_owned()));
-    until("it has caught up", || (cluster.run_as_admin(&promote).code == Some(0)).then_some(()));
+    until("it has caught up", || cluster.run_as_admin(&promote).ok());
     assert_eq!(members(&cluster)[3], (4, "voter".to_owned()));
     cluster.run_as_admin(&promote).assert_error(64, &["n4 is already a voter"]);
     cluster.run_as_admin(&["members", "demote", "1"]).assert_ok();

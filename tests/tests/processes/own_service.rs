@@ -79,7 +79,7 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     let _nodes = ["1", "2", "3"].map(|node| serve_corrected(&cluster, node));
     assert_eq!(run(&cluster, ADD), 3);
     assert_eq!(run(&cluster, DIVIDE_BY_ZERO), 2, "the first division has run once");
-    until("all is well", || (cluster.run(&["status", "--check"]).code == Some(0)).then_some(()));
+    until("all is well", || cluster.run(&["status", "--check"]).ok());
 }
 
 #[test]

@@ -30,8 +30,7 @@ fn init_explains_wrong_choices_and_the_tolerance_of_a_right_one() {
     assert!(created.stderr.contains("needs 3 of 4 votes: node 1 must not fail"), "{created:?}");
 }
 
-#[test]
-fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
+fn started_with_phase2_of_one() -> Cluster {
     let mut cluster = Cluster::init_with_options(&["--phase2", "1"]);
     // A pause of the machine must not end this leadership, because no other can follow.
     cluster.edit("suspect_after = \"250ms\"", "suspect_after = \"3s\"");
@@ -39,6 +38,12 @@ fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
     cluster.edit("spread = \"100ms\"", "spread = \"5s\"");
     cluster.start_all();
     cluster.await_caught_up();
+    cluster
+}
+
+#[test]
+fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
+    let mut cluster = started_with_phase2_of_one();
     let leader = cluster.leader();
     let killed = leader % 3 + 1;
     cluster.kill(killed);
@@ -54,13 +59,7 @@ fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
 
 #[test]
 fn a_leader_with_only_a_phase_2_quorum_works_and_doctor_names_the_risk() {
-    let mut cluster = Cluster::init_with_options(&["--phase2", "1"]);
-    // A pause of the machine must not end this leadership, because no other can follow.
-    cluster.edit("suspect_after = \"250ms\"", "suspect_after = \"3s\"");
-    // Nor may a rival from the first election.
-    cluster.edit("spread = \"100ms\"", "spread = \"5s\"");
-    cluster.start_all();
-    cluster.await_caught_up();
+    let mut cluster = started_with_phase2_of_one();
     let leader = cluster.leader();
     (1..=3).filter(|node| *node != leader).for_each(|node| cluster.kill(node));
     until("doctor names the missing phase 1 quorum", || {

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use paxos_net::{Authority, Identity};
-use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::{Cluster, until};
 
 /// Exit code for a configuration error.
@@ -21,18 +21,6 @@ fn assert_refused(cluster: &Cluster, node: u64, more: &[&str], words: &[&str]) {
     let output = cluster.serve(node, more).wait();
     output.assert_error(CONFIGURATION, words);
     assert!(!output.stdout.contains("ready"), "{output:?}");
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let (path, to) = (entry.as_ref().unwrap().path(), to.join(entry.unwrap().file_name()));
-        if path.is_dir() {
-            copy(&path, &to);
-        } else {
-            fs::copy(&path, &to).unwrap();
-        }
-    }
 }
 
 /// Nodes 1 and 2 run, and node 3 gets the wrong configuration or data.

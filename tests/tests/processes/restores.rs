@@ -9,12 +9,6 @@ use serde_json::Value;
 
 use crate::http_client::{first_event, get};
 
-fn started(app: &'static str, command: &[&str]) -> Cluster {
-    let mut cluster = Cluster::with_http(app, command);
-    cluster.start_all();
-    cluster
-}
-
 /// Returns the path of the backup.
 fn back_up(cluster: &Cluster) -> String {
     let backup = path_text(&cluster.folder().join("backup")).to_owned();
@@ -40,14 +34,14 @@ fn grant(cluster: &Cluster) -> [u64; 2] {
 
 #[test]
 fn tokens_and_sessions_rise_with_each_restore_of_one_backup() {
-    let mut old = started(LOCK, &["init"]);
+    let mut old = Cluster::started_with_http(LOCK, &["init"]);
     assert_eq!(grant(&old), [1, 1]);
     let backup = back_up(&old);
     assert_eq!(grant(&old), [2, 2]);
     let mut last = grant(&old);
     old.kill_all();
     for _ in 0..2 {
-        let next = grant(&started(LOCK, &["restore", &backup]));
+        let next = grant(&Cluster::started_with_http(LOCK, &["restore", &backup]));
         for (last, next) in last.into_iter().zip(next) {
             assert!(last < next && next < 1 << 53, "{next} after {last}");
         }
@@ -64,7 +58,7 @@ async fn request_id(cluster: &Cluster) -> String {
 #[tokio::test]
 async fn streams_and_request_ids_of_the_old_counter_are_recognized() {
     let path = "/v1/counters/hits";
-    let mut old = started(COUNTER, &["init"]);
+    let mut old = Cluster::started_with_http(COUNTER, &["init"]);
     old.incr("hits", 1);
     let backup = back_up(&old);
     let repeat = format!("incr hits --request-id {}", request_id(&old).await);
@@ -72,7 +66,7 @@ async fn streams_and_request_ids_of_the_old_counter_are_recognized() {
     let (old_id, _) = first_event(old.http_address(1), path, None);
     old.kill_all();
 
-    let new = started(COUNTER, &["restore", &backup]);
+    let new = Cluster::started_with_http(COUNTER, &["restore", &backup]);
     let (new_id, event) = first_event(new.http_address(1), path, Some(&old_id));
     assert!(event["value"] == 1 && event["lagged"] == true, "{event}");
     run(&new, &format!("incr hits --request-id {}", request_id(&new).await)).assert_ok();
@@ -96,13 +90,13 @@ fn ids(messages: &[Value]) -> Vec<u64> {
 fn readers_of_a_room_cross_the_ids_that_a_restore_skips() {
     let path = "/v1/rooms/tea/messages";
     let say = |cluster: &Cluster, room: &str| printed_ids(cluster, &format!("say {room} hi"))[0];
-    let mut old = started("chat", &["init"]);
+    let mut old = Cluster::started_with_http("chat", &["init"]);
     assert_eq!([say(&old, "tea"), say(&old, "tea")], [1, 2]);
     let backup = back_up(&old);
     assert_eq!(say(&old, "tea"), 3);
     old.kill_all();
 
-    let new = started("chat", &["restore", &backup]);
+    let new = Cluster::started_with_http("chat", &["restore", &backup]);
     let mut tail = new.spawn(&["tail", "tea", "-f", "--from", "4", "-o", "json"]);
     tail.wait_for_line("caught_up_to");
     let jump = say(&new, "tea");

@@ -73,7 +73,7 @@ fn members_with_separate_roles_can_be_added_changed_and_removed() {
 
     // A learner becomes a voter. Its process restarts by itself with an acceptor.
     let promote = ["members", "promote", "5"];
-    until("it is promoted", || (admin(&cluster, &promote).code == Some(0)).then_some(()));
+    until("it is promoted", || admin(&cluster, &promote).ok());
     until("its status shows the new role", || (role(&cluster, 5) == "voter").then_some(()));
     let voter_roles = "hosts       acceptor, proposer, learner, election, snapshot-sync";
     cluster.node(5).wait_for_line(voter_roles);

@@ -52,9 +52,7 @@ async fn a_cluster_rises_once_no_node_has_the_released_type() {
     cluster.run(&["delete", "new"]).assert_error(75, &["version 2"]);
     node.stop().await;
     cluster.start(1);
-    until("the counter is deleted", || {
-        (cluster.run(&["delete", "new"]).code == Some(0)).then_some(())
-    });
+    until("the counter is deleted", || cluster.run(&["delete", "new"]).ok());
     assert_eq!(cluster.get_via("new", 1), 0);
 }
 

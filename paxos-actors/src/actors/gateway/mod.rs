@@ -8,7 +8,7 @@ mod pending;
 mod quorum_log;
 mod request_table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::VecDeque;
 use std::future::ready;

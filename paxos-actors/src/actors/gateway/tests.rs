@@ -21,7 +21,7 @@ use super::{CHANGES_MAX, GatewayOptions, Source, remember};
 use crate::runtime::messages::AppliedBatch;
 
 #[path = "../../../../paxos-core/tests/support/sum.rs"]
-mod sum;
+pub(crate) mod sum;
 
 use sum::Sum;
 
@@ -37,6 +37,12 @@ const OTHER: NodeId = NodeId(2);
 
 fn table(options: GatewayOptions) -> RequestTable {
     RequestTable::new(ME, 1, options)
+}
+
+fn table_led_by(leader: NodeId) -> RequestTable {
+    let mut table = table(GatewayOptions::default());
+    table.on_effect(Time(0), led_by(Some(leader)));
+    table
 }
 
 fn led_by(node: Option<NodeId>) -> Effect {
@@ -167,8 +173,7 @@ fn a_membership_change_is_proposed_alone_and_requires_an_admin() {
 
 #[test]
 fn a_batch_that_lost_its_slot_is_proposed_again() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![run(1, 1000)]);
     let [(first, 1)] = batches(&mut table)[..] else { panic!() };
     table.on_effect(Time(0), Effect::Proposed { ticket: first, slot: Slot(7) });
@@ -181,8 +186,7 @@ fn a_batch_that_lost_its_slot_is_proposed_again() {
 
 #[test]
 fn a_batch_covered_by_a_snapshot_is_proposed_again_and_never_refused() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![run(1, 1000), run(2, 1000)]);
     let [(first, 2)] = batches(&mut table)[..] else { panic!() };
     table.on_effect(Time(0), Effect::Proposed { ticket: first, slot: Slot(7) });
@@ -267,8 +271,7 @@ fn requests_beyond_the_limits_are_answered_busy() {
 
 #[test]
 fn a_read_that_the_proposer_refuses_waits_for_the_next_leader() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![read(1)]);
     let actions = table.actions();
     let [GatewayAction::Send(LocalMessage::Read { ticket, .. })] = actions[..] else {
@@ -369,8 +372,7 @@ fn a_command_that_an_earlier_leader_may_have_logged_is_never_refused() {
 
 #[test]
 fn a_relay_without_an_answer_is_repeated_with_the_same_id() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![run(1, 5000)]);
     let first = relayed(&mut table);
     // The leader answers other requests in the meantime.
@@ -586,8 +588,7 @@ fn d13_a_proposed_command_is_never_refused() {
 
 #[test]
 fn an_overtaken_copy_has_an_unknown_outcome() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![run(1, 1000)]);
     let actions = table.actions();
     let [GatewayAction::Send(LocalMessage::Propose { ticket, .. })] = actions[..] else {

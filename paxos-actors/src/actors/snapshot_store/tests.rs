@@ -1,35 +1,20 @@
 use paxos_core::{
-    Ballot, Batch, ClusterId, Context, ExtendedEntry, FrameworkVersion, Membership, NodeId,
-    Replica, StateMachine, Time,
+    Ballot, Batch, ClusterId, ExtendedEntry, FrameworkVersion, Membership, NodeId, Replica,
+    StateMachine, Time,
 };
-use serde::{Deserialize, Serialize};
 
 use super::*;
+use crate::actors::gateway::tests::sum::Sum;
 use crate::actors::log::tests::router;
 use crate::log::MemoryDisk;
 
-#[derive(Default, Serialize, Deserialize)]
-struct Empty;
-
-impl StateMachine for Empty {
-    const NAME: &'static str = "empty";
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-
-    fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
-
-    fn query(&self, (): ()) {}
-}
-
 fn genesis() -> Configurations {
     let members = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
-    Configurations::genesis(members.with_service(Empty::NAME, 1))
+    Configurations::genesis(members.with_service(Sum::NAME, 1))
 }
 
 /// A replica that has applied one batch of each of these leaders.
-fn replica(rounds: &[u64]) -> Replica<Empty> {
+fn replica(rounds: &[u64]) -> Replica<Sum> {
     let mut replica = Replica::new(genesis());
     let mut bytes = ExtendedEntry::Upgrade(FrameworkVersion::V3).encode();
     for round in rounds {
@@ -55,7 +40,7 @@ async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
 
         let (router, fetched) = (router(), FetchedStates::default());
         router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
-        let service = AnyService::newest_of::<Empty>();
+        let service = AnyService::newest_of::<Sum>();
         let mut store = SnapshotStore::new(
             service,
             snapshots(),

@@ -188,8 +188,7 @@ async fn the_system_time_in_the_state_raises_an_alarm_at_the_next_regular_snapsh
         pad(&cluster, 4).await;
         cluster.snapshot(node).await;
     }
-    cluster.stop(3).await;
-    cluster.start::<Jobs>(3).await.unwrap();
+    cluster.restart::<Jobs>(3).await;
     let mut slots = run(&cluster, Command::StoreSystemTime).await;
     // The log passes 20 kB.
     pad(&cluster, 12).await;

@@ -40,8 +40,7 @@ async fn post_with_old_and_new_clients(cluster: &Cluster, posted: &mut Vec<Note>
 async fn switch(cluster: &mut Cluster, mut posted: Vec<Note>) {
     for node in 1..=3 {
         post_with_old_and_new_clients(cluster, &mut posted).await;
-        cluster.stop(node).await;
-        cluster.start::<DescribedBoard>(node).await.unwrap();
+        cluster.restart::<DescribedBoard>(node).await;
         post_with_old_and_new_clients(cluster, &mut posted).await;
         cluster.transfer_leadership(node).await;
     }
@@ -75,13 +74,11 @@ async fn a_cluster_switches_node_by_node_and_serves_old_and_new_clients() {
     cluster.snapshot(2).await;
 
     // Until the last node has changed, the old program reads what the new one writes.
-    cluster.stop(3).await;
-    cluster.start::<DescribedBoard>(3).await.unwrap();
+    cluster.restart::<DescribedBoard>(3).await;
     cluster.transfer_leadership(3).await;
     post::<DescribedBoard>(&cluster, 3, &mut posted).await;
     cluster.snapshot(3).await;
-    cluster.stop(3).await;
-    cluster.start::<CompactBoard>(3).await.unwrap();
+    cluster.restart::<CompactBoard>(3).await;
 
     switch(&mut cluster, posted).await;
     cluster.stop_all().await;

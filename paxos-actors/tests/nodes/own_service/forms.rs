@@ -32,8 +32,7 @@ async fn every_form_works_everywhere_in_a_self_describing_service() {
     }
     // The first restart reads the log, and the second one a snapshot.
     for _ in 0..2 {
-        cluster.stop(1).await;
-        cluster.start::<DescribedBoard>(1).await.unwrap();
+        cluster.restart::<DescribedBoard>(1).await;
         assert_eq!(cluster.read::<DescribedBoard>(1, Query::All).await, all_samples());
         cluster.snapshot(1).await;
     }
@@ -70,8 +69,7 @@ async fn an_unsupported_reply_answer_event_or_state_ends_no_node_and_loses_nothi
         cluster.admin.take_snapshot(NodeId(1)).await.unwrap();
         assert_says(cluster.alarm("snapshot").await, &[name, REMEDY]);
 
-        cluster.stop(1).await;
-        cluster.start::<CompactBoard>(1).await.unwrap();
+        cluster.restart::<CompactBoard>(1).await;
         cluster.run::<CompactBoard>(1, Command::Post(Note::Number(7))).await;
         assert_eq!(cluster.read::<CompactBoard>(1, Query::Count).await, Note::Number(2));
         cluster.stop_all().await;

@@ -4,7 +4,7 @@ mod dates;
 mod divergence;
 mod edits;
 mod encoding_switch;
-mod fixtures;
+pub mod fixtures;
 mod forms;
 mod limits;
 mod old_disk;

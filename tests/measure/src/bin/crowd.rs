@@ -17,7 +17,7 @@ use paxos_net::Client;
 use paxos_net::protocol::{Call, ClientRequest};
 use paxos_tests::processes::Cluster;
 use paxos_tests::processes::raw::{RawClient, RawConnection};
-use rustix::time::{ClockId, clock_gettime};
+use paxos_tests::seeds::processor_time;
 use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -123,12 +123,6 @@ async fn beside_thread(cluster: &Cluster, share: f64, seconds: u64) -> Measured 
     stop.store(true, Ordering::Relaxed);
     thread.join().expect("the thread does not panic");
     measured
-}
-
-/// The processor time of this process.
-fn processor_time() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Runs the crowd until it is dropped. Notifies `ready` when all of its clients are active.

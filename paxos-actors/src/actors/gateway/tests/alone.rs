@@ -9,8 +9,7 @@ const QUORUM: Unavailable = Unavailable { reached: 2, total: 3, needed: 2 };
 const TOO_FEW: Unavailable = Unavailable { reached: 1, total: 3, needed: 2 };
 
 fn leaderless(reach: Unavailable) -> RequestTable {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.on_effect(Time(1), led_by(None));
     table.set_reach(reach);
     table.tick(Time(2));
@@ -65,8 +64,7 @@ fn a_node_that_reaches_no_quorum_refuses_requests_immediately() {
 
 #[test]
 fn a_command_that_may_have_been_logged_is_never_refused() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.set_reach(TOO_FEW);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.actions();
@@ -77,8 +75,7 @@ fn a_command_that_may_have_been_logged_is_never_refused() {
 
 #[test]
 fn requests_to_an_unresponsive_leader_time_out() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     let asked = relayed(&mut table);
     table.relayed(Time(PATIENCE - 1), OTHER, Relay::Responses(Vec::new()));
@@ -102,8 +99,7 @@ fn requests_to_an_unresponsive_leader_time_out() {
 
 #[test]
 fn a_former_leader_that_gets_no_answers_ends_the_wait_for_its_proposals() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.on_effect(Time(2), led_by(Some(OTHER)));
     table.relayed(Time(PATIENCE), OTHER, Relay::Responses(Vec::new()));
@@ -115,8 +111,7 @@ fn a_former_leader_that_gets_no_answers_ends_the_wait_for_its_proposals() {
 
 #[test]
 fn a_leader_with_a_stalled_disk_is_not_given_up() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     let asked = relayed(&mut table);
     let mut questions = 0;

@@ -6,15 +6,9 @@ use crate::runtime::router::LogCapacity;
 /// Without disk space and another leader, commands are refused after this time, in microseconds.
 const PATIENCE: u64 = 750_000;
 
-fn leading() -> RequestTable {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
-    table
-}
-
 #[test]
 fn commands_wait_while_the_disk_stalls() {
-    let mut table = leading();
+    let mut table = table_led_by(ME);
     table.set_log_capacity(Time(1), LogCapacity::Stalled);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.tick(Time(PATIENCE + 1));
@@ -26,7 +20,7 @@ fn commands_wait_while_the_disk_stalls() {
 
 #[test]
 fn commands_are_refused_if_the_disk_is_full_and_no_other_node_leads() {
-    let mut table = leading();
+    let mut table = table_led_by(ME);
     table.set_log_capacity(Time(1), LogCapacity::Full);
     table.requests(Time(1), caller(), vec![run(1, 10_000)]);
     table.tick(Time(PATIENCE));

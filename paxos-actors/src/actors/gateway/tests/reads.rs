@@ -48,15 +48,9 @@ fn answer_here(
     answers(table).into_iter().filter_map(reported).collect()
 }
 
-fn follower() -> RequestTable {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
-    table
-}
-
 #[test]
 fn a_follower_reads_its_own_state_after_applying_the_read_index() {
-    let mut table = follower();
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![read(1), read_at(2, ReadLevel::Lease, 0), read(3)]);
     let levels = [ReadLevel::Linearizable, ReadLevel::Lease];
     let [(one, first), (two, second)] = index_requests(&mut table)[..] else {
@@ -76,7 +70,7 @@ fn a_follower_reads_its_own_state_after_applying_the_read_index() {
 
 #[test]
 fn c3_a_repeated_read_index_request_ignores_answers_to_the_old_one() {
-    let mut table = follower();
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![ClientRequest { timeout_ms: 5000, ..read(1) }]);
     let [(old, _)] = index_requests(&mut table)[..] else { panic!() };
     table.on_effect(Time(1), led_by(None));
@@ -90,7 +84,7 @@ fn c3_a_repeated_read_index_request_ignores_answers_to_the_old_one() {
     table.tick(Time(1_000_002));
     let [(again, _)] = index_requests(&mut table)[..] else { panic!("a repeated request") };
     assert_ne!(again, new);
-    let mut table = follower();
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![read_at(1, ReadLevel::Lease, 0)]);
     let [(old, _)] = index_requests(&mut table)[..] else { panic!() };
     table.relayed(Time(1), OTHER, relayed_reply(old, Response::Refused(Refused::Busy)));
@@ -101,8 +95,7 @@ fn c3_a_repeated_read_index_request_ignores_answers_to_the_old_one() {
 
 #[test]
 fn a_leader_sends_a_read_index_before_it_has_applied_that_slot() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     let call = Call::ReadIndex { level: ReadLevel::Lease };
     let request = ClientRequest { id: 9, timeout_ms: 1000, call };
     let forwarded =
@@ -120,7 +113,7 @@ fn a_leader_sends_a_read_index_before_it_has_applied_that_slot() {
 
 #[test]
 fn c11_a_stale_read_waits_for_its_slot_and_reports_its_age() {
-    let mut table = follower();
+    let mut table = table_led_by(OTHER);
     let stale = |id, next| read_at(id, ReadLevel::Stale, next);
     table.requests(Time(0), caller(), vec![stale(1, 6)]);
     let actions = table.actions();
@@ -156,8 +149,7 @@ fn admin() -> Caller {
 
 #[test]
 fn only_an_admin_can_transfer_leadership() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![transfer(None)]);
     let identity = "client/ada".to_owned();
     assert_eq!(answers(&mut table), [(5, Response::Refused(Refused::NotAllowed { identity }))]);
@@ -165,8 +157,7 @@ fn only_an_admin_can_transfer_leadership() {
 
 #[test]
 fn a_repeated_transfer_request_has_no_effect() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), admin(), vec![transfer(Some(OTHER))]);
     assert!(matches!(
         table.actions()[..],
@@ -184,8 +175,7 @@ fn a_repeated_transfer_request_has_no_effect() {
 
 #[test]
 fn a_failed_transfer_is_refused() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), admin(), vec![transfer(None)]);
     table.actions();
     table.on_effect(Time(1), led_by(Some(ME)));
@@ -195,8 +185,7 @@ fn a_failed_transfer_is_refused() {
 
 #[test]
 fn a_transfer_starts_again_if_its_leader_is_elected_again() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), admin(), vec![transfer(Some(OTHER))]);
     table.actions();
     table.on_effect(Time(1), led_by(None));
@@ -213,8 +202,7 @@ fn a_transfer_starts_again_if_its_leader_is_elected_again() {
 
 /// The request table of a leader that has sent two queries to the state machine, and their ticket.
 fn with_queries() -> (RequestTable, u64) {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(ME)));
+    let mut table = table_led_by(ME);
     table.requests(Time(0), caller(), vec![read(1), read(2)]);
     let read = |action| match action {
         GatewayAction::Send(LocalMessage::Read { ticket: name, level }) => Some((name, level)),

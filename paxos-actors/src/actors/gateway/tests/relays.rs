@@ -51,8 +51,7 @@ fn a_relay_repeated_after_its_answer_was_lost_is_served_again() {
 
 #[test]
 fn a_follower_relays_requests_and_returns_the_answers() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![run(41, 1000)]);
     let actions = table.actions();
     let [GatewayAction::Relay(OTHER, Relay::Requests(forwarded))] = &actions[..] else {
@@ -67,8 +66,7 @@ fn a_follower_relays_requests_and_returns_the_answers() {
 
 #[test]
 fn only_an_answer_to_an_earlier_relay_postpones_a_repetition() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), (1..=3).map(|id| run(id, 5000)).collect());
     let ids = relayed(&mut table);
     let response = Response::Done(Outcome::Replied(Bytes::new()));
@@ -83,8 +81,7 @@ fn only_an_answer_to_an_earlier_relay_postpones_a_repetition() {
 
 #[test]
 fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     table.requests(Time(0), caller(), vec![run(1, 10)]);
     table.actions();
     table.on_effect(Time(0), led_by(None));
@@ -102,8 +99,7 @@ fn a_request_relayed_to_a_lost_leader_goes_to_the_next_one() {
 
 #[test]
 fn a_relayed_request_is_never_relayed_again() {
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     let forwarded = paxos_net::protocol::Forwarded {
         identity: "client/ada".to_owned(),
         connection: 1,
@@ -124,8 +120,7 @@ fn requests_of_admins_are_never_relayed() {
         timeout_ms: 1000,
         call: Call::Transfer { from: OTHER, to: None },
     };
-    let mut table = table(GatewayOptions::default());
-    table.on_effect(Time(0), led_by(Some(OTHER)));
+    let mut table = table_led_by(OTHER);
     let admin = Caller { identity: "admin/ada".into(), ..caller() };
     table.requests(Time(0), admin, vec![transfer()]);
     let refused = Response::Refused(Refused::NotLeader { leader: OTHER });
