@@ -69,7 +69,7 @@ pub struct NodeStatus {
     pub links: BTreeMap<NodeId, LinkReport>,
     /// The average time of the recent writes to its log, in microseconds.
     pub write_us: u64,
-    /// The number of problems that no node can repair. The node's log describes each of them.
+    /// The number of present alarms. The node's log describes each of them.
     pub alarms: u64,
     /// The number of full days until its certificate expires; negative if it has expired.
     pub certificate_days: Option<i64>,

@@ -70,9 +70,9 @@ enum Action {
     ///
     /// The leader pauses new commands, and waits up to about a second until its proposals are
     /// chosen and the successor knows all of them. Commands are delayed, but none fails. If the
-    /// successor does not catch up in time, the leader keeps leading, and the exit code is 75. On a
-    /// slow network it waits for several round trips. If another node has a higher priority than
-    /// the successor, the leadership returns to that node.
+    /// successor does not catch up in time, or too few nodes could vote for it, the leader keeps
+    /// leading, and the exit code is 75. On a slow network it waits for several round trips. If
+    /// another node has a higher priority than the successor, the leadership returns to that node.
     #[command(after_help = TRANSFER_EXAMPLES)]
     Transfer {
         /// The number of the successor [default: the first voter that has caught up]
