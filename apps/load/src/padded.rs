@@ -45,6 +45,10 @@ impl<S: StateMachine> StateMachine for Padded<S> {
         self.0.query_at(now, query)
     }
 
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        self.0.on_upgrade(context, to);
+    }
+
     fn on_restore(&mut self, first_number: u64) {
         self.0.on_restore(first_number);
     }

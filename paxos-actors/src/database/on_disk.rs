@@ -92,6 +92,10 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
         self.change(|database| database.on_leader_change(context));
     }
 
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        self.change(|database| database.on_upgrade(context, to));
+    }
+
     fn on_restore(&mut self, first_number: u64) {
         self.database.get_mut().on_restore(first_number);
     }

@@ -146,6 +146,16 @@ pub trait DiskStateMachine: Send + Sized + 'static {
         Ok(())
     }
 
+    /// Converts the data, for example its schema, when the cluster rises to version `to`: see
+    /// [`StateMachine::on_upgrade`](paxos_core::StateMachine::on_upgrade). Default: does nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) -> io::Result<()> {
+        let _ = (context, to);
+        Ok(())
+    }
+
     /// Called on each node of a restored cluster, after it has imported the backup. Default: does
     /// nothing.
     ///

@@ -69,6 +69,10 @@ impl<const VERSION: u32> DiskStateMachine for Notes<VERSION> {
         self.apply(context, "session".to_owned())
     }
 
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) -> io::Result<()> {
+        self.apply(context, format!("version {to}"))
+    }
+
     fn query(&self, (): ()) -> io::Result<Vec<String>> {
         Ok(self.notes.clone())
     }
@@ -152,7 +156,9 @@ async fn exports_and_imports_have_the_version_of_their_slot() {
 
     fs::remove_dir_all(cluster.folder(1).join("data/database")).unwrap();
     let node = start::<2>(&cluster, &probe).await;
-    until("the cluster runs version 2", async || new_note(admin).await.is_ok()).await;
+    let is_converted = async || notes(admin).await.contains(&"version 2".to_owned());
+    until("a query sees version 2 without a command", is_converted).await;
+    until("the cluster accepts the new note", async || new_note(admin).await.is_ok()).await;
     export(admin).await;
     node.stop().await;
 
@@ -161,7 +167,7 @@ async fn exports_and_imports_have_the_version_of_their_slot() {
     assert_eq!(*probe.imports.lock(), [1, 2]);
     let mut notes = notes(admin).await;
     notes.retain(|note| note != "leader" && note != "session");
-    assert_eq!(notes, ["old", NEW_NOTE]);
+    assert_eq!(notes, ["old", "version 2", NEW_NOTE]);
     node.stop().await;
 }
 

@@ -273,8 +273,8 @@ impl<S: StateMachine> Replica<S> {
             return Err(Undecodable { slot });
         }
         self.replayed.clear();
-        let framework = self.framework;
-        let applied = match value {
+        let (framework, version) = (self.framework, self.version_in(slot));
+        let mut applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
             Value::Commands(batch) => match ExtendedEntry::decode(&batch.bytes) {
@@ -282,6 +282,7 @@ impl<S: StateMachine> Replica<S> {
                 None => self.run_batch(slot, batch)?,
             },
         };
+        self.upgrade_service(slot, version, &mut applied.events);
         self.next = slot.next();
         if self.is_extended() {
             self.extension.values = hash_after(self.extension.values, value);
@@ -298,6 +299,16 @@ impl<S: StateMachine> Replica<S> {
             self.recent = RecentBatches::at_switch(slot, leader, self.stamp);
         }
         Ok(applied)
+    }
+
+    /// Invariant: this ends the last slot of version `from`, whatever its value. A snapshot or a
+    /// query after that slot has the form of the next version.
+    fn upgrade_service(&mut self, slot: Slot, from: u32, events: &mut Vec<Event>) {
+        for to in (from..self.version_in(slot.next())).map(|version| version + 1) {
+            let mut context = self.context(slot, "", events);
+            (context.version, context.encoding) = (to, self.encoding_in(to));
+            self.machine.on_upgrade(&mut context, to);
+        }
     }
 
     /// Whether this program supports the version of the service that the cluster runs after a slot.

@@ -52,6 +52,7 @@ use crate::service::events::{Event, Position};
 ///    every node.
 /// 4. New parts of the state stay as [`restore`](Self::restore) creates them until the cluster runs
 ///    the new version. Snapshots of the old version do not contain them.
+///    [`on_upgrade`](Self::on_upgrade) can fill them from the old parts.
 /// 5. If the type of the state changes, write and read the old form in
 ///    [`snapshot`](Self::snapshot) and [`restore`](Self::restore) for the old version.
 /// 6. Restart one node after the other with the new program. Going back is possible until the last
@@ -156,6 +157,16 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// below 2^53. Default: does nothing.
     fn on_restore(&mut self, first_number: u64) {
         let _ = first_number;
+    }
+
+    /// Converts the state when the cluster rises to version `to` of the service. Every replica
+    /// calls it at the end of the last slot of the old version, so no command, query or snapshot
+    /// sees the new version without it. [`Context::version`] is `to` already.
+    ///
+    /// A cluster that skips versions calls it for each, in order. A new cluster begins with
+    /// [`Default`] in its newest version, and does not call it. Default: does nothing.
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        let _ = (context, to);
     }
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). Default: never.

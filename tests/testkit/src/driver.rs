@@ -6,7 +6,7 @@ use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     Announcer, Ballot, Batch, Configurations, Event, LocalMessage, Membership, NodeId, Operation,
-    Origin, Outcome, Proposal, Replica, Slot, StateMachine, Time, Value,
+    Origin, Outcome, Proposal, Reconfigure, Replica, Slot, StateMachine, Time, Value,
 };
 
 use crate::finding::expect;
@@ -41,7 +41,17 @@ impl<S: StateMachine> Driver<S> {
 
     /// A new cluster with its first leader.
     pub fn new() -> Self {
-        let mut driver = Self::empty();
+        Self::in_version(S::VERSION)
+    }
+
+    /// The same for a cluster that still runs this version of the service.
+    ///
+    /// # Panics
+    /// If the program does not support it.
+    #[track_caller]
+    pub fn in_version(version: u32) -> Self {
+        assert!((1..=S::VERSION).contains(&version), "the versions are 1 to {}", S::VERSION);
+        let mut driver = Driver { replica: empty_replica(version), ..Self::empty() };
         driver.elect(Self::DATE);
         driver
     }
@@ -68,7 +78,7 @@ impl<S: StateMachine> Driver<S> {
     /// Applies an announcement if one is due while the clock of the leader shows `date`.
     pub fn announce(&mut self, announcer: &mut Announcer, date: Duration) {
         if let Some(LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. }) =
-            announcer.propose(self.stamp, self.leader, date, S::VERSION)
+            announcer.propose(self.stamp, self.leader, date, self.version())
         {
             self.apply_batch(bytes);
         }
@@ -80,11 +90,10 @@ impl<S: StateMachine> Driver<S> {
         if operations.is_empty() {
             return self.apply_batch(Bytes::new());
         }
-        let origin = Origin { node: NodeId(1), incarnation: 1, number: self.log.len() as u64 };
         let identities = operations.iter().map(|(identity, _)| (*identity).to_owned()).collect();
         let entry = |(identity, (_, operation))| Entry { identity, operation };
         let entries = (0..).zip(operations).map(entry).collect();
-        self.apply_batch(Commands { origin, identities, entries }.encode())
+        self.apply_batch(Commands { origin: self.origin(), identities, entries }.encode())
     }
 
     /// Applies a value in the next slot.
@@ -97,6 +106,31 @@ impl<S: StateMachine> Driver<S> {
         let applied = self.replica.apply(slot, &value).expect("the service decodes its commands");
         self.events.extend(applied.events);
         applied.outcomes
+    }
+
+    /// The version of the service that the cluster runs in the next slot.
+    pub fn version(&self) -> u32 {
+        self.replica.configurations().at(self.replica.next()).service_version
+    }
+
+    /// Raises the cluster to [`StateMachine::VERSION`], as its leader does once all members run
+    /// this program. Empty slots follow until that takes effect.
+    ///
+    /// # Panics
+    /// If the replica refuses the change.
+    pub fn upgrade(&mut self) {
+        while self.version() < S::VERSION {
+            let (base, newest) = self.replica.configurations().newest().clone();
+            if base > self.replica.next() {
+                self.apply(Value::Noop);
+                continue;
+            }
+            let membership = Membership { service_version: S::VERSION, ..newest };
+            let (origin, by) = (self.origin(), Reconfigure::BY_CLUSTER.to_owned());
+            let change = Box::new(Reconfigure { base, membership, origin, by });
+            let outcomes = self.apply(Value::Reconfigure(change));
+            assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");
+        }
     }
 
     /// Replaces the replica by one that is restored from its snapshot.
@@ -119,6 +153,10 @@ impl<S: StateMachine> Driver<S> {
         self.replica.begin_cluster(self.replica.configurations().clone(), first_number);
         self.restart();
         self.log.clear();
+    }
+
+    fn origin(&self) -> Origin {
+        Origin { node: NodeId(1), incarnation: 1, number: self.log.len() as u64 }
     }
 
     fn apply_batch(&mut self, bytes: Bytes) -> Vec<Outcome> {

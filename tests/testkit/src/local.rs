@@ -39,7 +39,19 @@ impl<S: StateMachine> Default for Local<S> {
 impl<S: StateMachine> Local<S> {
     /// A new cluster with its first leader.
     pub fn new() -> Self {
-        Local { driver: Driver::new(), sessions: BTreeMap::new() }
+        Self::in_version(S::VERSION)
+    }
+
+    /// The same for a cluster that runs an older version of the service until
+    /// [`upgrade`](Self::upgrade).
+    #[track_caller]
+    pub fn in_version(version: u32) -> Self {
+        Local { driver: Driver::in_version(version), sessions: BTreeMap::new() }
+    }
+
+    /// Raises the cluster to the version of the program, which calls [`StateMachine::on_upgrade`].
+    pub fn upgrade(&mut self) {
+        self.driver.upgrade();
     }
 
     /// The state.

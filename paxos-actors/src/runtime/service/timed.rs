@@ -76,6 +76,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         hook::<S>("on_leader_change", || self.0.on_leader_change(context));
     }
 
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        hook::<S>("on_upgrade", || self.0.on_upgrade(context, to));
+    }
+
     fn on_restore(&mut self, first_number: u64) {
         self.0.on_restore(first_number);
     }

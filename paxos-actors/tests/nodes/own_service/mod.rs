@@ -12,3 +12,4 @@ mod panics_and_hangs;
 mod replays;
 mod restores;
 mod timers;
+mod upgrades;
