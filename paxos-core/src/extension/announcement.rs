@@ -30,6 +30,13 @@ pub struct ServiceTypes {
 const TYPE_NAMES: [&str; 4] = ["Command", "Reply", "Query", "Answer"];
 
 impl ServiceTypes {
+    /// The same types in a program with another version. The test kit plays older leaders with it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_version(self, version: u32) -> Self {
+        ServiceTypes { version, ..self }
+    }
+
     /// The change by which a program with the types `new` would misread compact data of these.
     /// Queries and answers are not stored, so a higher version may change them.
     pub(crate) fn conflict(&self, new: &Self) -> Option<String> {

@@ -163,8 +163,9 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// calls it at the end of the last slot of the old version, so no command, query or snapshot
     /// sees the new version without it. [`Context::version`] is `to` already.
     ///
-    /// A cluster that skips versions calls it for each, in order. A new cluster begins with
-    /// [`Default`] in its newest version, and does not call it. Default: does nothing.
+    /// A cluster that skips versions calls it for each, in order. A new cluster begins in the
+    /// newest version without it, and [`Default`] must suit every version. The time and the date
+    /// are those of the last batch, which can be old. Default: does nothing.
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
         let _ = (context, to);
     }

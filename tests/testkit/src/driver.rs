@@ -72,7 +72,9 @@ impl<S: StateMachine> Driver<S> {
     pub fn elect(&mut self, date: Duration) {
         self.leader.round += 1;
         self.stamp = self.replica.restored().clock;
-        self.announce(&mut Announcer::new(Replica::<S>::types()), date);
+        // The leader of an older version announces its encoding too.
+        let types = Replica::<S>::types().in_version(self.version());
+        self.announce(&mut Announcer::new(types), date);
     }
 
     /// Applies an announcement if one is due while the clock of the leader shows `date`.

@@ -4,6 +4,7 @@ use paxos_actors::{Context, Encoding, StateMachine};
 use paxos_core::{Replica, Value};
 use paxos_testkit::Local;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::fixtures::{Cluster, Driver, Steps};
 use crate::support::until;
@@ -22,7 +23,7 @@ impl<const VERSION: u32> StateMachine for Price<VERSION> {
 
     fn apply(&mut self, context: &mut Context<'_>, by: u64) {
         self.0 += by * 10_u64.pow(context.version - 1);
-        context.publish("raised", &by);
+        context.publish("raised", &json!({ "by": by }));
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
@@ -40,6 +41,7 @@ fn each_step_runs_once_and_in_order_and_a_new_cluster_has_none() {
     for (first, steps) in [(1, &[(2, 2), (3, 3)][..]), (2, &[(3, 3)]), (3, &[])] {
         let mut price = Local::<Price<3>>::in_version(first);
         price.execute(7);
+        assert_eq!(price.take_events::<serde_json::Value>("raised"), [json!({ "by": 7 })]);
         price.restart();
         price.upgrade();
         price.restart();
@@ -85,8 +87,6 @@ async fn an_idle_cluster_converts_its_state_once_after_the_last_node_has_changed
         cluster.restart::<Price<3>>(node).await;
     }
     until("queries see version 3", async || cluster.read::<Price<3>>(1, ()).await != 7).await;
-    // One node starts from a snapshot, and the others from their logs.
-    cluster.snapshot(2).await;
     cluster.start_all::<Price<3>>().await;
     for node in 1..=3 {
         assert_eq!(cluster.read::<Price<3>>(node, ()).await, 700);

@@ -60,7 +60,7 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
     assert_eq!(snapshot_version(&cluster).await, FrameworkVersion::V3);
 
     cluster.restart::<Sum>(1).await;
-    assert_eq!(cluster.query::<Sum>(3, ()).await, 2);
+    assert_eq!(cluster.query::<Sum>(1, ()).await, 2);
     cluster.stop_all().await;
 }
 
