@@ -48,10 +48,10 @@ fn a_node_with_wrong_data_or_configuration_does_not_start() {
     );
     let kept = folder.join("kept");
     fs::rename(&data, &kept).unwrap();
-    copy(&other.node_folder(2).join("data"), &data);
+    copy(other.node_folder(2).join("data"), &data);
     assert_refused(&cluster, 3, &[], &["belongs to cluster"]);
     fs::remove_dir_all(&data).unwrap();
-    copy(&second.join("data"), &data);
+    copy(second.join("data"), &data);
     assert_refused(&cluster, 3, &[], &["belongs to node 2, not to 3", "never be used by another"]);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&kept, &data).unwrap();
@@ -187,7 +187,7 @@ fn proc10_two_processes_cannot_run_as_the_same_node() {
 
     // A copy of the folder: the other nodes reject one of the two processes, and it exits.
     let copied_folder = cluster.folder().join("copy");
-    copy(&cluster.node_folder(3), &copied_folder);
+    copy(cluster.node_folder(3), &copied_folder);
     let mut copied = cluster.serve(3, &["--identity", path_text(&copied_folder), "--bind", &free]);
     let ended = until("one of the two ends", || {
         [&mut copied, cluster.node(3)].map(|process| process.has_exited()).iter().position(|x| *x)
