@@ -27,17 +27,23 @@ fn planned_steps_cause_short_outages_while_nodes_are_down_or_have_just_started()
 
 #[test]
 fn a_stall_during_the_shutdown_of_a_leader_adds_at_most_100_ms() {
-    shut_down_leaders(20);
+    shut_down_leaders(20, 400 * MS);
+}
+
+/// These stalls outlast the usual timeout of a campaign by far.
+#[test]
+fn a_stall_of_up_to_600_ms_does_not_end_the_campaign_of_a_successor() {
+    shut_down_leaders(40, 600 * MS);
 }
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_stall_adds_at_most_100_ms_in_200_shutdowns() {
-    shut_down_leaders(200);
+    shut_down_leaders(200, 400 * MS);
 }
 
 /// In each transfer, some disks stall once: as it begins, or as the successor campaigns.
-fn shut_down_leaders(shutdowns: u64) {
+fn shut_down_leaders(shutdowns: u64, stall_max: Duration) {
     in_virtual_time(async {
         let mut cluster = Cluster::new(3, 1, MS, Trace::new(Printed::Nothing)).unwrap();
         let at_campaign = Arc::<Mutex<Vec<Box<dyn FnOnce() + Send>>>>::default();
@@ -69,7 +75,7 @@ fn shut_down_leaders(shutdowns: u64) {
         let (mut random, mut largest_excess) = (Random::new(shutdowns), Duration::ZERO);
         for round in 0..shutdowns {
             longest_wait.set(Duration::ZERO);
-            let (stall, stalled) = (random.duration_below(400 * MS), 1 + random.below(7));
+            let (stall, stalled) = (random.duration_below(stall_max), 1 + random.below(7));
             let hits_the_campaign = random.below(4) > 0;
             for node in cluster.nodes().into_iter().filter(|it| stalled >> (it.0 - 1) & 1 == 1) {
                 let trigger = cluster.stall_trigger(node, stall).unwrap();
@@ -78,7 +84,7 @@ fn shut_down_leaders(shutdowns: u64) {
             let leader = cluster.checkers().leader().unwrap().node;
             cluster.stop(leader).await;
             assert!(at_campaign.lock().is_empty(), "round {round}: there was no transfer");
-            cluster.run_until(Instant::now() + 600 * MS).await.unwrap();
+            cluster.run_until(Instant::now() + stall_max + 200 * MS).await.unwrap();
             let waited = longest_wait.get();
             assert!(!waited.is_zero(), "round {round}: no command ran");
             assert!(
