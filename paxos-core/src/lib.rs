@@ -113,6 +113,7 @@ pub use roles::election::Election;
 pub use roles::learner::Learner;
 pub use roles::proposer::Proposer;
 pub use roles::snapshot_sync::SnapshotSync;
+pub use service::context::{ContextSavepoint, SavedContext};
 pub use service::replica::Replica;
 pub use service::state_machine::{Context, StateMachine};
 pub use upkeep::Upkeep;

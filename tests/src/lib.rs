@@ -1,6 +1,5 @@
 //! Shared test tools, such as clusters of real processes. No product depends on this crate.
 
-pub mod disk_counters;
 pub mod processes;
 pub mod searched_history;
 pub mod seeds;

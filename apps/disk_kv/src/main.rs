@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
-use disk_kv::Store;
+use disk_kv::EitherStore;
 use paxos_actors::OnDisk;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    paxos_app::main::<OnDisk<Store>>()
+    paxos_app::main::<OnDisk<EitherStore>>()
 }

@@ -187,7 +187,7 @@ impl LogActor {
     /// Reports when the disk stalls, is full, or works again.
     fn check(&mut self, context: &mut Context<Self>) {
         let full = self.router.load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8;
-        let report = self.progress.check(full);
+        let report = self.progress.check(full || self.router.load.is_database(DiskSpace::Full));
         if let Some(condition) = report {
             self.router.upkeep.send(UpkeepInput::Disk(condition));
         }

@@ -6,11 +6,14 @@ use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_core::{Replica, StateMachine};
+use bytes::Bytes;
+use paxos_core::{Rejection, Replica, Slot, StateMachine};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use super::state_machine::DiskStateMachine;
+use super::reader::DatabaseReader;
+use super::refusal::Refusal;
+use super::state_machine::{DiskStateMachine, Synced};
 
 /// Distinguishes [`StoredState`] from the snapshot of a service in memory.
 const MAGIC: &[u8] = b"on disk\x01";
@@ -18,7 +21,11 @@ const MAGIC: &[u8] = b"on disk\x01";
 /// A database and the mark of its last commit.
 pub(crate) type Opened = (Box<dyn AnyDatabase>, Option<Vec<u8>>);
 
-type Open = dyn Fn(&Path) -> io::Result<Opened> + Send + Sync;
+/// A reader of encoded queries.
+pub(crate) type AnyReader = DatabaseReader<Bytes, Result<Bytes, Rejection>>;
+
+/// Its second argument is whether a new database must be an outdated one.
+type Open = dyn Fn(&Path, bool) -> io::Result<Opened> + Send + Sync;
 
 type Export = dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send;
 
@@ -42,6 +49,15 @@ pub struct Database {
     place: DatabasePlace,
     error: Option<io::Error>,
     has_failed: bool,
+    refusal: Option<Refusal>,
+    typed: TypedCalls,
+}
+
+/// The functions that decode and encode the types of the service.
+#[derive(Clone, Copy)]
+pub(super) struct TypedCalls {
+    pub(super) reader: fn(&mut Database) -> Option<AnyReader>,
+    pub(super) adds_data: fn(&[u8]) -> bool,
 }
 
 enum DatabasePlace {
@@ -67,18 +83,26 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn view(&self, version: u32) -> io::Result<View>;
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
     fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()>;
+    fn sync(&mut self, done: Synced);
+    fn wants_commit(&self) -> bool;
+    fn reclaim(&mut self);
+    fn hides_changes(&self) -> bool;
+    fn is_outdated(&self) -> bool;
+    fn spare_copies(&self) -> u64;
 }
 
 impl Opener {
     pub(crate) fn new<D: DiskStateMachine>(config: D::Config) -> Self {
-        Opener(Arc::new(move |folder| {
-            let (database, mark) = D::open(&config, folder)?;
+        Opener(Arc::new(move |folder, is_outdated| {
+            let open = if is_outdated { D::open_outdated } else { D::open };
+            let (database, mark) = open(&config, folder)?;
             Ok((Box::new(database), mark))
         }))
     }
 
-    pub(crate) fn open(&self, folder: &Path) -> io::Result<Opened> {
-        (self.0)(folder)
+    pub(crate) fn open(&self, folder: &Path, is_outdated: bool) -> io::Result<Opened> {
+        (self.0)(folder, is_outdated)
     }
 }
 
@@ -102,7 +126,7 @@ impl Database {
     pub fn crash(&mut self) -> io::Result<()> {
         let DatabasePlace::Temporary { folder, commits } = &self.place else { return Ok(()) };
         self.open = None;
-        let (database, mark) = self.opener.open(folder.path())?;
+        let (database, mark) = self.opener.open(folder.path(), false)?;
         self.open = Some(database);
         match mark == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
             true => Ok(()),
@@ -132,9 +156,19 @@ impl Database {
         })
     }
 
-    pub(super) fn new(opener: Opener) -> Self {
-        let place = DatabasePlace::Nowhere;
-        Database { opener, open: None, place, error: None, has_failed: false }
+    pub(super) fn new(opener: Opener, typed: TypedCalls) -> Self {
+        let (place, (open, error, refusal)) = (DatabasePlace::Nowhere, Default::default());
+        Database { opener, open, place, error, has_failed: false, refusal, typed }
+    }
+
+    /// See [`DiskStateMachine::reader`].
+    pub(crate) fn reader(&mut self) -> Option<AnyReader> {
+        (self.typed.reader)(self)
+    }
+
+    /// [`DiskStateMachine::adds_data`] for an encoded command.
+    pub(crate) fn adds_data(&self) -> fn(&[u8]) -> bool {
+        self.typed.adds_data
     }
 
     /// The opener with the default configuration.
@@ -158,6 +192,21 @@ impl Database {
     /// The error of a call of the replica, once.
     pub(crate) fn take_error(&mut self) -> Option<io::Error> {
         self.error.take()
+    }
+
+    /// Whether [`Database::take_error`] has an error.
+    pub(crate) fn has_error(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// Adds the place in the log to the error.
+    pub(crate) fn locate_error(&mut self, place: &str) {
+        let located = |error: io::Error| io::Error::new(error.kind(), format!("{place}: {error}"));
+        self.error = self.error.take().map(located);
+    }
+
+    pub(super) fn take_refusal(&mut self) -> Option<Refusal> {
+        self.refusal.take()
     }
 
     pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
@@ -189,6 +238,19 @@ impl Database {
     ) -> Option<T> {
         let result = self.typed().and_then(call);
         result.map_err(|error| self.fail(error)).ok()
+    }
+
+    /// Like [`Database::call`], for a command or query, which the service may refuse.
+    pub(super) fn request<D: DiskStateMachine, T>(
+        &mut self,
+        call: impl FnOnce(&mut D) -> io::Result<T>,
+    ) -> Option<T> {
+        let result = self.typed().and_then(call);
+        self.refusal = result.as_ref().err().and_then(Refusal::within).cloned();
+        match result {
+            Err(_) if self.refusal.is_some() => None,
+            result => result.map_err(|error| self.fail(error)).ok(),
+        }
     }
 
     pub(super) fn typed<D: DiskStateMachine>(&mut self) -> io::Result<&mut D> {
@@ -233,10 +295,10 @@ impl Database {
         Ok(())
     }
 
-    fn usable(&mut self) -> io::Result<&mut dyn AnyDatabase> {
+    pub(crate) fn usable(&mut self) -> io::Result<&mut dyn AnyDatabase> {
         if let DatabasePlace::Nowhere = self.place {
             let folder = tempfile::tempdir()?;
-            self.open = Some(self.opener.open(folder.path())?.0);
+            self.open = Some(self.opener.open(folder.path(), false)?.0);
             self.place = DatabasePlace::Temporary { folder, commits: 0 };
         }
         match &mut self.open {
@@ -275,6 +337,34 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn on_restore(&mut self, first_number: u64) -> io::Result<()> {
         DiskStateMachine::on_restore(self, first_number)
+    }
+
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+        DiskStateMachine::commit_unsynced(self, next, mark)
+    }
+
+    fn sync(&mut self, done: Synced) {
+        DiskStateMachine::sync(self, done);
+    }
+
+    fn wants_commit(&self) -> bool {
+        DiskStateMachine::wants_commit(self)
+    }
+
+    fn reclaim(&mut self) {
+        DiskStateMachine::reclaim(self);
+    }
+
+    fn hides_changes(&self) -> bool {
+        DiskStateMachine::hides_changes(self)
+    }
+
+    fn is_outdated(&self) -> bool {
+        DiskStateMachine::is_outdated(self)
+    }
+
+    fn spare_copies(&self) -> u64 {
+        D::SPARE_COPIES
     }
 }
 

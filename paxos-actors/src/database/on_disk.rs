@@ -8,11 +8,13 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
+use paxos_core::service::values::{decode_request, encode_answer};
 use paxos_core::{Context, Encoding, RestoreError, SessionId, StateMachine, Time};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::handle::{Database, Opener};
+use super::handle::{AnyReader, Database, Opener, TypedCalls};
+use super::reader::DatabaseReader;
 use super::state_machine::DiskStateMachine;
 
 /// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
@@ -41,6 +43,29 @@ impl<D: DiskStateMachine> OnDisk<D> {
     fn change<T>(&mut self, call: impl FnOnce(&mut D) -> io::Result<T>) -> Option<T> {
         self.database.get_mut().call(call)
     }
+
+    fn reader(database: &mut Database) -> Option<AnyReader> {
+        let reader = database.typed::<D>().ok()?.reader()?;
+        Some(DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
+            let answer = match decode_request::<Self, D::Query>(&bytes) {
+                Ok(query) => (reader.answer)(context, query)?,
+                Err(rejection) => return Ok(Err(rejection)),
+            };
+            Ok(Ok(encode_answer::<Self>(&answer, &bytes).into()))
+        }))
+    }
+
+    fn adds_data(command: &[u8]) -> bool {
+        decode_request::<Self, D::Command>(command).is_ok_and(|command| D::adds_data(&command))
+    }
+
+    /// For the callers that cannot take a refusal.
+    fn unless_refused<T>(&self, result: Option<T>) -> T {
+        result.unwrap_or_else(|| match self.take_refusal() {
+            Some(reason) => panic!("the service has refused the call: {reason}"),
+            None => panic!("a node calls `try_apply` and `try_query_at`"),
+        })
+    }
 }
 
 impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
@@ -57,23 +82,29 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: D::Command) -> D::Reply {
-        self.try_apply(context, command).expect("a node calls `try_apply`")
+        let reply = self.try_apply(context, command);
+        self.unless_refused(reply)
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, command: D::Command) -> Option<D::Reply> {
-        self.change(|database| database.apply(context, command))
+        self.database.get_mut().request(|database: &mut D| database.apply(context, command))
     }
 
     fn query(&self, query: D::Query) -> D::Answer {
-        self.read(|database| database.query(query)).expect("a node calls `try_query_at`")
+        let answer = self.database.borrow_mut().request(|database: &mut D| database.query(query));
+        self.unless_refused(answer)
     }
 
     fn query_at(&self, now: Time, query: D::Query) -> D::Answer {
-        self.try_query_at(now, query).expect("a node calls `try_query_at`")
+        self.unless_refused(self.try_query_at(now, query))
     }
 
     fn try_query_at(&self, now: Time, query: D::Query) -> Option<D::Answer> {
-        self.read(|database| database.query_at(now, query))
+        self.database.borrow_mut().request(|database: &mut D| database.query_at(now, query))
+    }
+
+    fn take_refusal(&self) -> Option<String> {
+        Some(self.database.borrow_mut().take_refusal()?.to_string())
     }
 
     fn next_deadline(&self) -> Option<Time> {
@@ -120,7 +151,8 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
 
 impl<D: DiskStateMachine> Default for OnDisk<D> {
     fn default() -> Self {
-        let database = Database::new(Opener::new::<D>(D::Config::default()));
+        let typed = TypedCalls { reader: Self::reader, adds_data: Self::adds_data };
+        let database = Database::new(Opener::new::<D>(D::Config::default()), typed);
         OnDisk { database: RefCell::new(database), service: PhantomData }
     }
 }

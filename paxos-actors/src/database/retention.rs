@@ -57,6 +57,11 @@ impl Retention {
         self.files.last().map_or(Slot(0), |newest| newest.end)
     }
 
+    /// The size of the newest export.
+    pub(crate) fn exported_bytes(&self) -> u64 {
+        self.files.last().map_or(0, |newest| newest.bytes)
+    }
+
     /// What the roles regard as the snapshots of this node, oldest first.
     pub(crate) fn snapshots(&self) -> Vec<Manifest> {
         let manifest = |commit: &KeptCommit| {

@@ -3,11 +3,17 @@
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
-use paxos_core::{Context, Encoding, SessionId, Time};
+use paxos_core::{Context, Encoding, SessionId, Slot, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A replicated service with its state in a database, such as redb or SQLite. Use it as
+use super::reader::DatabaseReader;
+
+/// Receives the result of [`DiskStateMachine::sync`], on any thread.
+pub type Synced = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// A replicated service with its state in any database. The crates `paxos-kv` and `paxos-sqlite`
+/// implement it for two databases. Use it as
 /// [`OnDisk<Self>`](super::OnDisk) wherever a [`StateMachine`](paxos_core::StateMachine) is needed.
 /// Items with the same name have the same meaning and the same rules as there.
 ///
@@ -17,7 +23,8 @@ use serde::de::DeserializeOwned;
 /// from its log.
 ///
 /// An `Err` stops this node, and no client sees it. Return one only for a fault of this machine. A
-/// result that every node would get, such as a violated constraint, is a reply.
+/// result that every node would get, such as a violated constraint, is a reply. `apply` and `query`
+/// may also return a [`Refusal`](super::Refusal) as their error, if they have changed nothing.
 pub trait DiskStateMachine: Send + Sized + 'static {
     /// The name of the service.
     const NAME: &'static str;
@@ -25,6 +32,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     const VERSION: u32 = 1;
     /// How commands, replies, queries, answers and events are encoded.
     const ENCODING: Encoding = Encoding::Compact;
+    /// How many further copies of the database must fit on the disk, for exports and compactions.
+    /// With less space, a leader refuses commands that [add data](Self::adds_data).
+    const SPARE_COPIES: u64 = 0;
 
     /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
     /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)
@@ -99,6 +109,70 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     fn introduced_in(command: &Self::Command) -> u32 {
         let _ = command;
         1
+    }
+
+    /// Whether a command can enlarge the data. Other commands still run on a disk that is nearly
+    /// full. Default: true.
+    fn adds_data(command: &Self::Command) -> bool {
+        let _ = command;
+        true
+    }
+
+    /// Like [`commit`](Self::commit), but a crash may lose the whole commit until a later
+    /// [`sync`](Self::sync) has ended. `next` is the first slot that it does not contain. Default:
+    /// calls `commit`.
+    ///
+    /// If you implement it, the commit that [`open`](Self::open) finds must be durable when `open`
+    /// returns.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+        let _ = next;
+        self.commit(mark)
+    }
+
+    /// Makes all commits so far durable, and then calls `done`. It is called directly after a
+    /// commit, and should not wait for the disk. Default: calls `done` at once.
+    fn sync(&mut self, done: Synced) {
+        done(Ok(()));
+    }
+
+    /// Whether to commit at the end of this slot, for example to free memory. Default: false.
+    fn wants_commit(&self) -> bool {
+        false
+    }
+
+    /// Gives back the space of deleted data. While the disk is nearly full, it is called about once
+    /// a second, after a commit and its [`sync`](Self::sync). Default: does nothing.
+    fn reclaim(&mut self) {}
+
+    /// Answers queries on other threads, while commands continue. It must see all commands so far,
+    /// unless [`hides_changes`](Self::hides_changes). Default: `None`, so that the node calls
+    /// [`query`](Self::query) between commands.
+    fn reader(&self) -> Option<DatabaseReader<Self::Query, Self::Answer>> {
+        None
+    }
+
+    /// Whether a [`reader`](Self::reader) would miss changes until the next commit. Default: false.
+    fn hides_changes(&self) -> bool {
+        false
+    }
+
+    /// Whether the database is of a kind that the service used with release 0.2.0, and has left
+    /// since. Once its cluster has switched, a node converts it at its next start: it imports an
+    /// export into a new folder. Default: false.
+    fn is_outdated(&self) -> bool {
+        false
+    }
+
+    /// Like [`open`](Self::open), but creates an [outdated](Self::is_outdated) database. A node
+    /// that can still go back imports into such a one. Default: calls `open`.
+    ///
+    /// # Errors
+    /// As for `open`.
+    fn open_outdated(config: &Self::Config, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
+        Self::open(config, folder)
     }
 
     /// Answers a query that shows a time. Default: calls [`query`](Self::query).

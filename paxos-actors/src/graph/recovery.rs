@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use paxos_core::{
-    Applied, Configurations, DivergenceCheck, EventBufferOptions, ForkCheck, HostedRoles, Learner,
-    LearnerOptions, LocalMessage, Membership, MembershipStatus, NodeId, Recovered, Slot,
-    SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
+    Applied, Configurations, DivergenceCheck, Effect, EventBufferOptions, ForkCheck,
+    FrameworkVersion, HostedRoles, Learner, LearnerOptions, LocalMessage, Membership,
+    MembershipStatus, NodeId, Recovered, Slot, SnapshotSchedule, SnapshotSync, SnapshotSyncOptions,
 };
 
 use super::GraphConfig;
@@ -13,7 +13,7 @@ use crate::actors::apply::commits::Committer;
 use crate::actors::apply::watches::{WatchOptions, Watches};
 use crate::config::start_error::StartError;
 use crate::database::Retention;
-use crate::log::{Disk, Log, Snapshots};
+use crate::log::{Disk, DiskSpace, Log, Snapshots};
 use crate::runtime::exports::Exports;
 use crate::runtime::service::BoxedReplica;
 
@@ -74,6 +74,7 @@ pub(super) fn recover(
             configurations.clone(),
             &forks,
             &mut divergence,
+            log.version() >= FrameworkVersion::V3,
         )
     };
     let state = identity.role.learns().then(recover).transpose()?;
@@ -116,6 +117,8 @@ pub(super) struct State {
     pub(super) committer: Option<Committer>,
     /// Likewise. The router takes it.
     pub(super) exports: Option<Exports>,
+    /// The chosen values that the database cannot take, because its disk is full.
+    pub(super) held: Vec<Effect>,
     /// What the roles must learn first: how far the log is chosen, and which states are durable.
     pub(super) first_messages: Vec<LocalMessage>,
 }
@@ -130,6 +133,7 @@ impl State {
         genesis: Configurations,
         forks: &ForkCheck,
         divergence: &mut DivergenceCheck,
+        has_switched: bool,
     ) -> Result<Self, StartError> {
         let GraphConfig { service, cluster, me, database: folder, .. } = config;
         let (me, options) = (*me, &cluster.snapshots);
@@ -137,7 +141,9 @@ impl State {
         let keep = if folder.is_some() { 1 } else { options.keep };
         let mut snapshots = Snapshots::open(disk, cluster.cluster, keep)?;
         let mut replica = match folder {
-            Some(folder) => folder.recover(service, &mut snapshots, genesis, recovered.trimmed)?,
+            Some(folder) => {
+                folder.recover(service, &mut snapshots, genesis, recovered.trimmed, has_switched)?
+            }
             None => restore_newest(config, &mut snapshots, genesis, recovered.trimmed, divergence)?,
         };
         divergence.on_restored(replica.log_digest());
@@ -158,7 +164,13 @@ impl State {
         let mut commands = 0;
         let mut watches =
             Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
+        let full = committer.as_ref().filter(|it| it.folder.space(0) == DiskSpace::Full);
+        let mut held = Vec::new();
         for (slot, value) in learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot)) {
+            if full.is_some_and(|committer| committer.is_at_limit(&*replica)) {
+                held.push(Effect::Apply { slot, value: value.clone() });
+                continue;
+            }
             let Applied { outcomes, events, .. } = replica.apply(slot, value)?;
             folder.iter().try_for_each(|folder| folder.check(&mut *replica))?;
             commands += outcomes.len();
@@ -186,6 +198,7 @@ impl State {
             snapshots,
             committer,
             exports,
+            held,
             first_messages,
         })
     }
@@ -261,7 +274,7 @@ fn retention(
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Effect, Input, Manifest, Message, Role, SnapshotMessage, Time};
+    use paxos_core::{Input, Manifest, Message, Role, SnapshotMessage, Time};
 
     use super::*;
 

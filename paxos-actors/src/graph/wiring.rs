@@ -11,7 +11,7 @@
 //!  state                     |       +-------- results -------- apply --> snapshot store
 //!                            |       |                            |             ^
 //!                            |       |                            +-> database -+
-//!                            |       v                        (if any: commits, exports)
+//!                            |       v                        (if any: commits, exports, queries)
 //!  gateway                   +--- gateway --> clients, or the gateway of the leader
 //!                                    ^
 //!  upkeep    links, roles, apply --> upkeep --> peers, roles, log
@@ -34,6 +34,7 @@ use super::listener::Listener;
 use super::recovery::{self, Run};
 use super::{GraphConfig, diagram, parts};
 use crate::actors::apply::ApplyActor;
+use crate::actors::apply::query_pool::QueryPool;
 use crate::actors::gateway::GatewayActor;
 use crate::actors::ingress::Ingress;
 use crate::actors::log::LogActor;
@@ -43,6 +44,7 @@ use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
 use crate::log::OpenError;
 use crate::runtime::clock::Clock;
+use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::{Environment, Observer, Writes};
 use crate::runtime::exports::Exports;
 use crate::runtime::failure::Failure;
@@ -113,7 +115,8 @@ impl Graph {
         // State, with the two roles that feed it. A witness has none of this.
         let mut thread = None;
         let mut first_messages = Vec::new();
-        if let Some(state) = state {
+        let mut database = None;
+        if let Some(mut state) = state {
             let learner = state.learner.beside_acceptor(run.hosted.accepts);
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
@@ -129,6 +132,16 @@ impl Graph {
                 router.clone(),
             );
             let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
+            let mut pool = None;
+            if let Some(committer) = &mut state.committer {
+                committer.has_threads = has_threads;
+                let opened = database_of(&mut *state.replica);
+                let gateway = mailboxes.gateway.address().recipient();
+                let folder = committer.folder.clone();
+                let new_pool = |_| QueryPool::new(folder, has_threads, gateway, router.clone());
+                pool = opened.reader().map(new_pool);
+                database = Some((opened.adds_data(), pool.is_some()));
+            }
             let apply = ApplyActor::new(
                 state.replica,
                 state.snapshot_schedule,
@@ -136,14 +149,15 @@ impl Graph {
                 state.watches,
                 fetched,
                 router.clone(),
-            );
+            )
+            .with_database(pool, state.held);
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());
         }
 
         // Gateway
-        let gateway = GatewayActor::new(
+        let mut gateway = GatewayActor::new(
             parts::gateway_options(config),
             config.service.check_command,
             (config.address.clone(), run.genesis.clone()),
@@ -151,6 +165,9 @@ impl Graph {
             leader.clone(),
             router.clone(),
         );
+        if let Some((adds_data, is_pooled)) = database {
+            gateway = gateway.with_database(adds_data, is_pooled);
+        }
 
         // Upkeep
         let (to_gateway, to_log) = (mailboxes.gateway.address(), mailboxes.log.address());

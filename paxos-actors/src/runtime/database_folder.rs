@@ -1,16 +1,19 @@
 //! The database in the data directory of a node: opens it, commits to it, and replaces it.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufRead};
-use std::os::unix::fs::DirBuilderExt;
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use bytes::Bytes;
 use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{SnapshotContent, Snapshots};
+use crate::log::{DiskSpace, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
@@ -19,6 +22,9 @@ const LIVE: &str = "database";
 /// The names of all other folders of databases begin with this. They can be removed at a start,
 /// because an export is stored before its import replaces the live database.
 const TEMPORARY: &str = "database.tmp-";
+
+/// A complete conversion of the live database, which has to take its place.
+const CONVERTED: &str = "database.converted";
 
 /// An export or an import leaves this many bytes of the disk free, or 5 % if that is less.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -29,11 +35,19 @@ pub(crate) struct DatabaseFolder {
     data: PathBuf,
     cluster: ClusterId,
     opener: Opener,
+    /// Whether the node can go back to a release that reads only an outdated database.
+    stays_outdated: Arc<AtomicBool>,
+}
+
+/// The free bytes of a disk, and how many of them are reserved for commits and the log.
+struct FreeSpace {
+    free: u64,
+    reserve: u64,
 }
 
 impl DatabaseFolder {
     pub(crate) fn new(data: PathBuf, cluster: ClusterId, opener: Opener) -> Self {
-        DatabaseFolder { data, cluster, opener }
+        DatabaseFolder { data, cluster, opener, stays_outdated: Arc::default() }
     }
 
     /// The replica of the last commit, or of a newer export. The log must have all slots after it.
@@ -43,13 +57,16 @@ impl DatabaseFolder {
         snapshots: &mut Snapshots,
         genesis: Configurations,
         trimmed: Slot,
+        has_switched: bool,
     ) -> Result<BoxedReplica, StartError> {
         let path = self.data.join(LIVE);
         if path.is_symlink() {
             return Err(DatabaseError::Linked { path }.into());
         }
+        let completed = self.remove_temporary().and_then(|()| self.complete_conversion());
+        completed.map_err(|error| self.failed(error))?;
         let is_missing = matches!(path.try_exists(), Ok(false));
-        let opened = self.remove_temporary().and_then(|()| self.open_live(trimmed));
+        let opened = self.open_live(trimmed, has_switched);
         let (database, mark) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };
         let head = mark.as_deref().map(|mark| head_of(self.cluster, mark).ok_or_else(foreign));
@@ -59,7 +76,7 @@ impl DatabaseFolder {
         if let Some(end) = snapshots.stored().last().map(|newest| newest.end).filter(is_newer) {
             let SnapshotContent { state, export_offset, .. } = snapshots.content(end)?;
             tracing::warn!(%end, "the database is missing or old, importing this node's export");
-            let mut imported = service.recover(Some(&state), genesis)?;
+            let mut imported = service.recover(Some(&state), genesis.clone())?;
             let offset =
                 export_offset.ok_or_else(|| RestoreError("it has no export".to_owned()))?;
             self.import(&mut *imported, &mut snapshots.reader(end, offset))?;
@@ -73,6 +90,10 @@ impl DatabaseFolder {
             }
             return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
         }
+        if has_switched && database_of(&mut *replica).usable().is_ok_and(|it| it.is_outdated()) {
+            let converted = service.recover(Some(&replica.snapshot()), genesis)?;
+            self.convert(&mut replica, converted)?;
+        }
         Ok(replica)
     }
 
@@ -81,12 +102,15 @@ impl DatabaseFolder {
         database_of(replica).take_error().map_or(Ok(()), |error| Err(self.failed(error)))
     }
 
-    /// Makes all applied slots durable. Returns the head of the replica.
+    /// Commits all applied slots, without a sync. Returns the head of the replica.
     pub(crate) fn commit(&self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
         self.check(replica)?;
-        let head = replica.snapshot();
-        let committed = database_of(replica).commit(&mark_of(self.cluster, &head));
-        committed.map(|()| head).map_err(|error| self.failed(error))
+        let (head, next) = (replica.snapshot(), replica.next());
+        let mark = mark_of(self.cluster, &head);
+        let committed =
+            database_of(replica).usable().and_then(|it| it.commit_unsynced(next, &mark));
+        let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
+        committed.map(|()| head).map_err(failed)
     }
 
     /// The data of the commit that was just made.
@@ -144,10 +168,17 @@ impl DatabaseFolder {
 
     /// Whether the disk has more than the reserve for commits and the log.
     pub(crate) fn has_space(&self) -> bool {
-        rustix::fs::statvfs(&self.data).map_or(true, |disk| {
-            let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
-            disk.f_bavail.saturating_mul(disk.f_frsize) >= reserve
-        })
+        self.has_space_for(0)
+    }
+
+    /// The disk is short if it lacks `needed` bytes besides the reserve, and full if half of the
+    /// reserve is gone too.
+    pub(crate) fn space(&self, needed: u64) -> DiskSpace {
+        match self.free_space() {
+            Some(FreeSpace { free, reserve }) if free < reserve / 2 => DiskSpace::Full,
+            Some(FreeSpace { free, reserve }) if free < reserve + needed => DiskSpace::Short,
+            _ => DiskSpace::Enough,
+        }
     }
 
     /// The size of the files of the live database.
@@ -159,15 +190,90 @@ impl DatabaseFolder {
         DatabaseError::Io { path: self.data.join(LIVE), source }
     }
 
+    pub(crate) fn failed_in(&self, place: &str, error: &io::Error) -> DatabaseError {
+        self.failed(io::Error::new(error.kind(), format!("in {place}: {error}")))
+    }
+
+    fn has_space_for(&self, bytes: u64) -> bool {
+        self.space(bytes) == DiskSpace::Enough
+    }
+
+    fn free_space(&self) -> Option<FreeSpace> {
+        let disk = rustix::fs::statvfs(&self.data).ok()?;
+        let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+        Some(FreeSpace { free: disk.f_bavail.saturating_mul(disk.f_frsize), reserve })
+    }
+
+    /// Replaces an outdated database by a new one with the same data. If that cannot be made, the
+    /// node continues with the old one.
+    fn convert(
+        &self,
+        live: &mut BoxedReplica,
+        mut converted: BoxedReplica,
+    ) -> Result<(), DatabaseError> {
+        let (next, bytes) = (live.next(), self.bytes());
+        if !self.has_space_for(bytes) {
+            tracing::warn!(bytes, "no space to convert the database, retrying at the next start");
+            return Ok(());
+        }
+        tracing::info!(bytes, "converting the database");
+        if let Err(error) = self.copy(&mut **live, &mut *converted) {
+            tracing::warn!(%error, "cannot convert the database, retrying at the next start");
+            self.discard(next);
+            return Ok(());
+        }
+        database_of(&mut **live).close();
+        let mut replace = || {
+            fs::rename(self.imported(next), self.data.join(CONVERTED))?;
+            self.complete_conversion()?;
+            database_of(&mut *converted).attach(self.open(&self.data.join(LIVE))?.0);
+            Ok(())
+        };
+        replace().map_err(|error| self.failed(error))?;
+        *live = converted;
+        Ok(())
+    }
+
+    /// Imports an export of a database that has not changed since its last commit.
+    fn copy(
+        &self,
+        from: &mut dyn AnyReplica,
+        to: &mut dyn AnyReplica,
+    ) -> Result<(), DatabaseError> {
+        let view = self.view(from)?;
+        let (reader, writer) = io::pipe().map_err(|error| self.failed(error))?;
+        let export = thread::Builder::new().name("export".to_owned()).spawn(move || {
+            let mut writer = BufWriter::new(writer);
+            view.export(&mut writer).and_then(|()| writer.flush())
+        });
+        let export = export.map_err(|error| self.failed(error))?;
+        let imported = self.import(to, &mut BufReader::new(reader));
+        // An export that fails between two entries looks complete to the import.
+        let exported = export.join().unwrap_or_else(|_| Err(io::Error::other("it has panicked")));
+        imported.and(exported.map_err(|error| self.failed(error)))
+    }
+
+    /// Invariant: after a crash at any point, either the old database or its conversion is whole.
+    fn complete_conversion(&self) -> io::Result<()> {
+        let (converted, live) = (self.data.join(CONVERTED), self.data.join(LIVE));
+        if converted.try_exists()? {
+            sync(&self.data)?;
+            remove(&live)?;
+            fs::rename(converted, live)?;
+        }
+        Ok(())
+    }
+
     fn imported(&self, end: Slot) -> PathBuf {
         self.data.join(format!("{TEMPORARY}{}", end.0))
     }
 
     /// Opens the live database, or creates it.
-    fn open_live(&self, trimmed: Slot) -> io::Result<Opened> {
+    fn open_live(&self, trimmed: Slot, has_switched: bool) -> io::Result<Opened> {
         let path = self.data.join(LIVE);
         if path.try_exists()? {
             let (database, mark) = self.open(&path)?;
+            self.stays_outdated.store(database.is_outdated() && !has_switched, Ordering::Relaxed);
             if mark.is_some() || trimmed > Slot::FIRST {
                 return Ok((database, mark));
             }
@@ -187,7 +293,7 @@ impl DatabaseFolder {
     /// Invariant: the names of the folder and its files are durable before a commit allows a trim.
     fn open(&self, path: &Path) -> io::Result<Opened> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        let opened = self.opener.open(path)?;
+        let opened = self.opener.open(path, self.stays_outdated.load(Ordering::Relaxed))?;
         sync(path)?;
         sync(&self.data)?;
         Ok(opened)
@@ -204,7 +310,7 @@ impl DatabaseFolder {
     }
 }
 
-fn database_of(replica: &mut dyn AnyReplica) -> &mut Database {
+pub(crate) fn database_of(replica: &mut dyn AnyReplica) -> &mut Database {
     replica.database().expect("only a service with a database has a folder for it")
 }
 
@@ -238,7 +344,8 @@ fn remove(folder: &Path) -> io::Result<()> {
 fn bytes_in(folder: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes_in(&entry.path()),
-        found => found.map_or(0, |found| found.len()),
+        // A file may be sparse.
+        found => found.map_or(0, |found| found.len().min(found.blocks() * 512)),
     };
     fs::read_dir(folder).into_iter().flatten().flatten().map(size).sum()
 }

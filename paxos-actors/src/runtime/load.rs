@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
+use crate::log::DiskSpace;
 use crate::runtime::throughput::Throughput;
 
 /// After this long without a write, the average time of writes is forgotten.
@@ -30,6 +31,9 @@ pub struct Load {
     pub answering: AtomicU64,
     /// The [`DiskSpace`] of the log, as a number.
     pub space: AtomicU8,
+    /// The [`DiskSpace`] of the database, as a number. If it is short, commands may add no data. If
+    /// it is full, the database makes no commits.
+    pub(crate) database_space: AtomicU8,
     /// Too few acceptors have disk space for new values.
     pub no_space: AtomicBool,
     /// A snapshot is being created.
@@ -77,6 +81,11 @@ struct LeaderChanges {
 }
 
 impl Load {
+    /// Whether the database has this little space, or less.
+    pub(crate) fn is_database(&self, space: DiskSpace) -> bool {
+        self.database_space.load(Ordering::Relaxed) >= space as u8
+    }
+
     /// Adds the duration of a write to the log to the average.
     pub fn add_write(&self, took: Duration) {
         if let Some(durations) = self.durations.get() {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use actix::Message as ActixMessage;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use paxos_core::{
     Effect, Message, NodeId, Origin, Outcome, PeerRun, Persist, Position, Rejection, Slot, Status,
     Time, TopicFilter, Value,
 };
 use paxos_net::Caller;
-use paxos_net::protocol::{ClientRequest, Relay, Unavailable};
+use paxos_net::protocol::{ClientRequest, Refused, Relay, Unavailable};
 use tokio::sync::oneshot;
 
 /// To a role.
@@ -86,7 +87,7 @@ impl ApplyInput {
     }
 }
 
-fn effect_size(effect: &Effect) -> usize {
+pub(crate) fn effect_size(effect: &Effect) -> usize {
     match effect {
         Effect::Apply { value, .. } => value.size() + 32,
         _ => 32,
@@ -104,6 +105,21 @@ pub struct QueryRequest {
     pub until: Time,
     /// The encoded queries.
     pub queries: Vec<Bytes>,
+}
+
+/// To the gateway: take the answers that the threads for queries have left here.
+#[derive(Clone, Debug, Default, ActixMessage)]
+#[rtype(result = "()")]
+pub(crate) struct PooledAnswers(pub(crate) Arc<Mutex<Vec<PooledAnswer>>>);
+
+/// The answer to one query of a [`QueryRequest`].
+#[derive(Debug)]
+pub(crate) struct PooledAnswer {
+    pub(crate) ticket: u64,
+    pub(crate) index: usize,
+    /// The first slot that the state that was read has not applied.
+    pub(crate) next: Slot,
+    pub(crate) answer: Result<Bytes, Refused>,
 }
 
 /// A request for the events of some topics after a position.

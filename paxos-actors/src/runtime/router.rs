@@ -125,6 +125,7 @@ impl Router {
             return LogCapacity::Stalled;
         }
         match self.load.space.load(Ordering::Relaxed) {
+            0 if self.load.is_database(DiskSpace::Full) => LogCapacity::Short,
             0 => LogCapacity::Open,
             1 => LogCapacity::Short,
             _ => LogCapacity::Full,

@@ -11,6 +11,9 @@ pub(super) const SELF_DESCRIBING: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9
 const FAILURE: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x82";
 const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";
 
+/// The reason of a failure begins with this if it is a refusal. So an older client shows it too.
+const REFUSED: &str = "refused: ";
+
 /// The maximum length of a text that may contain input of a client, in characters.
 const TEXT_MAX: usize = 1000;
 
@@ -22,6 +25,16 @@ pub fn failure(reason: impl Display) -> Vec<u8> {
 /// The reason, if the bytes are a [`failure`].
 pub fn failure_in(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes.strip_prefix(&FAILURE)?).ok()
+}
+
+/// Bytes that stand for a command or query that the service has refused. They are a [`failure`].
+pub fn refusal(reason: impl Display) -> Vec<u8> {
+    failure(format_args!("{REFUSED}{reason}"))
+}
+
+/// The reason, if the bytes are a [`refusal`].
+pub fn refusal_in(bytes: &[u8]) -> Option<&str> {
+    failure_in(bytes)?.strip_prefix(REFUSED)
 }
 
 /// Marks the stored reply to a repeated idempotency key.

@@ -2,6 +2,7 @@
 //! and the code that applies the log to it.
 
 pub mod batch;
+pub(crate) mod context;
 mod default_restore;
 pub mod event_buffer;
 mod event_index;

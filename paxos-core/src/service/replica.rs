@@ -43,7 +43,7 @@ use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
 use crate::service::state_machine::{Context, StateMachine};
-use crate::service::values::{decode_request, encode_result};
+use crate::service::values::{decode_request, encode_answer, encode_result};
 
 /// The replicated state: a state machine, client sessions, memberships and replicated time.
 ///
@@ -68,7 +68,7 @@ pub struct Replica<S> {
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
     compact: CompactData,
-    /// The sum of the hashes of all replies that this instance has computed.
+    /// The sum of the hashes of all replies and digests that this instance has computed.
     replies: ContentHash,
     /// See [`Replica::replayed`].
     replayed: Vec<usize>,
@@ -308,6 +308,7 @@ impl<S: StateMachine> Replica<S> {
             let mut context = self.context(slot, "", events);
             (context.version, context.encoding) = (to, self.encoding_in(to));
             self.machine.on_upgrade(&mut context, to);
+            self.add_digest(&context);
         }
     }
 
@@ -381,6 +382,7 @@ impl<S: StateMachine> Replica<S> {
             let mut context = self.context(slot, identity, &mut events);
             context.index = index as u32;
             outcomes.push(self.run_operation(&mut context, operation));
+            self.add_digest(&context);
         }
         Ok(Applied { origin: Some(origin), outcomes, events })
     }
@@ -440,6 +442,13 @@ impl<S: StateMachine> Replica<S> {
             if self.machine.next_deadline() <= due {
                 break;
             }
+        }
+        self.add_digest(&context);
+    }
+
+    fn add_digest(&mut self, context: &Context<'_>) {
+        if context.digest != 0 {
+            self.replies = self.replies.plus(ContentHash::of(context.digest).then(place(context)));
         }
     }
 
@@ -511,13 +520,22 @@ impl<S: StateMachine> Replica<S> {
         command: S::Command,
     ) -> Vec<u8> {
         self.compact.exists |= encoding.is_compact();
-        let place = ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index));
-        let Some(reply) = self.machine.try_apply(context, command) else {
-            return marks::failure(STATE_FAILED);
+        let place = place(context);
+        let (reply, hash) = match self.machine.try_apply(context, command) {
+            Some(reply) => encode_result::<S, _>(&reply, encoding),
+            None => {
+                let reply = self.missing_result();
+                let hash = ContentHash::of(XxHash3_64::oneshot(&reply));
+                (reply, hash)
+            }
         };
-        let (reply, hash) = encode_result::<S, _>(&reply, encoding);
         self.replies = self.replies.plus(hash.then(place));
         reply
+    }
+
+    /// What a client gets instead of a reply or an answer.
+    fn missing_result(&self) -> Vec<u8> {
+        self.machine.take_refusal().map_or_else(|| marks::failure(STATE_FAILED), marks::refusal)
     }
 
     /// Answers an encoded query.
@@ -536,10 +554,15 @@ impl<S: StateMachine> Replica<S> {
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;
         let Some(answer) = self.machine.try_query_at(now, decode_request::<S, _>(bytes)?) else {
-            return Ok(marks::failure(STATE_FAILED).into());
+            return Ok(self.missing_result().into());
         };
-        Ok(encode_result::<S, _>(&answer, Encoding::of(bytes)).0.into())
+        Ok(encode_answer::<S>(&answer, bytes).into())
     }
+}
+
+/// The position of a call in the log.
+fn place(context: &Context<'_>) -> ContentHash {
+    ContentHash::of(context.slot.0 << 20 ^ u64::from(context.index))
 }
 
 /// Adds a value to a running hash.

@@ -1,19 +1,16 @@
 //! The trait that a replicated service implements.
 
 use std::any::Any;
-use std::time::Duration;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::base::ids::SessionId;
-use crate::base::ids::{Slot, Time};
+use crate::base::ids::{SessionId, Time};
 use crate::encoding::{Encoding, compact, marks};
 use crate::extension::migrated::StoredPart;
+pub use crate::service::context::Context;
 use crate::service::default_restore;
-use crate::service::events::{Event, Position};
 
 /// A replicated service: a deterministic state machine.
 ///
@@ -273,14 +270,14 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     /// The storage of a state that is not in memory. Only `paxos_actors::OnDisk` has one, and
-    /// implements this and the next two methods.
+    /// implements this and the next three methods.
     #[doc(hidden)]
     fn external_state(&mut self) -> Option<&mut dyn Any> {
         None
     }
 
-    /// `None` if the external state has failed. The driver must then discard the replica, and all
-    /// results of the slot.
+    /// `None` if the service has refused the command, or if the external state has failed. After a
+    /// failure, the driver must discard the replica, and all results of the slot.
     #[doc(hidden)]
     fn try_apply(
         &mut self,
@@ -290,10 +287,16 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         Some(self.apply(context, command))
     }
 
-    /// `None` if the external state has failed.
+    /// `None` if the service has refused the query, or if the external state has failed.
     #[doc(hidden)]
     fn try_query_at(&self, now: Time, query: Self::Query) -> Option<Self::Answer> {
         Some(self.query_at(now, query))
+    }
+
+    /// The reason, if the last call has returned `None` for a refusal.
+    #[doc(hidden)]
+    fn take_refusal(&self) -> Option<String> {
+        None
     }
 }
 
@@ -318,95 +321,6 @@ pub fn newest_version<S: StateMachine>() -> u32 {
         }
     }
     S::with_newest(VersionOf)
-}
-
-/// The context of a call. It has the same contents on every node, and it publishes events.
-#[derive(Debug)]
-pub struct Context<'a> {
-    /// The slot that is being applied.
-    pub slot: Slot,
-    /// The number of the command in its batch, from 0; 0 in calls before the commands.
-    pub index: u32,
-    /// Replicated time: the latest timestamp of a batch so far.
-    pub time: Time,
-    /// The version of the service that the cluster runs in this slot.
-    pub version: u32,
-    /// The session of the command; 0 in calls without a command.
-    pub session: SessionId,
-    /// The name of the client from its certificate; empty in calls without a command.
-    pub identity: &'a str,
-    events: &'a mut Vec<Event>,
-    pub(crate) migrated: bool,
-    pub(crate) encoding: Encoding,
-    pub(crate) date: Option<Duration>,
-    pub(crate) first_number: u64,
-}
-
-impl<'a> Context<'a> {
-    /// The context of the first command of a slot in version 1 of the service, for tests of a state
-    /// machine. Published events are appended to `events`.
-    pub fn new(
-        slot: Slot,
-        time: Time,
-        session: SessionId,
-        identity: &'a str,
-        events: &'a mut Vec<Event>,
-    ) -> Self {
-        Context {
-            slot,
-            index: 0,
-            time,
-            version: 1,
-            session,
-            identity,
-            events,
-            migrated: false,
-            encoding: Encoding::Compact,
-            date: None,
-            first_number: 1,
-        }
-    }
-
-    /// The same context with this date, for tests of a state machine.
-    #[must_use]
-    pub fn with_date(self, date: Duration) -> Self {
-        Context { date: Some(date), ..self }
-    }
-
-    /// The same context for a service with this encoding, for tests that decode its events.
-    #[must_use]
-    pub fn with_encoding(self, encoding: Encoding) -> Self {
-        Context { encoding, ..self }
-    }
-
-    /// The date, as the time since 1970 in UTC. `None` until the cluster has switched to release
-    /// 0.2.0; a new cluster has a date from its first command on.
-    ///
-    /// It follows the median of the clocks of the nodes, and never decreases: if those clocks are
-    /// set back, it stands still until they catch up. It can jump forward, so measure timeouts and
-    /// leases with [`time`](Self::time).
-    pub fn date(&self) -> Option<Duration> {
-        self.date
-    }
-
-    /// The argument of the last [`StateMachine::on_restore`], or 1 if the cluster was never
-    /// restored. A counter that the service creates later must start here too.
-    pub fn first_number(&self) -> u64 {
-        self.first_number
-    }
-
-    /// Whether release 24bdc03 proposed this slot. The service must then behave as it did under
-    /// that release, because other nodes have the result in their snapshots.
-    pub fn is_migrated(&self) -> bool {
-        self.migrated
-    }
-
-    /// Publishes an event to the watchers of a topic. If it cannot be encoded, they get the error.
-    pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
-        let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
-        let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));
-        self.events.push(Event { position, topic: topic.to_owned(), bytes });
-    }
 }
 
 /// The bytes are not a valid snapshot.

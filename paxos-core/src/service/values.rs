@@ -60,6 +60,11 @@ pub fn decode_result<S: StateMachine, T: DeserializeOwned>(
     }
 }
 
+/// Encodes the answer to an encoded query of `S`, as a replica does.
+pub fn encode_answer<S: StateMachine>(answer: &S::Answer, query: &[u8]) -> Vec<u8> {
+    encode_result::<S, _>(answer, Encoding::of(query)).0
+}
+
 /// Encodes and hashes the reply or answer to a request. The request has run, so a value without an
 /// encoding becomes a [`marks::failure`].
 pub(crate) fn encode_result<S: StateMachine, T: Serialize>(

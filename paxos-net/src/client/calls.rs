@@ -335,10 +335,13 @@ impl Client {
             return Err(ClientError::TooLarge { size, limit });
         }
         match self.ask(&call, deadline).await {
-            Ok((Response::Done(Outcome::Replied(reply)), _)) => match marks::failure_in(&reply) {
-                Some(reason) => Err(ClientError::ReplyLost(reason.to_owned())),
-                None => Ok(reply),
-            },
+            Ok((Response::Done(Outcome::Replied(reply)), _)) => {
+                match (marks::refusal_in(&reply), marks::failure_in(&reply)) {
+                    (Some(reason), _) => Err(ClientError::RefusedByService(reason.to_owned())),
+                    (None, Some(reason)) => Err(ClientError::ReplyLost(reason.to_owned())),
+                    (None, None) => Ok(reply),
+                }
+            }
             // The command may have run, and the session may have expired before the answer arrived.
             Ok((Response::Done(Outcome::Rejected(why)), Some(_))) if why.may_have_run() => {
                 Err(unknown(why.to_string()))

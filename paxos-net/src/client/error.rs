@@ -99,6 +99,10 @@ pub enum ClientError {
     /// The service has a fault that makes this query or event unusable, on every node.
     #[error("{0}")]
     ServiceFault(String),
+    /// The service has refused the command or query, for this reason. Nothing has changed. Its
+    /// request id or idempotency key is used up.
+    #[error("{0}")]
+    RefusedByService(String),
     /// The client was closed.
     #[error("the client was closed: create a new one")]
     Closed,
@@ -129,6 +133,7 @@ impl ClientError {
             {
                 69
             }
+            ClientError::RefusedByService(_) => 1,
             ClientError::Refused(Refused::NoSpace) => 74,
             ClientError::Refused(Refused::Unsupported) => 78,
             ClientError::TooLarge { .. }
@@ -171,6 +176,7 @@ impl ClientError {
                 | ClientError::TooLarge { .. }
                 | ClientError::ReplyLost(_)
                 | ClientError::ServiceFault(_)
+                | ClientError::RefusedByService(_)
                 | ClientError::Rejected(Rejection::Unreadable(_))
                 | ClientError::Refused(Refused::Unsupported)
                 | ClientError::Closed

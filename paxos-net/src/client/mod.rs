@@ -329,7 +329,7 @@ impl Client {
             };
             let done = self.run(session.id, session.next, &command, deadline).await;
             match &done {
-                Ok(_) | Err(ClientError::ReplyLost(_)) => {
+                Ok(_) | Err(ClientError::ReplyLost(_) | ClientError::RefusedByService(_)) => {
                     permit.put_back(Session { next: session.next + 1, ..session })
                 }
                 // The session has expired and the command was never sent: retry in a new session.
@@ -419,6 +419,10 @@ impl Client {
         }
         match answer {
             Ok((Response::Answer { answer, level, next, behind_ms }, _)) => {
+                if let Some(reason) = marks::refusal_in(&answer) {
+                    self.read_from(next);
+                    return Err(ClientError::RefusedByService(reason.to_owned()));
+                }
                 if let Some(reason) = marks::failure_in(&answer) {
                     return Err(ClientError::ServiceFault(format!("the query failed: {reason}")));
                 }

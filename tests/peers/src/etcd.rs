@@ -1,12 +1,12 @@
 //! Nodes of etcd with their default settings. All clients use the leader.
 
 use std::cell::Cell;
-use std::hash::{BuildHasher, RandomState};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::try_join_all;
 use prost::Message;
 use tempfile::TempDir;
 use tokio::task::LocalSet;
@@ -96,6 +96,8 @@ impl Cluster {
                 .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
                 .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
                 .args(["--initial-cluster", &members.join(","), "--log-level", "error"])
+                // The default allows only 2 GiB.
+                .args(["--quota-backend-bytes", "34359738368"])
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .spawn()?;
@@ -106,22 +108,68 @@ impl Cluster {
     }
 }
 
+/// Fills a cluster, and then runs the work of `tests/peers/stores`. Returns the figures by name.
+pub async fn store(
+    keys: u64,
+    fill_bytes: usize,
+    [gets, puts]: [Duration; 2],
+) -> anyhow::Result<Vec<(String, Measurement)>> {
+    let cluster = Cluster::start(3)?;
+    let filled = move |index: u64| format!("{:016x}", u64::MAX / keys * index).into_bytes();
+    let next = Cell::new(0);
+    let fill = async |connection: Grpc<Channel>| {
+        while let index = next.replace(next.get() + 1)
+            && index < keys
+        {
+            put(&connection, filled(index), fill_bytes).await?;
+        }
+        anyhow::Ok(())
+    };
+    let connections = connect(&cluster, 256).await?;
+    try_join_all(connections.iter().cycle().take(256).cloned().map(fill)).await?;
+    let mut results = Vec::new();
+    for (work, duration) in [("gets", gets), ("puts", puts)] {
+        for clients in [64, 1024] {
+            let connections = connect(&cluster, clients).await?;
+            let workload = Workload::of(Operation::Command { bytes: 256 }, clients);
+            let measured = load::measure(workload, duration, async move |client| {
+                let connection = &connections[client % connections.len()];
+                if work == "puts" {
+                    let key = format!("{:016x}", fastrand::u64(..)).into_bytes();
+                    return put(connection, key, 256).await;
+                }
+                let range = Range { key: filled(fastrand::u64(..keys)) };
+                let Empty {} = call(connection.clone(), "/etcdserverpb.KV/Range", range).await?;
+                Ok(())
+            });
+            results.push((format!("{work}, {clients} clients"), measured.await?));
+        }
+    }
+    Ok(results)
+}
+
+/// One connection to the leader for every 64 clients.
+async fn connect(cluster: &Cluster, clients: usize) -> anyhow::Result<Vec<Grpc<Channel>>> {
+    let leader = &cluster.urls[leader(&cluster.urls).await?];
+    let connect = |_| Ok(Grpc::new(Endpoint::from_shared(leader.clone())?.connect_lazy()));
+    (0..clients.div_ceil(64)).map(connect).collect()
+}
+
+/// Puts random bytes. Under heavy load, etcd refuses some requests or changes its leader.
+async fn put(connection: &Grpc<Channel>, key: Vec<u8>, bytes: usize) -> anyhow::Result<()> {
+    let mut put = Put { key, value: vec![0; bytes] };
+    fastrand::fill(&mut put.value);
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        match call(connection.clone(), "/etcdserverpb.KV/Put", put.clone()).await {
+            Ok(Empty {}) => return Ok(()),
+            Err(error) if Instant::now() > deadline => return Err(error.into()),
+            Err(_) => sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
 pub async fn measure(workload: Workload, duration: Duration) -> anyhow::Result<Measurement> {
-    measure_with(workload, duration, |client| format!("bench-{client}")).await
-}
-
-/// Puts of 256 bytes to random keys, with 64 clients on each connection.
-pub async fn random_puts(clients: usize, duration: Duration) -> anyhow::Result<Measurement> {
-    let (operation, connections) = (Operation::Command { bytes: 256 }, clients.div_ceil(64));
-    let key = |client| format!("{:016x}", RandomState::new().hash_one(client));
-    measure_with(Workload { connections, ..Workload::of(operation, clients) }, duration, key).await
-}
-
-async fn measure_with(
-    workload: Workload,
-    duration: Duration,
-    key_of: fn(usize) -> String,
-) -> anyhow::Result<Measurement> {
     let cluster = Cluster::start(workload.nodes)?;
     let leader = &cluster.urls[leader(&cluster.urls).await?];
     if workload.operation == Operation::Http {
@@ -135,7 +183,7 @@ async fn measure_with(
         (0..workload.connections).map(connect).collect::<anyhow::Result<_>>()?;
     load::measure(workload, duration, async move |client| {
         let connection = connections[client % connections.len()].clone();
-        let key = key_of(client).into_bytes();
+        let key = format!("bench-{client}").into_bytes();
         let Empty {} = match workload.operation {
             Operation::Command { bytes } => {
                 let put = Put { key, value: vec![0x5a; bytes] };

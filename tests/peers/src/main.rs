@@ -67,8 +67,8 @@ enum Command {
     Latency,
     /// Compare how long clients wait after the leader was killed
     Failover,
-    /// Print the puts of 256 bytes to random keys per second that etcd does, for `large-state`
-    RandomPuts { clients: usize },
+    /// Fill etcd with keys, and print its figures as JSON, for `tests/peers/stores`
+    Store { keys: u64, fill_bytes: usize, get_seconds: u64 },
     /// Print the bytes per second at which bare QUIC copies a file, for `large-state`
     Copy { file: PathBuf },
 }
@@ -121,9 +121,13 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Growth) => runtime.block_on(line.compare(&GROWTH)),
         Some(Command::Latency) => runtime.block_on(line.compare_latency()),
         Some(Command::Failover) => runtime.block_on(line.compare_failover()),
-        Some(Command::RandomPuts { clients }) => {
-            let puts = etcd::random_puts(*clients, Duration::from_secs(line.seconds));
-            println!("{:.0}", runtime.block_on(puts)?.per_second);
+        Some(Command::Store { keys, fill_bytes, get_seconds }) => {
+            let durations = [*get_seconds, line.seconds].map(Duration::from_secs);
+            let results = runtime.block_on(etcd::store(*keys, *fill_bytes, durations))?;
+            let figures = results.into_iter().map(|(name, it)| {
+                (name, serde_json::json!({"per_second": it.per_second, "p99_ms": it.p99_ms}))
+            });
+            println!("{}", serde_json::Value::from_iter(figures));
             Ok(())
         }
         Some(Command::Copy { file }) => {

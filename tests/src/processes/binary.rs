@@ -25,8 +25,11 @@ pub const COUNTER: &str = "counter";
 /// The apps that tests run.
 pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 
-/// Returns the path of an app, or of a program that is built already: one of this package, or one
-/// with an absolute path.
+/// The programs with a database that tests run.
+const ON_DISK: [&str; 3] = ["disk-counter", "disk_kv", "sql"];
+
+/// Returns the path of an app, of a program with a database, or of a program that is built already:
+/// one of this package, or one with an absolute path.
 ///
 /// Cargo does not build the binaries of other packages for a test. The first call therefore builds
 /// all apps in parallel, with the profile and the target directory of the test.
@@ -35,10 +38,12 @@ pub const APPS: [&str; 3] = [COUNTER, "chat", "lock"];
 /// If the build fails.
 pub fn app(name: &str) -> PathBuf {
     static PROGRAMS: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
-    if !APPS.contains(&name) {
+    static DATABASES: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
+    let groups = [(APPS, &PROGRAMS), (ON_DISK, &DATABASES)];
+    let Some((names, built)) = groups.into_iter().find(|(names, _)| names.contains(&name)) else {
         return profile_dir().join(name);
-    }
-    PROGRAMS.get_or_init(|| build(APPS.map(|app| ["--bin", app]).as_flattened()))[name].clone()
+    };
+    built.get_or_init(|| build(names.map(|app| ["--bin", app]).as_flattened()))[name].clone()
 }
 
 /// Builds another program of the workspace in the same way, and returns its path.

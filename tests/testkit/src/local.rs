@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::driver::Driver;
 use crate::finding::{Finding, FindingKind, expect};
-use crate::values::{self, check_events, unreadable};
+use crate::values::{self, CallResult, check_events, unreadable};
 
 /// The identity of the client, unless the test names one.
 const CLIENT: &str = "client/ada";
@@ -73,20 +73,38 @@ impl<S: StateMachine> Local<S> {
     /// Runs a command in the session of the client with this identity, such as `admin/root`.
     #[track_caller]
     pub fn execute_as(&mut self, identity: &str, command: S::Command) -> S::Reply {
-        expect(self.run_batch(&[(identity, command)])).remove(0)
+        accepted(expect(self.run_batch(&[(identity, command)])).remove(0).into_result())
+    }
+
+    /// Like [`execute`](Self::execute), for a command that the service may refuse.
+    ///
+    /// # Errors
+    /// The reason of a [`Refusal`](paxos_actors::Refusal).
+    #[track_caller]
+    pub fn try_execute(&mut self, command: S::Command) -> Result<S::Reply, String> {
+        expect(self.run_batch(&[(CLIENT, command)])).remove(0).into_result()
     }
 
     /// Runs a command with an idempotency key, as an HTTP request does. Its session ends with it.
     #[track_caller]
     pub fn execute_once(&mut self, key: &str, command: S::Command) -> S::Reply {
-        expect(self.run_once(key, &command))
+        accepted(expect(self.run_once(key, &command)).into_result())
     }
 
     /// Answers a query.
     #[track_caller]
     pub fn query(&self, query: S::Query) -> S::Answer {
+        accepted(self.try_query(query))
+    }
+
+    /// Like [`query`](Self::query), for a query that the service may refuse.
+    ///
+    /// # Errors
+    /// The reason of a [`Refusal`](paxos_actors::Refusal).
+    #[track_caller]
+    pub fn try_query(&self, query: S::Query) -> Result<S::Answer, String> {
         let query = expect(values::request::<S, _>("query", &query));
-        expect(values::answer(&self.driver.replica, &query))
+        expect(values::answer(&self.driver.replica, &query)).into_result()
     }
 
     /// Removes the events of a topic so far, and returns them.
@@ -156,7 +174,7 @@ impl<S: StateMachine> Local<S> {
     pub(crate) fn run_batch(
         &mut self,
         commands: &[(&str, S::Command)],
-    ) -> Result<Vec<S::Reply>, Finding> {
+    ) -> Result<Vec<CallResult<S::Reply>>, Finding> {
         let mut operations = Vec::new();
         for (identity, command) in commands {
             let command = values::request::<S, _>("command", command)?;
@@ -180,7 +198,7 @@ impl<S: StateMachine> Local<S> {
         &mut self,
         key: &str,
         command: &S::Command,
-    ) -> Result<S::Reply, Finding> {
+    ) -> Result<CallResult<S::Reply>, Finding> {
         let command = values::request::<S, _>("command", command)?;
         let operation = Operation::RunOnce { key: IdempotencyKey::new(key, b""), command };
         reply::<S>(self.operate(vec![(CLIENT, operation)])?.remove(0))
@@ -205,7 +223,15 @@ impl<S: StateMachine> Local<S> {
     }
 }
 
-fn reply<S: StateMachine>(outcome: Outcome) -> Result<S::Reply, Finding> {
+#[track_caller]
+fn accepted<T>(result: Result<T, String>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(reason) => panic!("the service has refused the call: {reason}"),
+    }
+}
+
+fn reply<S: StateMachine>(outcome: Outcome) -> Result<CallResult<S::Reply>, Finding> {
     match outcome {
         Outcome::Replied(bytes) => values::result::<S, _>("reply", &bytes),
         other => {

@@ -32,20 +32,40 @@ pub(crate) fn request<S: StateMachine, T: Serialize + DeserializeOwned>(
     Ok(bytes.into())
 }
 
+/// A reply or an answer, or the reason of a refusal.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum CallResult<T> {
+    Done(T),
+    Refused { refused: String },
+}
+
+impl<T> CallResult<T> {
+    pub(crate) fn into_result(self) -> Result<T, String> {
+        match self {
+            CallResult::Done(value) => Ok(value),
+            CallResult::Refused { refused } => Err(refused),
+        }
+    }
+}
+
 /// Decodes a reply or an answer. `what` is its kind.
 pub(crate) fn result<S: StateMachine, T: DeserializeOwned>(
     what: &str,
     bytes: &[u8],
-) -> Result<T, Finding> {
+) -> Result<CallResult<T>, Finding> {
+    if let Some(reason) = marks::refusal_in(bytes) {
+        return Ok(CallResult::Refused { refused: reason.to_owned() });
+    }
     let failed = |why: &dyn Display| unreadable(&format!("The {what}"), why);
     check_size(bytes).map_err(|why| failed(&why))?;
-    decode_result::<S, T>(bytes).map_err(|error| failed(&error))
+    decode_result::<S, T>(bytes).map(CallResult::Done).map_err(|error| failed(&error))
 }
 
 pub(crate) fn answer<S: StateMachine>(
     replica: &Replica<S>,
     query: &[u8],
-) -> Result<S::Answer, Finding> {
+) -> Result<CallResult<S::Answer>, Finding> {
     result::<S, _>("answer", &replica.query(query).map_err(|why| unreadable("The query", why))?)
 }
 

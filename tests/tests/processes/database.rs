@@ -9,7 +9,9 @@ use disk_kv::{Store, StoreConfig};
 use paxos_actors::{
     DatabaseError, DiskStateMachine, Failure, Node, NodeHandle, NodeId, NodeSettings, OnDisk,
 };
-use paxos_tests::disk_counters::{DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER};
+use paxos_test_stores::disk_counters::{
+    DatabaseFaults, DiskCounters, FIRST_NUMBER, NO_MARK, TIMER,
+};
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::{Cluster, until};

@@ -127,10 +127,8 @@ impl SampleCluster {
 
 /// A command line of an app, or of another program with samples.
 pub fn program_command(name: &str, arguments: impl Iterator<Item = String>) -> Command {
-    static DISK_KV: LazyLock<PathBuf> = LazyLock::new(|| program("disk_kv"));
     static LEADERSHIP: LazyLock<PathBuf> = LazyLock::new(|| program("leadership"));
     let app = match name {
-        "disk_kv" => path_text(&DISK_KV),
         "leadership" => path_text(&LEADERSHIP),
         app => app,
     };

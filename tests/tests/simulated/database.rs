@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use counter::Command;
 use disk_kv::{Store, StoreCommand, StoreConfig, StoreQuery, StoreReply};
 use paxos_actors::{Context, DiskStateMachine, OnDisk};
+use paxos_test_stores::disk_counters::{DiskCounters, TIMER};
 use paxos_testkit::{FindingKind, Local, Random, check, cluster};
-use paxos_tests::disk_counters::{DiskCounters, TIMER};
 
 /// A store with a planted bug. If `EAGER`, each command is committed at once, with the old
 /// position. Otherwise, a view shows the newest commit.

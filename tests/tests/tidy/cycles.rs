@@ -7,10 +7,12 @@ use std::path::Path;
 use crate::repository::{assert_none, code, root, rust_files};
 
 /// The folders of the libraries. The simulator is a test: its files share one simulated world.
-const LIBRARIES: [&str; 14] = [
+const LIBRARIES: [&str; 17] = [
     "paxos-core",
     "paxos-net",
     "paxos-actors",
+    "paxos-actors/kv",
+    "paxos-actors/sqlite",
     "apps/common",
     "apps/chat",
     "apps/counter",
@@ -19,6 +21,7 @@ const LIBRARIES: [&str; 14] = [
     "apps/leadership/traces",
     "apps/load",
     "apps/lock",
+    "apps/sql",
     "tests/machines",
     "tests/testkit",
     "tests/virtual",

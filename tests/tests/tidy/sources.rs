@@ -23,7 +23,14 @@ fn declared_type(line: &str) -> Option<&str> {
 #[test]
 fn no_two_types_share_a_name() {
     let mut files = Vec::new();
-    for folder in ["paxos-core/src", "paxos-net/src", "paxos-actors/src", "apps"] {
+    for folder in [
+        "paxos-core/src",
+        "paxos-net/src",
+        "paxos-actors/src",
+        "paxos-actors/kv",
+        "paxos-actors/sqlite",
+        "apps",
+    ] {
         files.extend(rust_files(&root().join(folder)));
     }
     let mut declared: BTreeMap<String, Vec<String>> = BTreeMap::new();

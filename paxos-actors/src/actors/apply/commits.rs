@@ -1,19 +1,32 @@
 //! Decides when a replica commits to its database, and when it gives a view to the snapshot store.
 
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 use std::time::Duration;
 
-use paxos_core::{Slot, SnapshotSchedule};
+use bytes::Bytes;
+use paxos_core::{Slot, SnapshotSchedule, Time};
 use tokio::time::Instant;
 
 use crate::database::DatabaseError;
-use crate::runtime::database_folder::DatabaseFolder;
+use crate::log::DiskSpace;
+use crate::runtime::database_folder::{DatabaseFolder, database_of};
 use crate::runtime::exports::ViewUse;
 use crate::runtime::messages::SnapshotInput;
-use crate::runtime::router::Router;
+use crate::runtime::router::{Router, SharedRouter};
 use crate::runtime::service::{AnyReplica, BoxedReplica};
 
 /// A transfer has ended after this time without a request. A comparison would hold it up.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// While the disk is full, a node applies this many bytes of log after its last commit. The
+/// database holds their changes in memory.
+const UNCOMMITTED_MAX: u64 = 4 << 20;
+
+/// After a commit for queries, the next one waits this many times as long as it took. So queries
+/// take at most a third of the time of commands, even if the head is large.
+const QUERY_COMMIT_PAUSE: u32 = 2;
 
 /// The commits of a replica. Small ones keep pauses and the replay after a crash short. Those at
 /// which a service in memory would take a snapshot also allow a trim.
@@ -29,6 +42,12 @@ pub(crate) struct Committer {
     /// The size of the log at the last commit, and at the last call.
     committed: u64,
     seen: u64,
+    /// The size of the log at the last sync.
+    synced: u64,
+    /// The earliest time for the next commit for queries.
+    query_commit_at: Time,
+    /// In virtual time, nothing may depend on the speed of the database's own threads.
+    pub(crate) has_threads: bool,
 }
 
 impl Committer {
@@ -49,7 +68,15 @@ impl Committer {
             comparison_bytes,
             committed,
             seen,
+            synced: log_bytes,
+            query_commit_at: Time(0),
+            has_threads: true,
         }
+    }
+
+    /// Whether the replica must not apply further slots while the disk is full.
+    pub(crate) fn is_at_limit(&self, replica: &dyn AnyReplica) -> bool {
+        replica.log_bytes().unwrap_or(0) - self.committed >= UNCOMMITTED_MAX
     }
 
     /// Lets an imported replica take the place of the live one.
@@ -63,7 +90,8 @@ impl Committer {
         router.exports().lock().cancel_view();
         self.folder.replace(live, imported)?;
         let (folder, log_bytes) = (self.folder.clone(), live.log_bytes().unwrap_or(0));
-        *self = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
+        let new = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
+        *self = Committer { has_threads: self.has_threads, ..new };
         Ok(())
     }
 
@@ -72,31 +100,133 @@ impl Committer {
         &mut self,
         replica: &mut dyn AnyReplica,
         schedule: &mut SnapshotSchedule,
-        router: &Router,
+        router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
-        let exports = router.exports();
+        if router.load.is_database(DiskSpace::Full) {
+            let mut exports = router.exports().lock();
+            if std::mem::take(&mut exports.is_wanted) {
+                exports.failed_at = Some(router.clock.now());
+            }
+            return Ok(());
+        }
         let (next, log_bytes) = (replica.next(), replica.log_bytes().unwrap_or(0));
         let view_use = self.begin_view(router, next, log_bytes);
         let allows_trim = schedule.due().is_some() || view_use == Some(ViewUse::Export);
-        let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1);
+        let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1)
+            || database_of(replica).usable().is_ok_and(|database| database.wants_commit());
         if !allows_trim && !is_full && view_use.is_none() {
             return Ok(());
         }
-        let head = self.folder.commit(replica)?;
-        (self.committed, self.head_bytes) = (log_bytes, head.len() as u64);
-        if allows_trim {
-            schedule.on_stored(self.head_bytes);
-            self.comparison_bytes = comparison_bytes(&self.folder, self.every_bytes);
-            *router.load.snapshot_stored.lock() = Some(Instant::now());
-            let mut exports = exports.lock();
-            exports.retention.add(next, log_bytes, view_use == Some(ViewUse::Export));
-            router.send_local(exports.stored());
-        }
+        let head = self.commit(replica)?;
         if view_use.is_some() {
             let view = self.folder.view(replica)?;
-            exports.lock().view = Some((next, head, view));
-            router
-                .send_to_snapshot_store(SnapshotInput::Create { values: Vec::new(), state: None });
+            router.exports().lock().view = Some((next, head, view));
+        }
+        if allows_trim {
+            schedule.on_stored(self.head_bytes);
+            if self.has_threads {
+                self.comparison_bytes = comparison_bytes(&self.folder, self.every_bytes);
+            }
+            self.sync(replica, router, move |router| {
+                *router.load.snapshot_stored.lock() = Some(Instant::now());
+                let mut exports = router.exports().lock();
+                exports.retention.add(next, log_bytes, view_use == Some(ViewUse::Export));
+                router.send_local(exports.stored());
+                drop(exports);
+                view_use.inspect(|_| use_view(router));
+            })?;
+        } else if view_use.is_some() {
+            use_view(router);
+        }
+        self.measure_space(replica, router);
+        Ok(())
+    }
+
+    /// Lets a reader see all applied slots. Returns a time if the queries must wait until then.
+    pub(super) fn commit_for_queries(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        router: &Router,
+    ) -> Result<Option<Time>, DatabaseError> {
+        let began = router.clock.now();
+        if began < self.query_commit_at {
+            return Ok(Some(self.query_commit_at));
+        }
+        self.commit(replica)?;
+        let now = router.clock.now();
+        self.query_commit_at = now.after(now.since(began) * QUERY_COMMIT_PAUSE);
+        Ok(None)
+    }
+
+    /// Call it once a second. On a disk that is nearly full, deletions should take effect soon.
+    pub(super) fn watch_space(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        router: &SharedRouter,
+    ) -> Result<(), DatabaseError> {
+        if self.measure_space(replica, router) == DiskSpace::Short {
+            if replica.log_bytes().unwrap_or(0) > self.synced {
+                self.commit(replica)?;
+                self.sync(replica, router, |_| ())?;
+            }
+            database_of(replica).usable().map_err(|error| self.folder.failed(error))?.reclaim();
+        }
+        Ok(())
+    }
+
+    /// Tells the other actors how much space the database has.
+    pub(super) fn measure_space(&self, replica: &mut dyn AnyReplica, router: &Router) -> DiskSpace {
+        let copies = database_of(replica).usable().map_or(0, |database| database.spare_copies());
+        let unsynced = replica.log_bytes().unwrap_or(0) - self.synced;
+        let needed = (copies > 0).then(|| {
+            let bytes = self.folder.bytes() + unsynced;
+            // The stored export is one of the copies.
+            let exported = router.exports().lock().retention.exported_bytes().min(bytes);
+            unsynced + copies * bytes - exported
+        });
+        let space = self.folder.space(needed.unwrap_or(0));
+        if router.load.database_space.swap(space as u8, Ordering::Relaxed) != space as u8 {
+            match space {
+                DiskSpace::Enough => tracing::info!("the database has enough disk space again"),
+                DiskSpace::Short => tracing::warn!(
+                    needed,
+                    "the disk is nearly full: as the leader, this node refuses to add data"
+                ),
+                DiskSpace::Full => tracing::warn!("the disk is full: the database waits for space"),
+            }
+        }
+        space
+    }
+
+    fn commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
+        let head = self.folder.commit(replica)?;
+        (self.committed, self.head_bytes) = (replica.log_bytes().unwrap_or(0), head.len() as u64);
+        Ok(head)
+    }
+
+    /// Invariant: `then` runs only when the last commit is durable. A trim relies on that.
+    fn sync(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        router: &SharedRouter,
+        then: impl FnOnce(&Router) + Send + 'static,
+    ) -> Result<(), DatabaseError> {
+        self.synced = self.committed;
+        let (folder, router, next) = (self.folder.clone(), router.clone(), replica.next());
+        let done = move |synced: io::Result<()>| match synced {
+            Ok(()) => then(&router),
+            Err(error) => {
+                let place = format!("the sync before slot {}", next.0);
+                router.fail(folder.failed_in(&place, &error).into());
+            }
+        };
+        let database = database_of(replica).usable().map_err(|error| self.folder.failed(error))?;
+        if self.has_threads {
+            database.sync(Box::new(done));
+        } else {
+            let (sender, receiver) = mpsc::channel();
+            database.sync(Box::new(move |synced| drop(sender.send(synced))));
+            done(receiver.recv().unwrap_or_else(|error| Err(io::Error::other(error))));
         }
         Ok(())
     }
@@ -120,6 +250,10 @@ impl Committer {
         }
         exports.running
     }
+}
+
+fn use_view(router: &Router) {
+    router.send_to_snapshot_store(SnapshotInput::Create { values: Vec::new(), state: None });
 }
 
 fn comparison_bytes(folder: &DatabaseFolder, every_bytes: u64) -> u64 {

@@ -2,10 +2,12 @@
 //! that a slow service does not delay the roles.
 
 pub(crate) mod commits;
+pub(crate) mod query_pool;
 mod topic_index;
 pub(crate) mod watches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,12 +21,15 @@ use paxos_core::{
 };
 
 use crate::actors::apply::commits::Committer;
+use crate::actors::apply::query_pool::{QueryPool, ReadState};
 use crate::actors::apply::watches::{Watches, send_replies};
 use crate::actors::snapshot_store::{self, FetchedStates};
+use crate::log::DiskSpace;
+use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
-    AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput,
+    AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput, effect_size,
 };
 use crate::runtime::router::{LogCapacity, SharedRouter};
 use crate::runtime::service::{ApplyError, BoxedReplica};
@@ -47,12 +52,18 @@ const SPACE_RETRY: Duration = Duration::from_secs(10);
 
 /// Applies chosen values in order, and answers queries about the state.
 pub struct ApplyActor {
+    /// `None` if queries run between commands. It is dropped before the database that it reads.
+    pool: Option<QueryPool>,
     replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
     /// `None` if the state is in memory.
     committer: Option<Committer>,
     fetched: FetchedStates,
+    /// Effects that wait for disk space. They count towards the limit of the queue.
+    held: VecDeque<Effect>,
     waiting: BTreeMap<Slot, Vec<QueryRequest>>,
+    /// Whether a timer will answer the queries that wait for a commit.
+    will_answer: bool,
     watches: Watches,
     /// When [`ApplyActor::send_delayed_reports`] is due.
     report_at: Option<Time>,
@@ -86,13 +97,26 @@ impl ApplyActor {
             snapshot_schedule,
             committer,
             fetched,
+            pool: None,
+            held: VecDeque::new(),
             waiting: BTreeMap::new(),
+            will_answer: false,
             watches,
             report_at: None,
             has_failed: false,
             unreported: AppliedSlots::default(),
             router,
         }
+    }
+
+    /// Adds what only a node with a database has.
+    pub(crate) fn with_database(mut self, pool: Option<QueryPool>, held: Vec<Effect>) -> Self {
+        self.pool = pool;
+        self.hold(held);
+        if let Some(committer) = &self.committer {
+            committer.measure_space(&mut *self.replica, &self.router);
+        }
+        self
     }
 
     /// Runs a step. After an error no later slot is applied, and no query reads a slot that is half
@@ -116,6 +140,18 @@ impl ApplyActor {
         Ok(committer.folder.check(&mut *self.replica)?)
     }
 
+    /// The upkeep notices if this takes too long.
+    fn handle_input(
+        &mut self,
+        input: ApplyInput,
+        context: &mut Context<Self>,
+    ) -> Result<(), ApplyError> {
+        self.router.upkeep.begin_step();
+        let handled = self.on_input(input, context);
+        self.router.upkeep.become_idle();
+        handled
+    }
+
     fn on_input(
         &mut self,
         input: ApplyInput,
@@ -123,7 +159,7 @@ impl ApplyActor {
     ) -> Result<(), ApplyError> {
         let mut batches = Vec::new();
         match input {
-            ApplyInput::Query(request) => return self.query(request),
+            ApplyInput::Query(request) => return self.query(request, context),
             ApplyInput::Watch(request) => {
                 send_replies(self.watches.watch(request));
                 return Ok(());
@@ -153,7 +189,7 @@ impl ApplyActor {
             self.report_at = Some(self.router.clock.now().after(PROGRESS_DELAY));
             context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
-        self.answer_ready()?;
+        self.answer_ready(context)?;
         send_replies(self.watches.ready());
         Ok(())
     }
@@ -204,6 +240,7 @@ impl ApplyActor {
         self.router.observe(&NodeStep::Restored { next });
         self.router.forks.on_restored(replica.lineage(), replica.date());
         self.unreported.restored(replica.log_digest());
+        self.pool.iter_mut().for_each(QueryPool::close);
         match &mut self.committer {
             Some(committer) => committer.replace(&mut self.replica, replica, &self.router)?,
             None => self.replica = replica,
@@ -311,11 +348,16 @@ impl ApplyActor {
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
         let key_limits = self.replica.key_limits();
         let mut batches = Vec::new();
+        while !self.lacks_space()
+            && let Some(effect) = self.held.pop_front()
+        {
+            self.router.load.applying.fetch_sub(effect_size(&effect), Ordering::Relaxed);
+            batches.extend(self.perform_one(effect)?);
+        }
         for effect in effects {
-            match effect {
-                Effect::Apply { slot, value } => batches.extend(self.apply(slot, &value)?),
-                Effect::Restore { next } => self.restore(next)?,
-                _ => {}
+            match self.held.is_empty() && !self.lacks_space() {
+                true => batches.extend(self.perform_one(effect)?),
+                false => self.hold([effect]),
             }
         }
         if self.replica.key_limits() != key_limits {
@@ -327,12 +369,87 @@ impl ApplyActor {
         Ok(batches)
     }
 
-    fn query(&mut self, request: QueryRequest) -> Result<(), ApplyError> {
+    fn perform_one(&mut self, effect: Effect) -> Result<Option<AppliedBatch>, ApplyError> {
+        match effect {
+            Effect::Apply { slot, value } => self.apply(slot, &value),
+            Effect::Restore { next } => self.restore(next).map(|()| None),
+            _ => Ok(None),
+        }
+    }
+
+    fn lacks_space(&self) -> bool {
+        self.committer.as_ref().is_some_and(|committer| {
+            self.router.load.is_database(DiskSpace::Full) && committer.is_at_limit(&*self.replica)
+        })
+    }
+
+    fn hold(&mut self, effects: impl IntoIterator<Item = Effect>) {
+        for effect in effects {
+            self.router.load.applying.fetch_add(effect_size(&effect), Ordering::Relaxed);
+            self.held.push_back(effect);
+        }
+    }
+
+    /// Continues what has waited for disk space, and lets the database commit while it is idle.
+    fn watch_database(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
+        let Some(committer) = &mut self.committer else { return Ok(()) };
+        committer.watch_space(&mut *self.replica, &self.router)?;
+        match self.held.is_empty() {
+            true => self.save_if_due(),
+            false => self.handle_input(ApplyInput::Effects(Vec::new()), context),
+        }
+    }
+
+    fn query(
+        &mut self,
+        request: QueryRequest,
+        context: &mut Context<Self>,
+    ) -> Result<(), ApplyError> {
         if request.next <= self.replica.next() {
-            return self.answer(request);
+            return self.answer_all(vec![request], context);
         }
         self.waiting.entry(request.next).or_default().push(request);
         Ok(())
+    }
+
+    /// Answers queries about the present state, or passes them to the pool.
+    fn answer_all(
+        &mut self,
+        requests: Vec<QueryRequest>,
+        context: &mut Context<Self>,
+    ) -> Result<(), ApplyError> {
+        let (Some(pool), Some(committer)) = (&mut self.pool, &mut self.committer) else {
+            return requests.into_iter().try_for_each(|request| self.answer(request));
+        };
+        let (replica, router) = (&mut *self.replica, &self.router);
+        if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
+            if router.load.is_database(DiskSpace::Full) {
+                return requests.into_iter().try_for_each(|request| self.answer(request));
+            }
+            if let Some(later) = committer.commit_for_queries(replica, router)? {
+                self.answer_later(requests, later, context);
+                return Ok(());
+            }
+        }
+        let Some(reader) = database_of(replica).reader() else {
+            return requests.into_iter().try_for_each(|request| self.answer(request));
+        };
+        let (time, reached) = self.advanced;
+        let now = time.after(router.clock.now().since(reached));
+        let (next, encodings) = (replica.next(), replica.summary().encodings);
+        let state = Arc::new(ReadState { reader, next, now, encodings });
+        requests.into_iter().for_each(|request| pool.submit(&state, request));
+        Ok(())
+    }
+
+    fn answer_later(&mut self, requests: Vec<QueryRequest>, at: Time, context: &mut Context<Self>) {
+        self.waiting.entry(self.replica.next()).or_default().extend(requests);
+        if !std::mem::replace(&mut self.will_answer, true) {
+            context.run_later(at.since(self.router.clock.now()), |actor, context| {
+                actor.will_answer = false;
+                actor.guard(context, Self::answer_ready);
+            });
+        }
     }
 
     fn answer(&mut self, request: QueryRequest) -> Result<(), ApplyError> {
@@ -359,10 +476,13 @@ impl ApplyActor {
         Ok(())
     }
 
-    fn answer_ready(&mut self) -> Result<(), ApplyError> {
+    fn answer_ready(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
         let later = self.waiting.split_off(&self.replica.next().next());
         let ready = std::mem::replace(&mut self.waiting, later);
-        ready.into_values().flatten().try_for_each(|request| self.answer(request))
+        match ready.is_empty() {
+            true => Ok(()),
+            false => self.answer_all(ready.into_values().flatten().collect(), context),
+        }
     }
 
     fn remove_expired(&mut self) {
@@ -388,9 +508,9 @@ impl Actor for ApplyActor {
             actor.report_keys();
             actor.router.load.throughput.lock().sample(actor.router.clock.now());
             // Ticks continue when a full disk has space again.
-            actor.guard(context, |actor, _| {
+            actor.guard(context, |actor, context| {
                 actor.report_deadline();
-                Ok(())
+                actor.watch_database(context)
             });
         });
     }
@@ -415,9 +535,7 @@ impl Handler<ApplyInput> for ApplyActor {
         }
         self.router.load.applying.fetch_sub(input.size(), Ordering::Relaxed);
         if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.router.upkeep.begin_step();
-            self.guard(context, |actor, context| actor.on_input(input, context));
-            self.router.upkeep.become_idle();
+            self.guard(context, |actor, context| actor.handle_input(input, context));
             // Timers run only when the mailbox is empty.
             if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();

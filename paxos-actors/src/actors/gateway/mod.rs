@@ -39,8 +39,11 @@ pub use request_table::RequestTable;
 use request_table::{CommandCheck, GatewayAction};
 
 use crate::actors::apply::watches::{refuse, send_replies};
+use crate::log::DiskSpace;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{ApplyInput, GatewayInput, RoleInput, SnapshotInput, WatchRequest};
+use crate::runtime::messages::{
+    ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, WatchRequest,
+};
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::SetPaths;
@@ -87,6 +90,8 @@ pub struct GatewayActor {
     quorum_log: QuorumLog,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
+    /// Whether a command adds data to the database; `None` without a database.
+    adds_data: Option<fn(&[u8]) -> bool>,
 }
 
 impl GatewayActor {
@@ -115,7 +120,17 @@ impl GatewayActor {
             leader,
             quorum_log: QuorumLog::default(),
             leader_changes: VecDeque::new(),
+            adds_data: None,
         }
+    }
+
+    /// Adapts the gateway to the database of its node.
+    pub(crate) fn with_database(mut self, adds_data: fn(&[u8]) -> bool, is_pooled: bool) -> Self {
+        self.adds_data = Some(adds_data);
+        if is_pooled {
+            self.request_table.set_pooled();
+        }
+        self
     }
 
     fn on_effect(&mut self, now: Time, effect: Effect) {
@@ -130,6 +145,8 @@ impl GatewayActor {
 
     fn update_request_table(&mut self, now: Time) {
         self.request_table.set_log_capacity(now, self.router.cluster_capacity());
+        let is_short = self.router.load.is_database(DiskSpace::Short);
+        self.request_table.refuse_additions(self.adds_data.filter(|_| is_short));
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
         }
@@ -399,6 +416,16 @@ impl Handler<SetPaths> for GatewayActor {
 
     fn handle(&mut self, SetPaths(paths): SetPaths, _: &mut Context<Self>) {
         self.request_table.set_paths(self.router.clock.now(), *paths);
+    }
+}
+
+impl Handler<PooledAnswers> for GatewayActor {
+    type Result = ();
+
+    fn handle(&mut self, PooledAnswers(answers): PooledAnswers, context: &mut Context<Self>) {
+        let (now, answers) = (self.router.clock.now(), std::mem::take(&mut *answers.lock()));
+        answers.into_iter().for_each(|answer| self.request_table.answered_by_pool(now, answer));
+        self.run_actions_later(context);
     }
 }
 

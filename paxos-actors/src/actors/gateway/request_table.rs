@@ -32,7 +32,7 @@ use paxos_net::protocol::{
 
 use super::pending::{Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
-use crate::runtime::messages::{AppliedBatch, QueryRequest, WatchRequest};
+use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryRequest, WatchRequest};
 use crate::runtime::router::LogCapacity;
 use batches::Batches;
 use freshness::Freshness;
@@ -156,6 +156,16 @@ impl RequestTable {
     /// Sets what the log of this node accepts now.
     pub fn set_log_capacity(&mut self, now: Time, log_capacity: LogCapacity) {
         self.proposals.set_log_capacity(now, log_capacity);
+    }
+
+    /// While the database lacks space, this node proposes no command that adds data.
+    pub(super) fn refuse_additions(&mut self, adds_data: Option<fn(&[u8]) -> bool>) {
+        self.proposals.refuse_additions(adds_data);
+    }
+
+    /// Queries run beside each other, so a slow one must not delay the next confirmation.
+    pub(super) fn set_pooled(&mut self) {
+        self.reads.set_pooled();
     }
 
     /// The current leader, as far as this node knows.
@@ -339,16 +349,18 @@ impl RequestTable {
         let Some((answered, level)) = self.reads.take_answered(ticket, answers.len()) else {
             return;
         };
-        let behind_ms = self.freshness.age_ms(now, next).filter(|_| level == ReadLevel::Stale);
         for (pending, answer) in answered.into_iter().zip(answers) {
             let Some(pending) = pending else { continue };
-            let response = match answer {
-                Ok(answer) => Response::Answer { answer, level, next, behind_ms },
-                Err(rejection) => Response::Refused(Refused::Rejected(rejection)),
-            };
-            self.finish(pending, response);
+            self.finish_read(now, pending, level, next, answer.map_err(Refused::Rejected));
         }
         self.unsent = Some(now);
+    }
+
+    /// Handles one answer of the threads for queries, which answer in any order.
+    pub(super) fn answered_by_pool(&mut self, now: Time, pooled: PooledAnswer) {
+        if let Some((pending, level)) = self.reads.take_one(pooled.ticket, pooled.index) {
+            self.finish_read(now, pending, level, pooled.next, pooled.answer);
+        }
     }
 
     /// Answers expired requests, and retries what waited for a link.
@@ -497,8 +509,8 @@ impl RequestTable {
             let origin = Origin { node: self.me, incarnation: self.incarnation, number: ticket };
             let mut rejected = Vec::new();
             let gathered = self.proposals.gather(queue, origin, &mut rejected);
-            for (pending, rejection) in rejected {
-                self.finish(pending, Response::Refused(Refused::Rejected(rejection)));
+            for (pending, why) in rejected {
+                self.finish(pending, Response::Refused(why));
             }
             let Some((proposal, requests)) = gathered else { continue };
             self.last_ticket = ticket;
@@ -690,6 +702,20 @@ impl RequestTable {
 
     fn answer(&mut self, pending: Pending, response: Response) {
         self.reply(pending.source, pending.id, response);
+    }
+
+    fn finish_read(
+        &mut self,
+        now: Time,
+        pending: Pending,
+        level: ReadLevel,
+        next: Slot,
+        answer: Result<Bytes, Refused>,
+    ) {
+        let is_stale = level == ReadLevel::Stale;
+        let behind_ms = is_stale.then(|| self.freshness.age_ms(now, next)).flatten();
+        let response = |answer| Response::Answer { answer, level, next, behind_ms };
+        self.finish(pending, answer.map_or_else(Response::Refused, response));
     }
 
     /// Answers a request that counts towards the quota.

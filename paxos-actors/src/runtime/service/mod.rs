@@ -1,13 +1,12 @@
 //! A service without its types, so that the actors are compiled once and not for each service.
 
 mod logged_command;
-mod panics;
+pub(crate) mod panics;
 mod timed;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::encoding::marks;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
@@ -245,6 +244,10 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError> {
         let apply = || Replica::apply(self, slot, value);
         let applied = panics::catch_in_slot(slot, value, LoggedCommand::all_in::<S>, apply);
+        if let Some(database) = Database::of(self).filter(|database| database.has_error()) {
+            let place = panics::place_of_failure(slot, value, LoggedCommand::all_in::<S>);
+            database.locate_error(&place);
+        }
         applied.map_err(ApplyError::Panicked)?.map_err(|undecodable| {
             let mut entries =
                 logged_command::operations(value).into_iter().flat_map(|it| it.entries);
@@ -258,9 +261,8 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn query_at(&self, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
-        panics::catch(|| Replica::query_at(self, now, query)).unwrap_or_else(|panic| {
-            Ok(marks::failure(format!("the service panicked: {panic}")).into())
-        })
+        panics::catch(|| Replica::query_at(self, now, query))
+            .unwrap_or_else(|panic| Ok(panics::as_answer(&panic)))
     }
 
     fn verify_encoding(&self) -> Result<(), RestoreError> {

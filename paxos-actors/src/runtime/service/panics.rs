@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
+use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::{Slot, Value};
 
@@ -24,6 +25,8 @@ pub(super) enum ServiceCall {
 thread_local! {
     /// The last call that this thread has begun in the current slot.
     static CALL: Cell<Option<ServiceCall>> = const { Cell::new(None) };
+    /// The call in which a database has failed.
+    static FAILED_CALL: Cell<Option<ServiceCall>> = const { Cell::new(None) };
     /// The slot that this thread applies, if a panic aborts the process.
     static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
 }
@@ -33,8 +36,23 @@ pub(super) fn begin(call: ServiceCall) {
     CALL.set(Some(call));
 }
 
+/// A database has failed in the last call, or before it.
+pub(super) fn keep_call() {
+    FAILED_CALL.set(FAILED_CALL.get().or(CALL.get()));
+}
+
+/// The slot and the call in which a database has failed.
+pub(super) fn place_of_failure(slot: Slot, value: &Value, decode: Decoder) -> String {
+    place(slot, FAILED_CALL.take(), value, decode)
+}
+
+/// What the caller of a query gets after a panic with this message.
+pub(crate) fn as_answer(panic: &str) -> Bytes {
+    marks::failure(format!("the service panicked: {panic}")).into()
+}
+
 /// Runs a call that changes no state. The error is the message of its panic.
-pub(super) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     panic::catch_unwind(AssertUnwindSafe(call)).map_err(|panic| message(&*panic))
 }
 
@@ -68,18 +86,23 @@ fn extend_panic_hook() {
     }));
 }
 
-fn report(Slot(slot): Slot, value: &Value, decode: Decoder, message: &str) -> String {
-    let call = CALL.get().and_then(|call| match call {
+fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> String {
+    let place = place(slot, CALL.get(), value, decode);
+    format!(
+        "the service panicked ({message}) {place}. Nothing is lost: correct the service so that \
+         this call returns, and start the nodes again"
+    )
+}
+
+fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Decoder) -> String {
+    let call = call.and_then(|call| match call {
         ServiceCall::Command(index) => {
             decode(value).iter().find(|command| command.index == index).map(ToString::to_string)
         }
         ServiceCall::Hook(name) => Some(format!("`{name}`")),
     });
     let call = call.map(|call| format!(", in {call}")).unwrap_or_default();
-    format!(
-        "the service panicked ({message}) in slot {slot}{call}. Nothing is lost: correct the \
-         service so that this call returns, and start the nodes again"
-    )
+    format!("in slot {slot}{call}")
 }
 
 fn message(panic: &(dyn Any + Send)) -> String {

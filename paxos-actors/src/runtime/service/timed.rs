@@ -10,6 +10,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
 use super::panics::{self, ServiceCall};
+use crate::database::Database;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::timed";
@@ -44,7 +45,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
         panics::begin(ServiceCall::Command(context.index));
         let head = Head::of(&command);
-        measured(|| self.0.try_apply(context, command), || format!("command {}", head.name()))
+        let name = || format!("command {}", head.name());
+        let reply = measured(|| self.0.try_apply(context, command), name);
+        self.note_failure();
+        reply
     }
 
     fn query(&self, query: S::Query) -> S::Answer {
@@ -56,6 +60,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         measured(|| self.0.try_query_at(now, query), || format!("query {}", head.name()))
     }
 
+    fn take_refusal(&self) -> Option<String> {
+        self.0.take_refusal()
+    }
+
     fn external_state(&mut self) -> Option<&mut dyn Any> {
         self.0.external_state()
     }
@@ -65,19 +73,19 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        hook::<S>("on_timer", || self.0.on_timer(context));
+        self.hook("on_timer", |service| service.on_timer(context));
     }
 
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) {
-        hook::<S>("on_session_end", || self.0.on_session_end(context, session));
+        self.hook("on_session_end", |service| service.on_session_end(context, session));
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        hook::<S>("on_leader_change", || self.0.on_leader_change(context));
+        self.hook("on_leader_change", |service| service.on_leader_change(context));
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
-        hook::<S>("on_upgrade", || self.0.on_upgrade(context, to));
+        self.hook("on_upgrade", |service| service.on_upgrade(context, to));
     }
 
     fn on_restore(&mut self, first_number: u64) {
@@ -97,9 +105,20 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 }
 
-fn hook<S>(name: &'static str, run: impl FnOnce()) {
-    panics::begin(ServiceCall::Hook(name));
-    measured(run, || format!("call {}::{name}", type_name::<S>()));
+impl<S: StateMachine> Timed<S> {
+    fn hook(&mut self, name: &'static str, run: impl FnOnce(&mut S)) {
+        panics::begin(ServiceCall::Hook(name));
+        measured(|| run(&mut self.0), || format!("call {}::{name}", type_name::<S>()));
+        self.note_failure();
+    }
+
+    /// The rest of a slot runs after a database has failed, but its error names the first call.
+    fn note_failure(&mut self) {
+        let database = self.0.external_state().and_then(|it| it.downcast_ref::<Database>());
+        if database.is_some_and(Database::has_error) {
+            panics::keep_call();
+        }
+    }
 }
 
 fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {

@@ -291,7 +291,7 @@ pub enum Refused {
     #[error(transparent)]
     Rejected(Rejection),
     /// The disk of the leader is full.
-    #[error("the disk with the log is full: free space on the nodes, then try again")]
+    #[error("the disk is full: free space on the nodes or delete data, then try again")]
     NoSpace,
     /// The request watches too many topics, or their names are too long.
     #[error(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{AcceptedEncodings, Membership, Origin, Proposal, Reconfigure, Rejection, Time};
-use paxos_net::protocol::Call;
+use paxos_net::protocol::{Call, Refused};
 
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;
@@ -24,6 +24,8 @@ pub(super) struct ProposalBuilder {
     /// The version of the service that the cluster runs, as far as this node knows.
     service_version: u32,
     log_capacity: LogCapacity,
+    /// While the database lacks space: whether a command adds data, and so has to be refused.
+    adds_data: Option<fn(&[u8]) -> bool>,
     /// Since when the disk of this node has been full.
     full_since: Option<Time>,
     /// How long commands wait for another leader while the disk is full.
@@ -38,6 +40,7 @@ impl ProposalBuilder {
             encodings: None,
             service_version: 1,
             log_capacity: LogCapacity::Open,
+            adds_data: None,
             full_since: None,
             // Long enough for a leadership transfer, but shorter than the timeout of a relay. After
             // a relay is repeated, a refusal would no longer be certain.
@@ -53,9 +56,19 @@ impl ProposalBuilder {
         self.encodings = encodings;
     }
 
-    fn check(&self, command: &[u8]) -> Result<(), Rejection> {
-        self.encodings.map_or(Ok(()), |accepted| accepted.check(command, self.service_version))?;
-        (self.check_command)(command, self.service_version)
+    pub(super) fn refuse_additions(&mut self, adds_data: Option<fn(&[u8]) -> bool>) {
+        self.adds_data = adds_data;
+    }
+
+    fn check(&self, command: &[u8]) -> Result<(), Refused> {
+        self.encodings
+            .map_or(Ok(()), |accepted| accepted.check(command, self.service_version))
+            .and_then(|()| (self.check_command)(command, self.service_version))
+            .map_err(Refused::Rejected)?;
+        match self.adds_data.is_some_and(|adds_data| adds_data(command)) {
+            true => Err(Refused::NoSpace),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn set_service_version(&mut self, version: u32) {
@@ -91,7 +104,7 @@ impl ProposalBuilder {
         &self,
         waiting: &mut FairQueue,
         origin: Origin,
-        rejected: &mut Vec<(Pending, Rejection)>,
+        rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
         if let Call::Reconfigure { base, membership } = &waiting.front()?.call {
             let base = *base;
@@ -106,9 +119,9 @@ impl ProposalBuilder {
         while let Some(next) = waiting.front() {
             let Call::Operate(operation) = &next.call else { break };
             if let Some(command) = operation.command()
-                && let Err(rejection) = self.check(command)
+                && let Err(why) = self.check(command)
             {
-                rejected.extend(waiting.pop_front().map(|pending| (pending, rejection)));
+                rejected.extend(waiting.pop_front().map(|pending| (pending, why)));
                 continue;
             }
             bytes += next.call.size();

@@ -26,6 +26,9 @@ pub(super) struct Reads {
     confirming: BTreeMap<ReadLevel, usize>,
     confirming_max: usize,
     is_far: bool,
+    /// Whether queries may take long without delaying others. Then a group counts as in flight
+    /// only until it is confirmed.
+    is_pooled: bool,
     /// The ticket of the reads that the state machine started to answer last.
     answering: u64,
 }
@@ -40,6 +43,8 @@ struct Group {
     asked: Time,
     /// The level that is confirmed so far.
     confirmed: ReadLevel,
+    /// Whether it counts in `confirming`.
+    is_counted: bool,
     pending: Vec<Option<Pending>>,
 }
 
@@ -61,12 +66,17 @@ impl Reads {
             confirming: BTreeMap::new(),
             confirming_max,
             is_far: false,
+            is_pooled: false,
             answering: 0,
         }
     }
 
     pub(super) fn set_far(&mut self, is_far: bool) {
         self.is_far = is_far;
+    }
+
+    pub(super) fn set_pooled(&mut self) {
+        self.is_pooled = true;
     }
 
     /// Adds a stale read. It needs no confirmation, only every slot below `next`.
@@ -76,6 +86,7 @@ impl Reads {
             asked_node: None,
             asked: Time(0),
             confirmed: ReadLevel::Stale,
+            is_counted: false,
             pending: vec![Some(pending)],
         };
         let query = group.query(ticket, next);
@@ -100,7 +111,8 @@ impl Reads {
     ) {
         *self.confirming.entry(level).or_default() += 1;
         let pending = requests.into_iter().map(Some).collect();
-        let group = Group { level, asked_node, asked: now, confirmed: ReadLevel::Stale, pending };
+        let confirmed = ReadLevel::Stale;
+        let group = Group { level, asked_node, asked: now, confirmed, is_counted: true, pending };
         self.groups.insert(ticket, group);
     }
 
@@ -114,6 +126,9 @@ impl Reads {
         let group = self.groups.get_mut(&ticket)?;
         group.asked_node = None;
         group.confirmed = level;
+        if self.is_pooled {
+            group.release(&mut self.confirming);
+        }
         let asked = group.asked;
         let index_requests = group.remove(|pending| matches!(pending.call, Call::ReadIndex { .. }));
         let query = (!group.is_empty()).then(|| group.query(ticket, next));
@@ -144,12 +159,20 @@ impl Reads {
         Some((answered, level))
     }
 
+    /// Takes one request of a group with its confirmed level, unless it has its response already.
+    pub(super) fn take_one(&mut self, ticket: u64, index: usize) -> Option<(Pending, ReadLevel)> {
+        let group = self.groups.get_mut(&ticket)?;
+        let answered = (group.pending.get_mut(index)?.take()?, group.confirmed);
+        if group.is_empty() {
+            self.take(ticket);
+        }
+        Some(answered)
+    }
+
     /// Removes a group, and returns its requests.
     pub(super) fn take(&mut self, ticket: u64) -> Vec<Pending> {
-        let Some(group) = self.groups.remove(&ticket) else { return Vec::new() };
-        if let Some(confirming) = self.confirming.get_mut(&group.level) {
-            *confirming -= 1;
-        }
+        let Some(mut group) = self.groups.remove(&ticket) else { return Vec::new() };
+        group.release(&mut self.confirming);
         group.pending.into_iter().flatten().collect()
     }
 
@@ -196,7 +219,14 @@ impl Reads {
 
 impl Group {
     fn is_empty(&self) -> bool {
-        self.pending.iter().all(Option::is_none)
+        // The last requests are usually answered last.
+        self.pending.iter().rev().all(Option::is_none)
+    }
+
+    fn release(&mut self, confirming: &mut BTreeMap<ReadLevel, usize>) {
+        if std::mem::take(&mut self.is_counted) {
+            confirming.entry(self.level).and_modify(|count| *count -= 1);
+        }
     }
 
     fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {

@@ -1,0 +1,42 @@
+//! The form of an export: each key and then its value, in the order of the keys. Both begin with
+//! their length, as 4 bytes in little-endian order.
+
+use std::io::{self, BufRead, Write};
+use std::ops::Bound;
+
+use fjall::Slice;
+
+use crate::layers::LayeredState;
+use crate::transaction::{KEY_MAX, VALUE_MAX};
+
+/// The data of one commit.
+pub struct KvView(pub(crate) LayeredState);
+
+impl KvView {
+    pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<()> {
+        let entries = self.0.range((Bound::Unbounded, Bound::Unbounded));
+        for entry in entries.filter_map(Result::transpose) {
+            for bytes in <[Slice; 2]>::from(entry?) {
+                to.write_all(&(bytes.len() as u32).to_le_bytes())?;
+                to.write_all(&bytes)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The next key with its value; `None` at the end.
+pub(crate) fn read_entry(mut from: &mut dyn BufRead) -> io::Result<Option<(Slice, Slice)>> {
+    if from.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut read = |max: usize| {
+        let mut length = [0; 4];
+        from.read_exact(&mut length)?;
+        match u32::from_le_bytes(length) as usize {
+            length if length <= max => Slice::from_reader(&mut from, length),
+            length => Err(io::Error::other(format!("the export has an entry of {length} bytes"))),
+        }
+    };
+    Ok(Some((read(KEY_MAX)?, read(VALUE_MAX)?)))
+}

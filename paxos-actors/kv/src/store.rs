@@ -1,0 +1,287 @@
+//! Makes a service with a database of a [`KvService`].
+
+use std::io::{self, BufRead, Write};
+use std::marker::PhantomData;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use fjall::Slice;
+use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, Synced};
+use paxos_actors::service::{SessionId, Slot};
+use paxos_actors::{Context, DiskStateMachine, Encoding, Refusal, Time};
+
+use crate::export::{KvView, read_entry};
+use crate::layers::{Changes, LayeredState};
+use crate::reader::KvReader;
+use crate::service::KvService;
+use crate::transaction::{KeyWrite, KvTransaction};
+use crate::tree::{Batch, Tree};
+
+/// The folder of the tree within that of the database.
+const TREE: &str = "keys";
+
+/// Changes go to the tree once they take this much memory.
+const BATCH_BYTES: usize = 32 << 20;
+
+/// The memory of a change besides its key and its value.
+const CHANGE_BYTES: usize = 64;
+
+/// A deletion reaches the tree after this time at the latest, so that its space is given back.
+const DELETION_DELAY: Duration = Duration::from_secs(10);
+
+/// The store of the service `S`. Use it as `OnDisk<KvStore<S>>`.
+pub struct KvStore<S> {
+    /// The changes that the tree has not been given.
+    changes: Changes,
+    bytes: usize,
+    first_deletion: Option<Instant>,
+    /// The mark of the last commit, unless the tree has been given it.
+    mark: Option<Slice>,
+    /// Whether a rewrite of the tree could free space.
+    has_garbage: bool,
+    queries: QueryLimits,
+    tree: Tree,
+    service: PhantomData<fn() -> S>,
+}
+
+/// The settings of a [`KvStore`] on one node. They change no result.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KvConfig {
+    /// The size of the cache for reads. Default: 64 MiB.
+    pub cache_bytes: u64,
+    /// The threads and the time of queries.
+    pub queries: QueryLimits,
+}
+
+impl Default for KvConfig {
+    fn default() -> Self {
+        KvConfig { cache_bytes: 64 << 20, queries: QueryLimits::default() }
+    }
+}
+
+impl<S: KvService> KvStore<S> {
+    /// Whether a folder has a database of this kind.
+    pub fn is_in(folder: &Path) -> bool {
+        folder.join(TREE).exists()
+    }
+
+    /// Reads the present state, for example in an invariant of a test.
+    ///
+    /// # Errors
+    /// If the disk fails, or the function refuses.
+    pub fn read<T>(&self, read: impl FnOnce(&KvReader) -> Result<T, Refusal>) -> io::Result<T> {
+        let reader = KvReader::new(self.state(), None);
+        Ok(reader.outcome(read(&reader))??)
+    }
+
+    fn state(&self) -> LayeredState {
+        LayeredState { changes: self.changes.clone(), below: self.tree.layers() }
+    }
+
+    /// Runs a call as a whole or not at all. Also returns its writes.
+    fn write<T>(
+        &mut self,
+        call: impl FnOnce(&mut KvTransaction) -> Result<T, Refusal>,
+    ) -> io::Result<(Result<T, Refusal>, Vec<KeyWrite>)> {
+        let (changes, below) = (std::mem::take(&mut self.changes), self.tree.layers());
+        let mut transaction =
+            KvTransaction::new(KvReader::new(LayeredState { changes, below }, None));
+        let result = call(&mut transaction);
+        let result = transaction.outcome(result)?;
+        if result.is_err() {
+            transaction.roll_back();
+        }
+        let writes = std::mem::take(&mut transaction.writes);
+        self.changes = transaction.into_changes();
+        writes.iter().for_each(|write| self.count(write));
+        Ok((result, writes))
+    }
+
+    /// Like [`KvStore::write`], with the events and the digest of a context.
+    fn run<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        call: impl FnOnce(&mut KvTransaction, &mut Context<'_>) -> Result<T, Refusal>,
+    ) -> io::Result<Result<T, Refusal>> {
+        let savepoint = context.savepoint();
+        let (result, writes) = self.write(|transaction| call(transaction, context))?;
+        if result.is_err() {
+            context.roll_back(savepoint);
+        }
+        for KeyWrite { key, value, .. } in writes {
+            match value {
+                Some(value) => context.add_to_digest(&[&key, &value]),
+                None => context.add_to_digest(&[&key]),
+            }
+        }
+        Ok(result)
+    }
+
+    fn count(&mut self, KeyWrite { key, value, replaced }: &KeyWrite) {
+        let size = |value: &Option<Slice>| {
+            CHANGE_BYTES + key.len() + value.as_ref().map_or(0, |value| value.len())
+        };
+        self.bytes = self.bytes + size(value) - replaced.as_ref().map_or(0, size);
+        self.has_garbage = true;
+        if value.is_none() {
+            self.first_deletion.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Gives the changes to the tree. Call it directly after a commit, or within an import.
+    fn freeze(&mut self) -> io::Result<()> {
+        if self.mark.is_none() && self.changes.is_empty() {
+            return Ok(());
+        }
+        self.first_deletion = None;
+        let (changes, bytes) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.bytes));
+        let mark = self.mark.take();
+        self.tree.add(Batch {
+            changes,
+            bytes: bytes + mark.as_ref().map_or(0, |it| it.len()),
+            mark,
+        })
+    }
+
+    fn answer(
+        state: LayeredState,
+        context: &QueryContext,
+        query: S::Query,
+    ) -> io::Result<S::Answer> {
+        let reader = KvReader::new(state, Some(context.clone()));
+        Ok(reader.outcome(S::query(&reader, context, query))??)
+    }
+}
+
+impl<S: KvService> DiskStateMachine for KvStore<S> {
+    const NAME: &'static str = S::NAME;
+    const VERSION: u32 = S::VERSION;
+    const ENCODING: Encoding = S::ENCODING;
+    /// One for an export, and one for a compaction.
+    const SPARE_COPIES: u64 = 2;
+    type Config = KvConfig;
+    type View = KvView;
+    type Command = S::Command;
+    type Reply = S::Reply;
+    type Query = S::Query;
+    type Answer = S::Answer;
+
+    fn open(config: &KvConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let (tree, mark) = Tree::open(&folder.join(TREE), config.cache_bytes)?;
+        let store = KvStore {
+            changes: Changes::new(),
+            bytes: 0,
+            first_deletion: None,
+            mark: None,
+            has_garbage: true,
+            queries: config.queries,
+            tree,
+            service: PhantomData,
+        };
+        Ok((store, mark))
+    }
+
+    fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
+        Ok(self.run(context, |transaction, context| S::apply(transaction, context, command))??)
+    }
+
+    fn query(&self, query: S::Query) -> io::Result<S::Answer> {
+        self.query_at(Time(0), query)
+    }
+
+    fn query_at(&self, now: Time, query: S::Query) -> io::Result<S::Answer> {
+        Self::answer(self.state(), &QueryContext::new(now, self.queries.time), query)
+    }
+
+    fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {
+        let state = self.state();
+        let answer =
+            move |context: &mut QueryContext, query| Self::answer(state.clone(), context, query);
+        Some(DatabaseReader::new(self.queries, answer))
+    }
+
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.mark = Some(mark.into());
+        self.freeze()?;
+        self.tree.await_durable()
+    }
+
+    fn commit_unsynced(&mut self, _: Slot, mark: &[u8]) -> io::Result<()> {
+        self.mark = Some(mark.into());
+        if self.wants_commit() { self.freeze() } else { self.tree.check() }
+    }
+
+    fn sync(&mut self, done: Synced) {
+        match self.freeze() {
+            Ok(()) => self.tree.when_durable(done),
+            Err(error) => done(Err(error)),
+        }
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.bytes >= BATCH_BYTES
+            || self.first_deletion.is_some_and(|at| at.elapsed() >= DELETION_DELAY)
+    }
+
+    fn reclaim(&mut self) {
+        if std::mem::take(&mut self.has_garbage) {
+            self.tree.request_rewrite();
+        }
+    }
+
+    fn view(&self) -> io::Result<KvView> {
+        Ok(KvView(self.state()))
+    }
+
+    fn export(view: KvView, _version: u32, to: &mut dyn Write) -> io::Result<()> {
+        view.export(to)
+    }
+
+    fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        while let Some((key, value)) = read_entry(from)? {
+            let replaced = self.changes.insert(key.clone(), Some(value.clone()));
+            self.count(&KeyWrite { key, value: Some(value), replaced });
+            if self.bytes >= BATCH_BYTES {
+                self.tree.await_durable()?;
+                self.freeze()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn adds_data(command: &S::Command) -> bool {
+        S::adds_data(command)
+    }
+
+    fn introduced_in(command: &S::Command) -> u32 {
+        S::introduced_in(command)
+    }
+
+    fn next_deadline(&self) -> io::Result<Option<Time>> {
+        self.read(|reader| Ok(Refusal::logged("next_deadline", S::next_deadline(reader))))
+    }
+
+    fn on_timer(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.run(context, S::on_timer).map(|result| Refusal::logged("on_timer", result))
+    }
+
+    fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) -> io::Result<()> {
+        self.run(context, |transaction, context| S::on_session_end(transaction, context, session))
+            .map(|result| Refusal::logged("on_session_end", result))
+    }
+
+    fn on_leader_change(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.run(context, S::on_leader_change)
+            .map(|result| Refusal::logged("on_leader_change", result))
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) -> io::Result<()> {
+        self.run(context, |transaction, context| S::on_upgrade(transaction, context, to))?
+            .map_err(|refusal| refusal.of_upgrade(to))
+    }
+
+    fn on_restore(&mut self, first_number: u64) -> io::Result<()> {
+        Ok(self.write(|transaction| S::on_restore(transaction, first_number))?.0?)
+    }
+}

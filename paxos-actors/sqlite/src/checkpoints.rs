@@ -1,0 +1,169 @@
+//! A thread that syncs the write-ahead log, and copies it into the database.
+//!
+//! SQLite begins the log anew only if all of it is copied when a transaction starts. Under load
+//! that never happens by itself, so the writer copies the last few pages from time to time.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use paxos_actors::database::Synced;
+use rusqlite::{Connection, ErrorCode};
+
+use crate::connection::{GuardedConnection, failed};
+
+/// The thread begins to copy after this many new pages of 4 KiB.
+const COPY_PAGES: u32 = 2 << 10;
+
+/// The log should begin anew at this size, which is 64 MiB.
+const USUAL_PAGES: u32 = 16 << 10;
+
+/// At this size, which is 512 MiB, long queries end so that it can.
+const CROWDED_PAGES: u32 = 128 << 10;
+
+/// How long the writer waits for readers, when it lets the log begin anew.
+const READER_WAIT: Duration = Duration::from_millis(10);
+
+pub(crate) struct Checkpointer {
+    shared: Arc<SharedLog>,
+    /// The size of the log after the last commit, and at the last request for a copy.
+    pages: Arc<AtomicU32>,
+    requested: u32,
+    /// Whether long queries have to end.
+    pub(crate) is_crowded: Arc<AtomicBool>,
+    jobs: Option<mpsc::Sender<LogJob>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct SharedLog {
+    path: PathBuf,
+    connection: Mutex<GuardedConnection>,
+    /// How many pages of the log are in the database.
+    copied: AtomicU32,
+    is_copying: AtomicBool,
+    /// After an error of a sync, the system may have dropped pages. No later sync counts.
+    fault: Mutex<Option<String>>,
+}
+
+enum LogJob {
+    Copy,
+    Sync(Synced),
+}
+
+impl Checkpointer {
+    /// Takes over the checkpoints of the writer, and syncs what an earlier process has left.
+    pub(crate) fn start(file: &Path, writer: &mut Connection) -> io::Result<Self> {
+        let pages = Arc::new(AtomicU32::new(0));
+        let size = pages.clone();
+        let on_commit = move |_: &mut _, pages: i32| {
+            size.store(pages as u32, Ordering::Relaxed);
+            Ok(())
+        };
+        writer.wal_hook(Some(on_commit)).map_err(failed)?;
+        writer.pragma_update(None, "journal_size_limit", USUAL_PAGES << 12).map_err(failed)?;
+        let connection = GuardedConnection::open(file)?;
+        connection.raw.busy_timeout(READER_WAIT).map_err(failed)?;
+        let (copied, is_copying, fault, is_crowded) = Default::default();
+        let path = file.with_extension("sqlite-wal");
+        let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
+        shared.sync()?;
+        let (shared, (jobs, queue)) = (Arc::new(shared), mpsc::channel());
+        let log = shared.clone();
+        let work = move || queue.iter().for_each(|job| log.run(job));
+        let thread = Some(thread::Builder::new().name("checkpoints".to_owned()).spawn(work)?);
+        Ok(Checkpointer { shared, pages, requested: 0, is_crowded, jobs: Some(jobs), thread })
+    }
+
+    /// Call it before the next transaction begins. An export holds the log as long as it runs.
+    pub(crate) fn on_commit(&mut self, has_export: bool) -> io::Result<()> {
+        let pages = self.pages.load(Ordering::Relaxed);
+        if pages < self.requested {
+            self.requested = 0;
+            self.shared.copied.store(0, Ordering::Relaxed);
+        }
+        let is_crowded = pages >= CROWDED_PAGES && !has_export;
+        self.is_crowded.store(is_crowded, Ordering::Relaxed);
+        if pages >= self.requested + COPY_PAGES {
+            self.requested = pages;
+            let is_nearly_copied =
+                pages <= self.shared.copied.load(Ordering::Relaxed) + 3 * COPY_PAGES;
+            if is_crowded || (pages >= USUAL_PAGES && is_nearly_copied) {
+                self.shared.copy("RESTART");
+            } else if !self.shared.is_copying.swap(true, Ordering::Relaxed) {
+                self.send(LogJob::Copy);
+            }
+        }
+        self.shared.check()
+    }
+
+    /// Frees the space of the log, and of deleted rows. Call it outside of a transaction.
+    pub(crate) fn truncate(&self) {
+        if self.pages.load(Ordering::Relaxed) > 0 && self.shared.copy("TRUNCATE") {
+            self.pages.store(0, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.shared.sync()
+    }
+
+    pub(crate) fn sync_later(&self, done: Synced) {
+        self.send(LogJob::Sync(done));
+    }
+
+    fn send(&self, job: LogJob) {
+        self.jobs.as_ref().and_then(|jobs| jobs.send(job).ok());
+    }
+}
+
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        self.jobs = None;
+        self.thread.take().and_then(|thread| thread.join().ok());
+    }
+}
+
+impl SharedLog {
+    fn run(&self, job: LogJob) {
+        match job {
+            LogJob::Copy => {
+                self.copy("PASSIVE");
+                self.is_copying.store(false, Ordering::Relaxed);
+            }
+            LogJob::Sync(done) => done(self.sync()),
+        }
+    }
+
+    /// Whether no reader was in the way. Without space, the pages just stay in the log.
+    fn copy(&self, mode: &str) -> bool {
+        let checkpoint = format!("PRAGMA wal_checkpoint({mode})");
+        let result = |row: &rusqlite::Row<'_>| <(bool, i32, i32)>::try_from(row);
+        match self.connection.lock().raw.query_row(&checkpoint, [], result) {
+            Ok((is_blocked, _, copied)) => {
+                self.copied.store(copied.max(0) as u32, Ordering::Relaxed);
+                return !is_blocked;
+            }
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull) => {}
+            Err(error) => drop(self.fault.lock().get_or_insert(error.to_string())),
+        }
+        false
+    }
+
+    /// SQLite syncs the database before it overwrites the log. It holds no lock on the file of the
+    /// log, so closing that here is harmless.
+    fn sync(&self) -> io::Result<()> {
+        if let Err(error) = File::open(&self.path).and_then(|log| log.sync_all()) {
+            self.fault.lock().get_or_insert(error.to_string());
+        }
+        self.check()
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.fault.lock().clone().map_or(Ok(()), |fault| Err(io::Error::other(fault)))
+    }
+}

@@ -1,0 +1,435 @@
+//! A connection that runs the statements of a service within the rules of the store.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use rusqlite::config::DbConfig;
+use rusqlite::fallible_iterator::FallibleIterator;
+use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT_SEQUENCE, SQLITE_CORRUPT_VTAB};
+use rusqlite::hooks::AuthContext;
+use rusqlite::limits::Limit;
+use rusqlite::types::ValueRef;
+use rusqlite::{Batch, Connection, Error, ErrorCode, OpenFlags, Result, Row, Statement, ToSql};
+
+use crate::authorizer::{self, StatementKind};
+use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
+use crate::guard::{CallLimit, CallOutcome, Guard, Phase, SharedGuard, TOO_COMPLEX, hash_value};
+use crate::schema::{self, Schema};
+use crate::{ffi, functions};
+
+/// They bound the recursion of SQLite's compiler, and the size of its programs.
+const LIMITS: [(Limit, i32); 6] = [
+    (Limit::SQLITE_LIMIT_EXPR_DEPTH, 250),
+    (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 100),
+    (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 250),
+    (Limit::SQLITE_LIMIT_CTES, 2000),
+    (Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, 1000),
+    (Limit::SQLITE_LIMIT_VDBE_OP, 250_000),
+];
+
+/// Enough for the deepest recursion within [`LIMITS`]. Only the used part takes memory.
+const STACK_BYTES: usize = 256 << 20;
+
+/// The memory for compiling a statement, and for running one of a query. Nested subqueries can
+/// multiply an expression without end. One that needs this much exceeds the size of a program too.
+const HEAP_BYTES: i64 = 256 << 20;
+
+/// Compiled statements are dropped when there are more, or when their texts have more bytes.
+const CACHED_MAX: usize = 256;
+const CACHED_BYTES_MAX: usize = 256 << 10;
+
+/// Receives the result of a statement.
+pub(crate) trait ResultSink {
+    /// Called before the rows of each statement.
+    fn begin(&mut self, statement: &Statement<'_>) {
+        let _ = statement;
+    }
+
+    /// Returns whether it wants more rows.
+    fn row(&mut self, row: &Row<'_>) -> Result<bool>;
+}
+
+pub(crate) struct GuardedConnection {
+    pub(crate) raw: Connection,
+    pub(crate) guard: SharedGuard,
+    /// Empty on a connection that only reads.
+    pub(crate) schema: RefCell<Schema>,
+    /// The statements of the service that rusqlite has cached.
+    cached: RefCell<BTreeSet<String>>,
+}
+
+/// One text with its parameters. Each of its statements takes as many as it has.
+struct Script<'a> {
+    sql: &'a str,
+    parameters: &'a [&'a dyn ToSql],
+    may_write: bool,
+    sink: &'a mut dyn ResultSink,
+    changes: u64,
+}
+
+impl GuardedConnection {
+    pub(crate) fn open(file: &Path) -> io::Result<Self> {
+        ffi::initialize()?;
+        let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
+        let raw = Connection::open_with_flags_and_vfs(file, flags, ffi::VFS).map_err(failed)?;
+        let (guard, schema, cached) = Default::default();
+        let mut connection = GuardedConnection { raw, guard, schema, cached };
+        connection.configure().map_err(failed)?;
+        Ok(connection)
+    }
+
+    /// Runs a call of the service under a guard.
+    pub(crate) fn call<T>(&self, guard: Guard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
+        *self.guard.lock() = guard;
+        ffi::forget_last_insert(&self.raw);
+        let result = call();
+        let Guard { mut outcome, limit, .. } = std::mem::take(&mut *self.guard.lock());
+        if let CallLimit::Steps(budget) = limit {
+            // SQLite checks the length of a literal only at the first run of its statement.
+            let literal_max = outcome.longest_text.max(self.schema.borrow().longest_text);
+            outcome.is_near_limit |= budget.length_max() < literal_max;
+        }
+        (result, outcome)
+    }
+
+    /// Runs statements of the service. Returns the number of rows that they have changed.
+    pub(crate) fn run(
+        &self,
+        sql: &str,
+        parameters: &[&dyn ToSql],
+        may_write: bool,
+        sink: &mut dyn ResultSink,
+    ) -> Result<u64> {
+        self.check()?;
+        let sql = sql.trim().trim_end_matches(';').trim_end();
+        let mut script = Script { sql, parameters, may_write, sink, changes: 0 };
+        let is_cached = self.cached.borrow().contains(sql);
+        match is_cached {
+            true => self.run_cached(&mut script)?,
+            false => stacker::grow(STACK_BYTES, || self.run_new(&mut script))?,
+        }
+        match script.parameters.len() {
+            0 => Ok(script.changes),
+            rest => Err(self.refuse(format!("{rest} of the parameters have no place in the text"))),
+        }
+    }
+
+    /// Runs a statement of the store, which must contain the reserved name.
+    pub(crate) fn run_own(&self, sql: &str) -> Result<()> {
+        self.raw.prepare_cached(sql)?.execute([]).map(drop)
+    }
+
+    pub(crate) fn forget_statements(&self) {
+        self.cached.borrow_mut().clear();
+        self.raw.flush_prepared_statement_cache();
+    }
+
+    /// Drops all that SQLite has derived from the schema, as a restart would.
+    pub(crate) fn empty_caches(&self) -> Result<()> {
+        self.forget_statements();
+        stacker::grow(STACK_BYTES, || {
+            self.raw.execute_batch("PRAGMA writable_schema = RESET")?;
+            Schema::load(&self.raw).map(|schema| drop(self.schema.replace(schema)))
+        })
+    }
+
+    /// Ends the call with this reason, whatever the service does with the error.
+    pub(crate) fn refuse(&self, reason: String) -> Error {
+        let mut guard = self.guard.lock();
+        violation(guard.outcome.violation.get_or_insert(reason))
+    }
+
+    /// Notes what an error of SQLite means for the call. Returns the error for the service.
+    pub(crate) fn classify(&self, error: Error, changes_schema: bool) -> Error {
+        let error = match error {
+            Error::SqlInputError { error, msg, .. } => Error::SqliteFailure(error, Some(msg)),
+            error => error,
+        };
+        let Some(cause) = error.sqlite_error() else { return error };
+        let mut guard = self.guard.lock();
+        let budget = guard.budget().copied();
+        let is_limited = budget.is_some_and(|budget| budget.length_max() < VALUE_MAX);
+        let has_heap_limit = guard.is_query() || matches!(guard.phase, Phase::Compiling(_));
+        match (cause.code, budget) {
+            (ErrorCode::OutOfMemory, _) if has_heap_limit => {
+                guard.refuse_at_limit(TOO_COMPLEX.to_owned());
+            }
+            (ErrorCode::TooBig, Some(budget)) => guard.refuse_at_limit(budget.too_long()),
+            // After the highest row id, SQLite reports a full disk.
+            (ErrorCode::DiskFull, _) if guard.outcome.violation.is_some() => {}
+            // SQLite reports a new definition that it cannot read as damage.
+            (ErrorCode::DatabaseCorrupt, _) if changes_schema && is_about_schema(&error) => {
+                guard.refuse_at_limit(error.to_string());
+            }
+            _ if is_of_machine(cause) => {
+                guard.outcome.fault.get_or_insert_with(|| io::Error::other(error.to_string()));
+            }
+            (ErrorCode::ConstraintViolation, _) => {}
+            // A virtual table may report a value that is too long in its own way.
+            _ if is_limited => guard.refuse_at_limit(error.to_string()),
+            _ => {}
+        }
+        if self.raw.is_autocommit() && guard.outcome.has_written {
+            guard.refuse(error.to_string());
+        }
+        guard
+            .outcome
+            .violation
+            .as_deref()
+            .filter(|it| *it != error.to_string())
+            .map_or(error, violation)
+    }
+
+    fn configure(&mut self) -> Result<()> {
+        self.raw.busy_timeout(Duration::from_secs(60))?;
+        self.raw.set_prepared_statement_cache_capacity(usize::MAX);
+        self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        // Otherwise the values of parameters would change plans.
+        self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+        self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        for (limit, value) in LIMITS {
+            self.raw.set_limit(limit, value)?;
+        }
+        functions::install(&self.raw, &self.guard)?;
+        let guard = self.guard.clone();
+        ffi::on_progress(&mut self.raw, STEPS_PER_TICK as i32, move || guard.lock().on_progress())?;
+        let guard = self.guard.clone();
+        self.raw
+            .authorizer(Some(move |context: AuthContext<'_>| guard.lock().authorize(&context)))?;
+        let guard = self.guard.clone();
+        self.raw.update_hook(Some(move |_, _: &str, table: &str, row| {
+            guard.lock().on_row_change(table, row);
+        }))
+    }
+
+    /// Fails if the call has ended.
+    fn check(&self) -> Result<()> {
+        let mut guard = self.guard.lock();
+        guard.spend(0);
+        let fault = guard.outcome.fault.as_ref().map(ToString::to_string);
+        fault.as_ref().or(guard.outcome.violation.as_ref()).map_or(Ok(()), |it| Err(violation(it)))
+    }
+
+    fn run_cached(&self, script: &mut Script<'_>) -> Result<()> {
+        let (mut statement, kind) = self.compile(|| self.raw.prepare_cached(script.sql))?;
+        let ran = self.run_statement(&mut statement, &kind, script);
+        // The authorizer must see such a statement each time.
+        if kind.changes_schema {
+            statement.discard();
+        } else if !self.cached.borrow().contains(script.sql) {
+            self.cached.borrow_mut().insert(script.sql.to_owned());
+        }
+        ran
+    }
+
+    fn run_new(&self, script: &mut Script<'_>) -> Result<()> {
+        authorizer::check_text(script.sql).map_err(|reason| self.refuse(reason))?;
+        if !script.sql.contains(';') && script.sql.len() < CACHED_BYTES_MAX {
+            let (count, bytes) = {
+                let cached = self.cached.borrow();
+                (cached.len(), cached.iter().map(String::len).sum::<usize>())
+            };
+            if count >= CACHED_MAX || bytes > CACHED_BYTES_MAX {
+                self.forget_statements();
+            }
+            return self.run_cached(script).or_else(|error| match error {
+                Error::Empty => Ok(()),
+                error => Err(error),
+            });
+        }
+        let mut statements = Batch::new(&self.raw, script.sql);
+        while let (Some(mut statement), kind) = self.compile(|| statements.next())? {
+            self.run_statement(&mut statement, &kind, script)?;
+        }
+        Ok(())
+    }
+
+    fn compile<T>(&self, prepare: impl FnOnce() -> Result<T>) -> Result<(T, StatementKind)> {
+        let compiled = self.in_phase(Phase::Compiling(0), false, prepare);
+        let kind = std::mem::take(&mut self.guard.lock().kind);
+        Ok((compiled?, kind))
+    }
+
+    fn run_statement(
+        &self,
+        statement: &mut Statement<'_>,
+        kind: &StatementKind,
+        script: &mut Script<'_>,
+    ) -> Result<()> {
+        let writes = !statement.readonly();
+        self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
+        let count = statement.parameter_count();
+        let (parameters, rest) = script.parameters.split_at_checked(count).ok_or_else(|| {
+            self.refuse(format!("a statement needs {count} parameters, and has too few"))
+        })?;
+        script.parameters = rest;
+        if kind.altered_table.is_some() {
+            self.in_phase(Phase::Store, false, || schema::drop_triggers(&self.raw))?;
+        }
+        let before = self.raw.total_changes();
+        script.sink.begin(statement);
+        let ran = self.in_phase(Phase::Running, kind.changes_schema, || {
+            let mut rows = statement.query(parameters)?;
+            // A statement that writes must run to its end.
+            while let Some(row) = rows.next()?
+                && (script.sink.row(row)? || writes)
+            {}
+            Ok(())
+        });
+        if writes && self.check().is_ok() {
+            let has_changes = !kind.changes_schema && self.raw.total_changes() != before;
+            let changes = if has_changes { self.raw.changes() } else { 0 };
+            script.changes += changes;
+            match kind.changes_schema {
+                true => self.adopt_schema(kind, script.sql)?,
+                false => self.in_phase(Phase::Store, false, || self.digest_rows(changes))?,
+            }
+        }
+        ran.and_then(|()| self.check())
+    }
+
+    /// The rules that the authorizer cannot check.
+    fn admit(
+        &self,
+        statement: &Statement<'_>,
+        kind: &StatementKind,
+        script: &Script<'_>,
+    ) -> std::result::Result<(), String> {
+        let mut guard = self.guard.lock();
+        if !statement.readonly() && !script.may_write {
+            return Err("a query may not change the database: send a command".to_owned());
+        }
+        if !guard.is_query() {
+            if statement.is_explain() != 0 {
+                return Err("EXPLAIN is only allowed in a query".to_owned());
+            }
+            statement.column_names().try_for_each(authorizer::check_column_name)?;
+        }
+        // SQLite checks the length of a new column's default only in rows that an import has written.
+        if kind.altered_table.is_some()
+            && statement.expanded_sql().is_some_and(|it| it.len() > VALUE_MIN)
+        {
+            return Err(format!("ALTER TABLE may have at most {VALUE_MIN} bytes"));
+        }
+        guard.outcome.has_written |= !statement.readonly();
+        guard.outcome.has_changed_schema |= kind.changes_schema;
+        guard.outcome.longest_text = guard.outcome.longest_text.max(script.sql.len());
+        Ok(())
+    }
+
+    /// Adds the rows that a statement has written to the digest.
+    fn digest_rows(&self, changes: u64) -> Result<()> {
+        let changed = std::mem::take(&mut self.guard.lock().changed);
+        let (schema, mut sum) = (self.schema.borrow(), changes);
+        for (name, ids) in changed {
+            let Some(table) = schema.tables.get(&name) else { continue };
+            let mut lookup = self.raw.prepare_cached(&table.lookup)?;
+            let start = hash_value(0, name.as_str().into());
+            for id in ids {
+                let mut hash = hash_value(start, ValueRef::Integer(id));
+                if let Some(row) = lookup.query([id])?.next()? {
+                    hash = values_of(row).fold(hash, hash_value);
+                }
+                sum = sum.wrapping_add(hash);
+            }
+        }
+        self.guard.lock().add_to_digest(sum);
+        Ok(())
+    }
+
+    /// Checks the schema after a statement that may have changed it.
+    fn adopt_schema(&self, kind: &StatementKind, sql: &str) -> Result<()> {
+        let mut guard = self.guard.lock();
+        guard.changed.clear();
+        guard.add_to_digest(hash_value(0, sql.into()));
+        // The work below grows with the schema.
+        guard.spend(STEPS_PER_TICK * (1 + self.schema.borrow().tables.len() as u64));
+        drop(guard);
+        let problem = self.in_phase(Phase::Store, true, || {
+            self.schema.replace(Schema::load(&self.raw)?);
+            let problem = self.schema.borrow().problem(&self.raw)?;
+            self.schema.borrow().create_triggers(&self.raw).map(|()| problem)
+        });
+        self.forget_statements();
+        problem
+            .unwrap_or_else(|error| Some(error.to_string()))
+            .map_or(Ok(()), |it| Err(self.refuse(it)))?;
+        // An import computes all generated columns, but `ADD COLUMN` does not.
+        let schema = self.schema.borrow();
+        let table = kind.altered_table.as_ref().and_then(|name| schema.tables.get(name));
+        let Some(table) = table.filter(|table| !table.generated.is_empty()) else { return Ok(()) };
+        let counts: Vec<_> = table.generated.iter().map(|it| format!("count({it})")).collect();
+        let sql = format!("SELECT {} FROM main.{}", counts.join(","), table.name);
+        let (mut statement, _) = self.compile(|| self.raw.prepare(&sql))?;
+        self.in_phase(Phase::Running, false, || statement.exists([]).map(drop))
+            .map_err(|error| self.refuse(error.to_string()))
+    }
+
+    /// Sets the clock and the limits for a part of the work. A row of one statement may run another.
+    fn in_phase<T>(
+        &self,
+        phase: Phase,
+        changes_schema: bool,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let mut guard = self.guard.lock();
+        let outer = std::mem::replace(&mut guard.phase, phase);
+        let limits_heap = match phase {
+            Phase::Store => false,
+            Phase::Compiling(_) => true,
+            Phase::Running => guard.is_query(),
+        };
+        let _thread = ffi::ThreadSettings::enter(guard.clock(), limits_heap.then_some(HEAP_BYTES));
+        self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;
+        drop(guard);
+        let done = work().map_err(|error| self.classify(error, changes_schema));
+        let mut guard = self.guard.lock();
+        guard.phase = outer;
+        self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;
+        done
+    }
+}
+
+/// An error of the store's own statements.
+pub(crate) fn failed(error: Error) -> io::Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DiskFull) => io::Error::new(io::ErrorKind::StorageFull, error),
+        _ => io::Error::other(error),
+    }
+}
+
+pub(crate) fn values_of<'a>(row: &'a Row<'_>) -> impl Iterator<Item = ValueRef<'a>> {
+    (0..row.as_ref().column_count()).filter_map(|index| row.get_ref(index).ok())
+}
+
+fn violation(reason: &str) -> Error {
+    Error::SqliteFailure(rusqlite::ffi::Error::new(SQLITE_AUTH), Some(reason.to_owned()))
+}
+
+fn is_about_schema(error: &Error) -> bool {
+    error.to_string().starts_with("malformed database schema")
+}
+
+/// Whether other nodes would not get this error.
+fn is_of_machine(error: &rusqlite::ffi::Error) -> bool {
+    match error.code {
+        // Statements can make a full-text index inconsistent.
+        ErrorCode::DatabaseCorrupt => {
+            ![SQLITE_CORRUPT_VTAB, SQLITE_CORRUPT_SEQUENCE].contains(&error.extended_code.get())
+        }
+        ErrorCode::Unknown
+        | ErrorCode::ConstraintViolation
+        | ErrorCode::TypeMismatch
+        | ErrorCode::TooBig
+        | ErrorCode::ParameterOutOfRange
+        | ErrorCode::OperationInterrupted
+        | ErrorCode::OperationAborted
+        | ErrorCode::AuthorizationForStatementDenied
+        | ErrorCode::DatabaseLocked
+        | ErrorCode::SchemaChanged => false,
+        _ => true,
+    }
+}

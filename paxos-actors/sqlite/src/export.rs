@@ -1,0 +1,238 @@
+//! Exports and imports. An export does not depend on the layout of the file.
+//!
+//! It has a header, the rows of `sqlite_master`, and the rows of each table in the order of their
+//! names. Each list ends with an empty row. A row is the number of its values, and then the values.
+//!
+//! An import runs no statement of the schema. It creates empty trees at the same root pages, and
+//! writes `sqlite_master` itself. So all that SQL can see is restored: row ids, sequences, the
+//! order of indexes and triggers, and the inner tables of full-text indexes.
+
+use std::io::{self, BufRead, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use rusqlite::config::DbConfig;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, ToSql, params_from_iter};
+
+use crate::authorizer::RESERVED;
+use crate::connection::{GuardedConnection, failed, values_of};
+use crate::guard::size_of_value;
+use crate::position::CommitPosition;
+use crate::schema::{Schema, Table, TableKey};
+
+const FORMAT: i64 = 1;
+
+/// An import commits after this many bytes, so that the write-ahead log stays small.
+const IMPORT_BYTES: usize = 16 << 20;
+
+/// The data of one commit.
+pub struct SqlView {
+    connection: GuardedConnection,
+    position: CommitPosition,
+    _counted: Arc<()>,
+}
+
+/// A value with its own bytes. A text need not be valid UTF-8.
+enum StoredValue {
+    Null,
+    Integer(i64),
+    Real(f64),
+    Text(Vec<u8>),
+    Blob(Vec<u8>),
+}
+
+impl SqlView {
+    pub(crate) fn open(file: &Path, counted: Arc<()>) -> io::Result<Self> {
+        let connection = GuardedConnection::open(file)?;
+        connection.raw.execute_batch("BEGIN").map_err(failed)?;
+        let position = CommitPosition::read(&connection.raw).map_err(failed)?;
+        Ok(SqlView { connection, position, _counted: counted })
+    }
+
+    pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<()> {
+        let (raw, CommitPosition { version, engine, .. }) = (&self.connection.raw, self.position);
+        write_row(to, &[FORMAT, engine.into(), version.into()].map(ValueRef::Integer))?;
+        let schema = Schema::load(raw).map_err(failed)?;
+        let objects = format!(
+            "SELECT rowid, type, name, tbl_name, rootpage, sql FROM sqlite_master \
+             WHERE name NOT GLOB '{RESERVED}*' ORDER BY rootpage, rowid"
+        );
+        each_row(raw, &objects, to, |row| {
+            let table = row[2].as_str().ok().and_then(|name| schema.tables.get(name));
+            let has_row_ids = row[1] == "table".into()
+                && table.is_some_and(|table| table.key != TableKey::WithoutRowId);
+            row.push(ValueRef::Integer(has_row_ids.into()));
+        })?;
+        tables_of(&schema).try_for_each(|table| {
+            let rows = format!("SELECT {} FROM main.{} NOT INDEXED", columns_of(table), table.name);
+            each_row(raw, &rows, to, |_| ())
+        })
+    }
+}
+
+/// Reads an export into a new database, and commits it. Returns the version and the engine.
+pub(crate) fn import(file: &Path, from: &mut dyn BufRead) -> io::Result<(u32, i32)> {
+    let [StoredValue::Integer(FORMAT), StoredValue::Integer(engine), StoredValue::Integer(version)] =
+        read_row(from)?[..]
+    else {
+        return Err(io::Error::other("this is no export of SQLite that this program can read"));
+    };
+    let raw = &GuardedConnection::open(file)?.raw;
+    let mut objects = Vec::new();
+    while let Some(row) = next_row(from)? {
+        objects.push(row);
+    }
+    restore_schema(raw, &objects).map_err(failed)?;
+    let mut bytes = 0;
+    for table in tables_of(&Schema::load(raw).map_err(failed)?) {
+        let places =
+            vec!["?"; table.stored.len() + usize::from(table.key != TableKey::WithoutRowId)];
+        let (name, columns, places) = (&table.name, columns_of(table), places.join(","));
+        // The inserts so far have filled `sqlite_sequence`.
+        raw.execute(&format!("DELETE FROM main.{name}"), []).map_err(failed)?;
+        let insert = format!("INSERT INTO main.{name} ({columns}) VALUES ({places})");
+        let mut insert = raw.prepare(&insert).map_err(failed)?;
+        while let Some(row) = next_row(from)? {
+            insert.execute(params_from_iter(&row)).map_err(failed)?;
+            bytes += row.iter().map(|value| size_of_value(value.borrow())).sum::<usize>();
+            if bytes > IMPORT_BYTES {
+                bytes = 0;
+                raw.execute_batch("COMMIT; BEGIN").map_err(failed)?;
+            }
+        }
+    }
+    raw.execute_batch("COMMIT").map_err(failed)?;
+    Ok((version as u32, engine as i32))
+}
+
+/// Leaves a transaction open, without triggers and checks.
+fn restore_schema(raw: &Connection, objects: &[Vec<StoredValue>]) -> rusqlite::Result<()> {
+    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
+    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
+    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+    raw.execute_batch(
+        "PRAGMA synchronous = NORMAL; PRAGMA cache_size = -65536; \
+         PRAGMA ignore_check_constraints = ON; BEGIN",
+    )?;
+    for object in objects {
+        let [_, _, _, _, StoredValue::Integer(root), _, StoredValue::Integer(has_row_ids)] =
+            object[..]
+        else {
+            return Err(rusqlite::Error::InvalidQuery);
+        };
+        if root != 0 {
+            let form = if has_row_ids == 1 { "(x)" } else { "(x PRIMARY KEY) WITHOUT ROWID" };
+            raw.execute_batch(&format!("CREATE TABLE {RESERVED}_tree_{root} {form}"))?;
+            let created =
+                format!("SELECT 1 FROM sqlite_master WHERE name = '{RESERVED}_tree_{root}'");
+            raw.query_row(&format!("{created} AND rootpage = {root}"), [], |_| Ok(()))?;
+        }
+    }
+    raw.execute_batch(&format!(
+        "PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE name GLOB '{RESERVED}_tree_*'"
+    ))?;
+    let insert = "INSERT INTO sqlite_master (rowid, type, name, tbl_name, rootpage, sql) \
+                  VALUES (?, ?, ?, ?, ?, ?)";
+    for object in objects {
+        raw.execute(insert, params_from_iter(&object[..6]))?;
+    }
+    raw.execute_batch("COMMIT; PRAGMA writable_schema = RESET; BEGIN")
+}
+
+/// `sqlite_sequence` comes last, because inserts change it.
+fn tables_of(schema: &Schema) -> impl Iterator<Item = &Table> {
+    let others = schema.tables.iter().filter(|(name, _)| *name != "sqlite_sequence");
+    others.map(|(_, table)| table).chain(schema.tables.get("sqlite_sequence"))
+}
+
+fn columns_of(table: &Table) -> String {
+    match table.key {
+        TableKey::RowId(alias) => format!("{alias},{}", table.stored.join(",")),
+        _ => table.stored.join(","),
+    }
+}
+
+/// Writes the rows of a statement, and an empty one.
+fn each_row(
+    raw: &Connection,
+    sql: &str,
+    to: &mut dyn Write,
+    extend: impl Fn(&mut Vec<ValueRef<'_>>),
+) -> io::Result<()> {
+    let mut statement = raw.prepare(sql).map_err(failed)?;
+    let mut rows = statement.query([]).map_err(failed)?;
+    while let Some(row) = rows.next().map_err(failed)? {
+        let mut values = values_of(row).collect();
+        extend(&mut values);
+        write_row(to, &values)?;
+    }
+    write_row(to, &[])
+}
+
+/// A value is its type and 8 bytes: a number, or the length of the bytes that follow.
+fn write_row(to: &mut dyn Write, values: &[ValueRef<'_>]) -> io::Result<()> {
+    to.write_all(&(values.len() as u16).to_le_bytes())?;
+    values.iter().try_for_each(|value| {
+        let (kind, number, bytes): (u8, u64, &[u8]) = match *value {
+            ValueRef::Null => return to.write_all(&[0]),
+            ValueRef::Integer(number) => (1, number as u64, &[]),
+            ValueRef::Real(number) => (2, number.to_bits(), &[]),
+            ValueRef::Text(bytes) => (3, bytes.len() as u64, bytes),
+            ValueRef::Blob(bytes) => (4, bytes.len() as u64, bytes),
+        };
+        [&[kind], &number.to_le_bytes()[..], bytes].iter().try_for_each(|part| to.write_all(part))
+    })
+}
+
+/// `None` at the end of a list.
+fn next_row(from: &mut dyn BufRead) -> io::Result<Option<Vec<StoredValue>>> {
+    Ok(Some(read_row(from)?).filter(|row| !row.is_empty()))
+}
+
+fn read_row(from: &mut dyn BufRead) -> io::Result<Vec<StoredValue>> {
+    (0..u16::from_le_bytes(read_array(from)?)).map(|_| read_value(from)).collect()
+}
+
+fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
+    let [kind] = read_array(from)?;
+    let number = if kind == 0 { 0 } else { u64::from_le_bytes(read_array(from)?) };
+    let mut read_bytes = || {
+        let mut bytes = Vec::new();
+        match Read::take(&mut *from, number).read_to_end(&mut bytes)? as u64 == number {
+            true => Ok(bytes),
+            false => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+        }
+    };
+    match kind {
+        0 => Ok(StoredValue::Null),
+        1 => Ok(StoredValue::Integer(number as i64)),
+        2 => Ok(StoredValue::Real(f64::from_bits(number))),
+        3 => read_bytes().map(StoredValue::Text),
+        4 => read_bytes().map(StoredValue::Blob),
+        _ => Err(io::Error::other("the export has a value of an unknown type")),
+    }
+}
+
+fn read_array<const N: usize>(from: &mut dyn BufRead) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    from.read_exact(&mut bytes).map(|()| bytes)
+}
+
+impl StoredValue {
+    fn borrow(&self) -> ValueRef<'_> {
+        match self {
+            StoredValue::Null => ValueRef::Null,
+            StoredValue::Integer(number) => ValueRef::Integer(*number),
+            StoredValue::Real(number) => ValueRef::Real(*number),
+            StoredValue::Text(bytes) => ValueRef::Text(bytes),
+            StoredValue::Blob(bytes) => ValueRef::Blob(bytes),
+        }
+    }
+}
+
+impl ToSql for StoredValue {
+    fn to_sql(&self, assign: rusqlite::types::Assign) -> rusqlite::Result<()> {
+        self.borrow().to_sql(assign)
+    }
+}

@@ -1,0 +1,230 @@
+//! The functions of SQLite that rusqlite does not wrap. No other module has unsafe code.
+//!
+//! SQLite asks the whole process for the date, the time zone and memory. The callbacks here look at
+//! the current thread, and behave as SQLite's own do unless it runs a statement of a service.
+
+use std::cell::Cell;
+use std::ffi::{CStr, c_int, c_void};
+use std::sync::OnceLock;
+use std::time::Duration;
+use std::{io, ptr};
+
+use libsqlite3_sys as sys;
+use rusqlite::Connection;
+
+/// The default file system of SQLite, with the clock of [`ThreadSettings`].
+pub(crate) const VFS: &CStr = c"paxos";
+
+/// The Julian day of 1970-01-01, in milliseconds.
+const EPOCH_MS: i64 = 210_866_760_000_000;
+
+static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
+
+thread_local! {
+    static CLOCK: Cell<SqlClock> = const { Cell::new(SqlClock::Machine) };
+    /// By how many bytes the memory of SQLite may still grow on this thread.
+    static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
+}
+
+/// What `'now'` means.
+#[derive(Clone, Copy)]
+pub(crate) enum SqlClock {
+    /// The clock and the time zone of this machine.
+    Machine,
+    /// This date, or NULL. There is no time zone.
+    Replicated(Option<Duration>),
+}
+
+/// The decision of a progress handler.
+pub(crate) enum Progress {
+    Continue,
+    /// From now on, a text, a blob or a row may have this many bytes.
+    LimitLength(i32),
+    Stop,
+}
+
+/// The previous settings of this thread. A drop restores them.
+pub(crate) struct ThreadSettings(SqlClock, Option<i64>);
+
+/// SQLite's own allocator.
+struct Allocator {
+    allocate: unsafe extern "C" fn(c_int) -> *mut c_void,
+    resize: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
+    free: unsafe extern "C" fn(*mut c_void),
+    size: unsafe extern "C" fn(*mut c_void) -> c_int,
+}
+
+/// The handle of a connection, within one of its own callbacks.
+struct OwnHandle(*mut sys::sqlite3);
+
+// SAFETY: the connection owns the callback, so both move to another thread together.
+unsafe impl Send for OwnHandle {}
+
+/// Prepares SQLite for the store, which calls this itself. A program that also opens databases of
+/// its own with rusqlite must call it first.
+///
+/// # Errors
+/// If SQLite is in use already.
+pub fn initialize() -> io::Result<()> {
+    static IS_DONE: OnceLock<bool> = OnceLock::new();
+    let done = || replace_allocator().and_then(|()| replace_clock()).is_some();
+    IS_DONE.get_or_init(done).then_some(()).ok_or_else(|| {
+        io::Error::other("call `paxos_sqlite::initialize` before any other use of SQLite")
+    })
+}
+
+/// Calls the handler after this many instructions, again and again.
+pub(crate) fn on_progress(
+    connection: &mut Connection,
+    steps: c_int,
+    mut handler: impl FnMut() -> Progress + Send + 'static,
+) -> rusqlite::Result<()> {
+    // SAFETY: the handle is only used while the connection runs the callback.
+    let handle = OwnHandle(unsafe { connection.handle() });
+    let callback = move || match handler() {
+        Progress::Continue => false,
+        Progress::LimitLength(bytes) => handle.limit_length(bytes),
+        Progress::Stop => true,
+    };
+    connection.progress_handler(steps, Some(callback))
+}
+
+/// Whether a commit would fail now, because of a deferred foreign key.
+pub(crate) fn violates_deferred_key(connection: &Connection) -> bool {
+    let (mut current, mut highest, kind) = (0, 0, sys::SQLITE_DBSTATUS_DEFERRED_FKS);
+    // SAFETY: the connection is open, and both pointers are valid.
+    unsafe { sys::sqlite3_db_status(connection.handle(), kind, &mut current, &mut highest, 0) };
+    current != 0
+}
+
+pub(crate) fn forget_last_insert(connection: &Connection) {
+    // SAFETY: the connection is open.
+    unsafe { sys::sqlite3_set_last_insert_rowid(connection.handle(), 0) };
+}
+
+/// Removes the virtual tables that show pages, or that depend on the times of commits.
+pub(crate) fn drop_other_modules(connection: &Connection) {
+    let kept = [c"fts5", c"fts5vocab", c"rtree", c"rtree_i32"].map(CStr::as_ptr);
+    let mut kept = [kept.as_slice(), &[ptr::null()]].concat();
+    // SAFETY: the connection is open, and a null pointer ends the list.
+    unsafe { sys::sqlite3_drop_modules(connection.handle(), kept.as_mut_ptr()) };
+}
+
+impl ThreadSettings {
+    /// Sets the clock of this thread, and by how many bytes SQLite's memory may grow on it.
+    pub(crate) fn enter(clock: SqlClock, heap_bytes: Option<i64>) -> Self {
+        ThreadSettings(CLOCK.replace(clock), HEAP_LEFT.replace(heap_bytes))
+    }
+}
+
+impl Drop for ThreadSettings {
+    fn drop(&mut self) {
+        CLOCK.set(self.0);
+        HEAP_LEFT.set(self.1);
+    }
+}
+
+impl OwnHandle {
+    /// Returns false, so that the statement continues.
+    fn limit_length(&self, bytes: i32) -> bool {
+        // SAFETY: the connection is open. The call only stores a number, which SQLite reads anew
+        // at each check.
+        unsafe { sys::sqlite3_limit(self.0, sys::SQLITE_LIMIT_LENGTH, bytes) };
+        false
+    }
+}
+
+fn replace_allocator() -> Option<()> {
+    // SAFETY: all fields of the structure are pointers, for which null is valid.
+    let mut methods: sys::sqlite3_mem_methods = unsafe { std::mem::zeroed() };
+    // SAFETY: this option takes such a pointer. It fails if SQLite has been initialized.
+    checked(unsafe { sys::sqlite3_config(sys::SQLITE_CONFIG_GETMALLOC, &raw mut methods) })?;
+    let own = Allocator {
+        allocate: methods.xMalloc.replace(allocate)?,
+        resize: methods.xRealloc.replace(resize)?,
+        free: methods.xFree.replace(free)?,
+        size: methods.xSize?,
+    };
+    ALLOCATOR.set(own).ok()?;
+    // SAFETY: the options take these arguments, and SQLite copies the structure. The statistics
+    // would need a lock that all threads share.
+    unsafe {
+        checked(sys::sqlite3_config(sys::SQLITE_CONFIG_MALLOC, &raw const methods))?;
+        checked(sys::sqlite3_config(sys::SQLITE_CONFIG_MEMSTATUS, 0 as c_int))
+    }
+}
+
+fn replace_clock() -> Option<()> {
+    // SAFETY: the result is null or a file system that lives as long as the process.
+    let mut vfs = *unsafe { sys::sqlite3_vfs_find(ptr::null()).as_ref() }?;
+    vfs.zName = VFS.as_ptr();
+    vfs.xCurrentTimeInt64 = Some(current_time);
+    // SAFETY: the copy is never freed, and has the data that its functions expect.
+    checked(unsafe { sys::sqlite3_vfs_register(Box::leak(Box::new(vfs)), 0) })?;
+    let callback: unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int = local_time;
+    // SAFETY: with the mode 2, this operation takes such a function in place of `localtime_r`.
+    checked(unsafe {
+        sys::sqlite3_test_control(sys::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, callback)
+    })
+}
+
+fn checked(code: c_int) -> Option<()> {
+    (code == sys::SQLITE_OK).then_some(())
+}
+
+/// Whether the memory may grow by this many bytes.
+fn may_grow(bytes: c_int) -> bool {
+    let Some(left) = HEAP_LEFT.get().map(|left| left - i64::from(bytes)) else { return true };
+    if left >= 0 {
+        HEAP_LEFT.set(Some(left));
+    }
+    left >= 0
+}
+
+unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
+    match ALLOCATOR.get().filter(|_| may_grow(bytes)) {
+        // SAFETY: SQLite passes what its allocator expects.
+        Some(own) => unsafe { (own.allocate)(bytes) },
+        None => ptr::null_mut(),
+    }
+}
+
+unsafe extern "C" fn resize(memory: *mut c_void, bytes: c_int) -> *mut c_void {
+    let Some(own) = ALLOCATOR.get() else { return ptr::null_mut() };
+    // SAFETY: SQLite passes a live allocation of that allocator.
+    unsafe {
+        match may_grow(bytes - (own.size)(memory)) {
+            true => (own.resize)(memory, bytes),
+            false => ptr::null_mut(),
+        }
+    }
+}
+
+unsafe extern "C" fn free(memory: *mut c_void) {
+    let Some(own) = ALLOCATOR.get() else { return };
+    // SAFETY: SQLite passes a live allocation of that allocator.
+    unsafe {
+        may_grow(-(own.size)(memory));
+        (own.free)(memory);
+    }
+}
+
+unsafe extern "C" fn current_time(_: *mut sys::sqlite3_vfs, julian_ms: *mut i64) -> c_int {
+    let date = match CLOCK.get() {
+        SqlClock::Machine => std::time::UNIX_EPOCH.elapsed().ok(),
+        SqlClock::Replicated(date) => date,
+    };
+    let Some(date) = date else { return sys::SQLITE_ERROR };
+    // SAFETY: SQLite passes the place for the result.
+    unsafe { julian_ms.write(EPOCH_MS + date.as_millis() as i64) };
+    sys::SQLITE_OK
+}
+
+/// Returns 0 on success.
+unsafe extern "C" fn local_time(time: *const c_void, parts: *mut c_void) -> c_int {
+    if let SqlClock::Replicated(_) = CLOCK.get() {
+        return 1;
+    }
+    // SAFETY: SQLite passes a `time_t` and a `struct tm`.
+    unsafe { libc::localtime_r(time.cast(), parts.cast()) }.is_null().into()
+}

@@ -1,0 +1,219 @@
+//! What the callbacks of a connection know about the call that runs, and what they find out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use paxos_actors::Refusal;
+use paxos_actors::database::QueryContext;
+use rusqlite::hooks::{AuthContext, Authorization};
+use rusqlite::types::ValueRef;
+use twox_hash::XxHash3_64;
+
+use crate::authorizer::{self, StatementKind};
+use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
+use crate::ffi::{Progress, SqlClock};
+
+/// The digest of one statement has at most this many rows. Only a migration can change more.
+const CHANGED_ROWS_MAX: usize = 1 << 20;
+
+/// A query that has run this long ends if it keeps the write-ahead log from shrinking.
+const LONG_QUERY: Duration = Duration::from_millis(200);
+
+pub(crate) const TOO_COMPLEX: &str = "the statement is too complex, or needs too much memory";
+
+pub(crate) type SharedGuard = Arc<Mutex<Guard>>;
+
+/// The state of one call of a service.
+#[derive(Default)]
+pub(crate) struct Guard {
+    pub(crate) limit: CallLimit,
+    pub(crate) date: Option<Duration>,
+    /// The state of `random()`.
+    pub(crate) random: u64,
+    pub(crate) phase: Phase,
+    /// Of the statement that is being compiled.
+    pub(crate) kind: StatementKind,
+    /// The row ids that the present statement has written, by table.
+    pub(crate) changed: BTreeMap<String, BTreeSet<i64>>,
+    pub(crate) outcome: CallOutcome,
+}
+
+#[derive(Default)]
+pub(crate) enum CallLimit {
+    /// A migration, or a call that has succeeded before.
+    #[default]
+    Unlimited,
+    Steps(StepBudget),
+    /// A query, with the flag of a write-ahead log that is too large.
+    Time(QueryContext, Arc<AtomicBool>),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// A statement of the store itself runs, or none.
+    #[default]
+    Store,
+    /// With the ticks so far.
+    Compiling(u64),
+    Running,
+}
+
+/// What a call has done. The service cannot hide any of it by ignoring an error.
+#[derive(Default)]
+pub(crate) struct CallOutcome {
+    /// The first reason for which the call must be refused.
+    pub(crate) violation: Option<String>,
+    /// Whether a run with other caches might have ended differently.
+    pub(crate) is_near_limit: bool,
+    /// The first error of this machine.
+    pub(crate) fault: Option<io::Error>,
+    pub(crate) has_written: bool,
+    pub(crate) has_changed_schema: bool,
+    pub(crate) ticks: u64,
+    /// The length of its longest statement.
+    pub(crate) longest_text: usize,
+    /// The sum of the hashes of its changes.
+    pub(crate) digest: u64,
+}
+
+impl CallOutcome {
+    /// What becomes of the result of the service.
+    pub(crate) fn verdict<T>(
+        &mut self,
+        result: Result<T, Refusal>,
+    ) -> io::Result<Result<T, Refusal>> {
+        let result = self.violation.as_ref().map_or(result, |reason| Err(Refusal::new(reason)));
+        self.fault.take().map_or(Ok(result), Err)
+    }
+}
+
+impl Guard {
+    pub(crate) fn budget(&self) -> Option<&StepBudget> {
+        match &self.limit {
+            CallLimit::Steps(budget) => Some(budget),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_query(&self) -> bool {
+        matches!(self.limit, CallLimit::Time(..))
+    }
+
+    pub(crate) fn clock(&self) -> SqlClock {
+        if self.is_query() { SqlClock::Machine } else { SqlClock::Replicated(self.date) }
+    }
+
+    /// The most bytes of a value at the moment.
+    pub(crate) fn length_max(&self) -> i32 {
+        match &self.limit {
+            CallLimit::Steps(budget) if self.phase == Phase::Running => budget.length_max() as i32,
+            CallLimit::Time(..) if self.phase == Phase::Running => 8 * VALUE_MAX as i32,
+            _ => i32::MAX,
+        }
+    }
+
+    pub(crate) fn refuse(&mut self, reason: String) {
+        self.outcome.violation.get_or_insert(reason);
+    }
+
+    pub(crate) fn refuse_at_limit(&mut self, reason: String) {
+        self.outcome.is_near_limit |= self.outcome.violation.is_none();
+        self.refuse(reason);
+    }
+
+    /// Whether the call may continue after this much work.
+    pub(crate) fn spend(&mut self, steps: u64) -> bool {
+        let spent = match &mut self.limit {
+            CallLimit::Unlimited => Ok(()),
+            CallLimit::Steps(budget) => budget.spend(steps),
+            CallLimit::Time(query, is_crowded) => {
+                match is_crowded.load(Ordering::Relaxed) && query.elapsed() > LONG_QUERY {
+                    true => Err("too much was written while the query ran: try again".to_owned()),
+                    false => query.check_time().map_err(|refusal| refusal.to_string()),
+                }
+            }
+        };
+        spent.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
+    }
+
+    pub(crate) fn on_progress(&mut self) -> Progress {
+        match self.phase {
+            Phase::Store => Progress::Continue,
+            Phase::Compiling(ticks) if ticks < StepBudget::compile_ticks_max(self.budget()) => {
+                self.phase = Phase::Compiling(ticks + 1);
+                Progress::Continue
+            }
+            Phase::Compiling(_) if matches!(self.limit, CallLimit::Unlimited) => Progress::Continue,
+            Phase::Compiling(_) => {
+                self.refuse_at_limit(TOO_COMPLEX.to_owned());
+                Progress::Stop
+            }
+            Phase::Running => {
+                self.outcome.ticks += 1;
+                match self.spend(STEPS_PER_TICK) {
+                    true => Progress::LimitLength(self.length_max()),
+                    false => Progress::Stop,
+                }
+            }
+        }
+    }
+
+    pub(crate) fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
+        match self.phase {
+            Phase::Store => return Authorization::Allow,
+            Phase::Compiling(_) => self.kind.note(context.action),
+            // No limit of memory applies to what a virtual table compiles.
+            Phase::Running if context.accessor.is_some() && self.budget().is_some() => {
+                let reason = "a virtual table may not use a view or a trigger in a command";
+                self.refuse_at_limit(reason.to_owned());
+                return Authorization::Deny;
+            }
+            Phase::Running => {}
+        }
+        authorizer::check_action(context, self.phase == Phase::Running)
+            .map_err(|reason| self.refuse(reason))
+            .map_or(Authorization::Deny, |()| Authorization::Allow)
+    }
+
+    pub(crate) fn on_row_change(&mut self, table: &str, row: i64) {
+        if self.phase != Phase::Running {
+            return;
+        }
+        if row == i64::MAX {
+            self.refuse(format!("the row id {row} is not allowed: later ids would be random"));
+        }
+        match self.changed.get_mut(table) {
+            Some(rows) if rows.len() < CHANGED_ROWS_MAX => drop(rows.insert(row)),
+            Some(_) => {}
+            None => drop(self.changed.insert(table.to_owned(), [row].into())),
+        }
+    }
+
+    pub(crate) fn add_to_digest(&mut self, hash: u64) {
+        self.outcome.digest = self.outcome.digest.wrapping_add(hash);
+    }
+}
+
+/// Continues a hash with a value and its type.
+pub(crate) fn hash_value(hash: u64, value: ValueRef<'_>) -> u64 {
+    let (kind, bytes): (u64, &[u8]) = match value {
+        ValueRef::Null => (0, &[]),
+        ValueRef::Integer(number) => (1, &number.to_le_bytes()),
+        ValueRef::Real(number) => (2, &number.to_le_bytes()),
+        ValueRef::Text(bytes) => (3, bytes),
+        ValueRef::Blob(bytes) => (4, bytes),
+    };
+    XxHash3_64::oneshot_with_seed(hash.wrapping_add(kind), bytes)
+}
+
+/// What a value counts towards the limits of results.
+pub(crate) fn size_of_value(value: ValueRef<'_>) -> usize {
+    match value {
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.len() + 16,
+        _ => 16,
+    }
+}

@@ -1,0 +1,64 @@
+//! A ready store on SQLite for replicated services. SQLite is bundled.
+//!
+//! A service implements [`SqlService`], and runs as `OnDisk<SqlStore<Service>>`.
+//!
+//! ```
+//! use paxos_actors::Context;
+//! use paxos_sqlite::{QueryContext, Refusal, SqlReader, SqlService, SqlTransaction, params};
+//!
+//! struct Guests;
+//!
+//! impl SqlService for Guests {
+//!     const NAME: &'static str = "guests";
+//!     type Command = String;
+//!     type Reply = ();
+//!     type Query = ();
+//!     type Answer = u32;
+//!
+//!     fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), Refusal> {
+//!         database.execute("CREATE TABLE guests (name TEXT UNIQUE)", params![])?;
+//!         Ok(())
+//!     }
+//!
+//!     fn apply(database: &SqlTransaction, _: &mut Context, name: String) -> Result<(), Refusal> {
+//!         database.execute("INSERT INTO guests VALUES (?)", params![name])?;
+//!         Ok(())
+//!     }
+//!
+//!     fn query(database: &SqlReader, _: &QueryContext, (): ()) -> Result<u32, Refusal> {
+//!         Ok(database.query_row("SELECT count(*) FROM guests", params![], |row| row.get(0))?)
+//!     }
+//! }
+//! ```
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod authorizer;
+mod budget;
+mod checkpoints;
+mod connection;
+mod export;
+#[allow(unsafe_code, reason = "rusqlite does not wrap these functions of SQLite")]
+mod ffi;
+mod functions;
+mod guard;
+mod page;
+mod position;
+mod readers;
+mod schema;
+mod service;
+mod sql;
+mod store;
+mod writer;
+
+pub use paxos_actors::Refusal;
+pub use paxos_actors::database::{QueryContext, QueryLimits};
+pub use rusqlite::{self, Row, ToSql, params};
+
+pub use self::budget::VALUE_MAX;
+pub use self::export::SqlView;
+pub use self::ffi::initialize;
+pub use self::page::{PAGE_BYTES, PageToken, SqlPage};
+pub use self::service::SqlService;
+pub use self::sql::{SqlReader, SqlTransaction};
+pub use self::store::{SqlConfig, SqlStore};

@@ -1,0 +1,81 @@
+//! Large results in parts that fit an answer.
+
+use rusqlite::{Result, Row, Statement};
+use serde::{Deserialize, Serialize};
+
+use crate::connection::{ResultSink, values_of};
+use crate::guard::{hash_value, size_of_value};
+
+/// A page has at most this many bytes of values, or one larger row.
+pub const PAGE_BYTES: usize = 256 << 10;
+
+/// The hash in a token has this many bits, so that JavaScript reads it exactly.
+const HASH_BITS: u32 = 53;
+
+/// A part of a result.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SqlPage<T> {
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// The converted rows.
+    pub rows: Vec<T>,
+    /// Asks for the next page; `None` after the last one.
+    pub next: Option<PageToken>,
+    /// As the result of [`execute`](crate::SqlTransaction::execute). It is not encoded.
+    #[serde(skip)]
+    pub changes: u64,
+}
+
+/// The number and the hash of the rows before a page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageToken {
+    rows: u64,
+    hash: u64,
+}
+
+pub(crate) struct PageSink<T, F> {
+    after: PageToken,
+    seen: PageToken,
+    has_reached: bool,
+    bytes: usize,
+    page: SqlPage<T>,
+    convert: F,
+}
+
+impl<T, F> PageSink<T, F> {
+    pub(crate) fn new(after: Option<PageToken>, convert: F) -> Self {
+        let page = SqlPage { columns: Vec::new(), rows: Vec::new(), next: None, changes: 0 };
+        let (after, seen) = (after.unwrap_or_default(), PageToken::default());
+        PageSink { after, seen, has_reached: after == seen, bytes: 0, page, convert }
+    }
+
+    pub(crate) fn finish(self, changes: u64) -> Result<SqlPage<T>, &'static str> {
+        let changed = "the rows of earlier pages have changed: begin again with the first page";
+        self.has_reached.then_some(SqlPage { changes, ..self.page }).ok_or(changed)
+    }
+}
+
+impl<T, F: FnMut(&Row<'_>) -> Result<T>> ResultSink for PageSink<T, F> {
+    fn begin(&mut self, statement: &Statement<'_>) {
+        self.page.columns = statement.column_names().map(str::to_owned).collect();
+        (self.page.next, self.seen, self.bytes) = (None, PageToken::default(), 0);
+        self.has_reached = self.after == self.seen;
+        self.page.rows.clear();
+    }
+
+    fn row(&mut self, row: &Row<'_>) -> Result<bool> {
+        if self.has_reached {
+            self.bytes += values_of(row).map(size_of_value).sum::<usize>();
+            if self.bytes > PAGE_BYTES && !self.page.rows.is_empty() {
+                self.page.next = Some(self.seen);
+                return Ok(false);
+            }
+            self.page.rows.push((self.convert)(row)?);
+        }
+        let hash = values_of(row).fold(self.seen.hash, hash_value) >> (u64::BITS - HASH_BITS);
+        self.seen = PageToken { rows: self.seen.rows + 1, hash };
+        self.has_reached |= self.seen == self.after;
+        Ok(self.has_reached || self.seen.rows < self.after.rows)
+    }
+}

@@ -1,0 +1,72 @@
+//! The connections that answer queries beside the commands. They see only commits.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use paxos_actors::Refusal;
+use paxos_actors::database::QueryContext;
+
+use crate::connection::{GuardedConnection, failed};
+use crate::guard::{CallLimit, Guard};
+use crate::position::CommitPosition;
+use crate::sql::SqlReader;
+
+/// The cache of each connection.
+const CACHE_KIB: i32 = 8 << 10;
+
+pub(crate) struct Readers {
+    pub(crate) file: PathBuf,
+    is_crowded: Arc<AtomicBool>,
+    /// Each with the schema for which it has compiled its statements.
+    idle: Mutex<Vec<(GuardedConnection, i64)>>,
+}
+
+impl Readers {
+    pub(crate) fn new(file: PathBuf, is_crowded: Arc<AtomicBool>) -> Self {
+        Readers { file, is_crowded, idle: Mutex::default() }
+    }
+
+    /// The guard of a query.
+    pub(crate) fn guard(&self, context: &QueryContext) -> Guard {
+        let limit = CallLimit::Time(context.clone(), self.is_crowded.clone());
+        let random = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
+        Guard { limit, random: random.rotate_left(32), ..Guard::default() }
+    }
+
+    /// Runs a query on the last commit.
+    pub(crate) fn answer<T>(
+        &self,
+        context: &mut QueryContext,
+        query: impl FnOnce(&SqlReader<'_>, &QueryContext) -> Result<T, Refusal>,
+    ) -> io::Result<T> {
+        let idle = self.idle.lock().pop();
+        let (connection, schema) = idle.map_or_else(|| self.open().map(|it| (it, 0)), Ok)?;
+        connection.run_own("BEGIN -- paxos_store").map_err(failed)?;
+        let position = CommitPosition::read(&connection.raw).map_err(failed)?;
+        if position.version == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        if position.schema_changes != schema {
+            connection.forget_statements();
+        }
+        context.next = context.next.max(position.next);
+        let (result, mut outcome) =
+            connection.call(self.guard(context), || query(&SqlReader::new(&connection), context));
+        let result = outcome.verdict(result)?;
+        if !connection.raw.is_autocommit() {
+            connection.run_own("ROLLBACK -- paxos_store").map_err(failed)?;
+        }
+        self.idle.lock().push((connection, position.schema_changes));
+        Ok(result?)
+    }
+
+    fn open(&self) -> io::Result<GuardedConnection> {
+        let connection = GuardedConnection::open(&self.file)?;
+        let settings = format!("PRAGMA query_only = ON; PRAGMA cache_size = -{CACHE_KIB}");
+        connection.raw.execute_batch(&settings).map_err(failed)?;
+        Ok(connection)
+    }
+}

@@ -1,0 +1,145 @@
+//! The trait of a service on SQLite.
+
+use paxos_actors::database::QueryContext;
+use paxos_actors::service::SessionId;
+use paxos_actors::{Context, Encoding, Refusal, Time};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::sql::{SqlReader, SqlTransaction};
+
+/// A replicated service with its state in SQLite. It runs as `OnDisk<SqlStore<Self>>`.
+///
+/// Items with the same name have the same meaning and rules as in
+/// [`StateMachine`](paxos_actors::StateMachine). Each call with a transaction is atomic: after an
+/// `Err`, its changes and events are gone. A hook has no client, so the node logs its refusal.
+///
+/// An error of the disk stops the node, whatever the call returns.
+///
+/// The store may repeat a call after SQLite has rolled it back. So a call must have no effect
+/// outside of its transaction and its context.
+pub trait SqlService: 'static {
+    /// The name of the service.
+    const NAME: &'static str;
+    /// The version of the service, from 1.
+    const VERSION: u32 = 1;
+    /// How commands, replies, queries, answers and events are encoded.
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+
+    /// Changes the state.
+    type Command: Clone + Serialize + DeserializeOwned + Send + 'static;
+    /// The reply to a command.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+    /// Reads the state.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The answer to a query.
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Runs a command.
+    ///
+    /// # Errors
+    /// A refusal, which the client gets.
+    fn apply(
+        transaction: &SqlTransaction<'_>,
+        context: &mut Context<'_>,
+        command: Self::Command,
+    ) -> Result<Self::Reply, Refusal>;
+
+    /// Answers a query, on another thread than the commands. It reads one unchanging state.
+    ///
+    /// # Errors
+    /// A refusal, which the client gets.
+    fn query(
+        reader: &SqlReader<'_>,
+        context: &QueryContext,
+        query: Self::Query,
+    ) -> Result<Self::Answer, Refusal>;
+
+    /// Changes the schema and the data from version `to - 1` to `to`. A new cluster calls it for
+    /// every version from 1 on, and an upgrade for each new one. No limit of steps applies.
+    /// Default: does nothing.
+    ///
+    /// # Errors
+    /// A refusal, which stops every node until the program is corrected.
+    fn migrate(transaction: &SqlTransaction<'_>, to: u32) -> Result<(), Refusal> {
+        let _ = (transaction, to);
+        Ok(())
+    }
+
+    /// How many instructions of SQLite one call may run in this version of the service. The result
+    /// for a version must never change. Default: 5,000,000.
+    fn steps_max(version: u32) -> u64 {
+        let _ = version;
+        5_000_000
+    }
+
+    /// Whether a command can enlarge the data. Other commands still run on a disk that is nearly
+    /// full. Default: true.
+    fn adds_data(command: &Self::Command) -> bool {
+        let _ = command;
+        true
+    }
+
+    /// The first version that has this command. Default: 1.
+    fn introduced_in(command: &Self::Command) -> u32 {
+        let _ = command;
+        1
+    }
+
+    /// The replicated time at which to call [`on_timer`](Self::on_timer). It is called several
+    /// times for every batch. Default: never.
+    ///
+    /// # Errors
+    /// A refusal, which counts as "never".
+    fn next_deadline(reader: &SqlReader<'_>) -> Result<Option<Time>, Refusal> {
+        let _ = reader;
+        Ok(None)
+    }
+
+    /// Called when replicated time has reached the deadline. Default: does nothing.
+    ///
+    /// # Errors
+    /// A refusal.
+    fn on_timer(
+        transaction: &SqlTransaction<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let _ = (transaction, context);
+        Ok(())
+    }
+
+    /// Called when the session of a client has ended. Default: does nothing.
+    ///
+    /// # Errors
+    /// A refusal.
+    fn on_session_end(
+        transaction: &SqlTransaction<'_>,
+        context: &mut Context<'_>,
+        session: SessionId,
+    ) -> Result<(), Refusal> {
+        let _ = (transaction, context, session);
+        Ok(())
+    }
+
+    /// Called when another leader has stamped the previous batch. Default: does nothing.
+    ///
+    /// # Errors
+    /// A refusal.
+    fn on_leader_change(
+        transaction: &SqlTransaction<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let _ = (transaction, context);
+        Ok(())
+    }
+
+    /// Called on each node of a restored cluster, after it has imported the backup. Default: does
+    /// nothing.
+    ///
+    /// # Errors
+    /// A refusal, which keeps the node from starting.
+    fn on_restore(transaction: &SqlTransaction<'_>, first_number: u64) -> Result<(), Refusal> {
+        let _ = (transaction, first_number);
+        Ok(())
+    }
+}

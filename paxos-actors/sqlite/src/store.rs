@@ -1,0 +1,240 @@
+//! Makes a service with a database of a [`SqlService`].
+
+use std::cell::RefCell;
+use std::io::{self, BufRead, Write};
+use std::marker::PhantomData;
+use std::path::Path;
+use std::sync::Arc;
+
+use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, Synced};
+use paxos_actors::service::{SessionId, Slot};
+use paxos_actors::{Context, DiskStateMachine, Encoding, Refusal, Time};
+
+use crate::checkpoints::Checkpointer;
+use crate::export::{self, SqlView};
+use crate::guard::Guard;
+use crate::readers::Readers;
+use crate::service::SqlService;
+use crate::sql::{SqlReader, SqlTransaction};
+use crate::writer::Writer;
+
+const FILE: &str = "data.sqlite";
+
+/// The store of the service `S`. Use it as `OnDisk<SqlStore<S>>`.
+pub struct SqlStore<S> {
+    readers: Arc<Readers>,
+    checkpointer: Checkpointer,
+    /// It closes last, and then copies the write-ahead log. A read may have to repeat calls.
+    writer: RefCell<Writer>,
+    /// Each open view has a clone.
+    views: Arc<()>,
+    /// The last migration that a commit has.
+    committed_version: u32,
+    queries: QueryLimits,
+    service: PhantomData<fn() -> S>,
+}
+
+/// The settings of a [`SqlStore`] on one node. They change no result.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SqlConfig {
+    /// The size of the cache for commands. Default: 64 MiB.
+    pub cache_bytes: u64,
+    /// The threads and the time of queries. Each thread has a cache of 8 MiB.
+    pub queries: QueryLimits,
+}
+
+impl Default for SqlConfig {
+    fn default() -> Self {
+        SqlConfig { cache_bytes: 64 << 20, queries: QueryLimits::default() }
+    }
+}
+
+impl<S: SqlService> SqlStore<S> {
+    /// Reads the present state, for example in an invariant of a test.
+    ///
+    /// # Errors
+    /// If the disk fails, or the function refuses.
+    pub fn read<T>(
+        &self,
+        read: impl FnOnce(&SqlReader<'_>) -> Result<T, Refusal>,
+    ) -> io::Result<T> {
+        Ok(self.writer.borrow_mut().read(Guard::default(), read)??)
+    }
+
+    fn version(&self) -> u32 {
+        self.writer.borrow().position.version
+    }
+
+    /// Runs the migrations up to the version of the context.
+    fn migrate(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let writer = self.writer.get_mut();
+        for to in writer.position.version + 1..=context.version {
+            let migrated =
+                writer.run(context, None, move |transaction, _| S::migrate(transaction, to));
+            migrated?.map_err(|refusal| refusal.of_upgrade(to))?;
+            writer.position.version = to;
+        }
+        Ok(())
+    }
+
+    fn run<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal> + Send + 'static,
+    ) -> io::Result<Result<T, Refusal>> {
+        self.migrate(context)?;
+        self.writer.get_mut().run(context, Some(S::steps_max(context.version)), call)
+    }
+}
+
+impl<S: SqlService> DiskStateMachine for SqlStore<S> {
+    const NAME: &'static str = S::NAME;
+    const VERSION: u32 = S::VERSION;
+    const ENCODING: Encoding = S::ENCODING;
+    /// One for the stored export, and one for the next.
+    const SPARE_COPIES: u64 = 2;
+    type Config = SqlConfig;
+    type View = SqlView;
+    type Command = S::Command;
+    type Reply = S::Reply;
+    type Query = S::Query;
+    type Answer = S::Answer;
+
+    fn open(config: &SqlConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let file = folder.join(FILE);
+        let (mut writer, mark) = Writer::open(&file, config.cache_bytes)?;
+        let checkpointer = Checkpointer::start(&file, &mut writer.connection.raw)?;
+        let store = SqlStore {
+            readers: Arc::new(Readers::new(file, checkpointer.is_crowded.clone())),
+            checkpointer,
+            committed_version: writer.position.version,
+            writer: RefCell::new(writer),
+            views: Arc::default(),
+            queries: config.queries,
+            service: PhantomData,
+        };
+        Ok((store, mark))
+    }
+
+    fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
+        let apply = move |transaction: &SqlTransaction<'_>, context: &mut Context<'_>| {
+            S::apply(transaction, context, command.clone())
+        };
+        Ok(self.run(context, apply)??)
+    }
+
+    fn query(&self, query: S::Query) -> io::Result<S::Answer> {
+        self.query_at(Time(0), query)
+    }
+
+    fn query_at(&self, now: Time, query: S::Query) -> io::Result<S::Answer> {
+        let context = QueryContext::new(now, self.queries.time);
+        let guard = self.readers.guard(&context);
+        Ok(self.writer.borrow_mut().read(guard, |reader| S::query(reader, &context, query))??)
+    }
+
+    fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {
+        let readers = self.readers.clone();
+        Some(DatabaseReader::new(self.queries, move |context, query| {
+            readers.answer(context, |reader, context| S::query(reader, context, query))
+        }))
+    }
+
+    fn hides_changes(&self) -> bool {
+        self.writer.borrow().has_uncommitted() || self.version() != self.committed_version
+    }
+
+    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.commit_unsynced(Slot(0), mark)?;
+        self.checkpointer.sync()
+    }
+
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+        let writer = self.writer.get_mut();
+        writer.position.next = next;
+        writer.commit(mark)?;
+        self.committed_version = writer.position.version;
+        self.checkpointer.on_commit(Arc::strong_count(&self.views) > 1)
+    }
+
+    fn sync(&mut self, done: Synced) {
+        self.checkpointer.sync_later(done);
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.writer.borrow().wants_commit()
+    }
+
+    fn reclaim(&mut self) {
+        if !self.writer.get_mut().has_uncommitted() {
+            self.checkpointer.truncate();
+        }
+    }
+
+    fn view(&self) -> io::Result<SqlView> {
+        SqlView::open(&self.readers.file, self.views.clone())
+    }
+
+    fn export(view: SqlView, _version: u32, to: &mut dyn Write) -> io::Result<()> {
+        view.export(to)
+    }
+
+    fn import(&mut self, _version: u32, from: &mut dyn BufRead) -> io::Result<()> {
+        let writer = self.writer.get_mut();
+        (writer.position.version, writer.position.engine) =
+            export::import(&self.readers.file, from)?;
+        writer.load_schema()
+    }
+
+    fn adds_data(command: &S::Command) -> bool {
+        S::adds_data(command)
+    }
+
+    fn introduced_in(command: &S::Command) -> u32 {
+        S::introduced_in(command)
+    }
+
+    fn next_deadline(&self) -> io::Result<Option<Time>> {
+        // The first migrations run with the first batch, and queries wait for them.
+        if self.version() == 0 {
+            return Ok(Some(Time(0)));
+        }
+        let deadline = self.writer.borrow_mut().read(Guard::default(), S::next_deadline)?;
+        Ok(Refusal::logged("next_deadline", deadline))
+    }
+
+    fn on_timer(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.run(context, S::on_timer).map(|result| Refusal::logged("on_timer", result))
+    }
+
+    fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) -> io::Result<()> {
+        self.run(context, move |transaction, context| {
+            S::on_session_end(transaction, context, session)
+        })
+        .map(|result| Refusal::logged("on_session_end", result))
+    }
+
+    fn on_leader_change(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.run(context, S::on_leader_change)
+            .map(|result| Refusal::logged("on_leader_change", result))
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, _to: u32) -> io::Result<()> {
+        self.migrate(context)
+    }
+
+    fn on_restore(&mut self, first_number: u64) -> io::Result<()> {
+        let writer = self.writer.get_mut();
+        // A restored cluster has no old log, so any SQLite may run it.
+        writer.position.engine = 0;
+        if writer.position.version == 0 {
+            return Ok(());
+        }
+        let mut events = Vec::new();
+        let mut context = Context::new(Slot(0), Time(first_number), SessionId(0), "", &mut events);
+        Ok(writer.run(&mut context, None, move |transaction, _| {
+            S::on_restore(transaction, first_number)
+        })??)
+    }
+}

@@ -1,0 +1,232 @@
+//! The connection that runs commands, each as a whole or not at all.
+//!
+//! One transaction has all calls since the last commit, each within a savepoint. `OR ROLLBACK`,
+//! `RAISE(ROLLBACK)` and an interrupt end the whole transaction. The writer therefore remembers the
+//! calls that have succeeded, and runs them again.
+
+use std::io;
+use std::path::Path;
+
+use paxos_actors::{Context, Refusal};
+use paxos_core::SavedContext;
+use twox_hash::XxHash3_64;
+
+use crate::budget::StepBudget;
+use crate::connection::{GuardedConnection, failed};
+use crate::ffi;
+use crate::guard::{CallLimit, CallOutcome, Guard};
+use crate::position::{self, CommitPosition};
+use crate::sql::{SqlReader, SqlTransaction};
+
+/// A commit is due when a repeat of the calls would take this many ticks.
+const REPEAT_TICKS_MAX: u64 = 10_000;
+
+type Repeat = Box<dyn Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<(), Refusal> + Send>;
+
+pub(crate) struct Writer {
+    pub(crate) connection: GuardedConnection,
+    pub(crate) position: CommitPosition,
+    /// The calls that have written since the last commit.
+    uncommitted: Vec<UncommittedCall>,
+    ticks: u64,
+    has_repeated: bool,
+    /// Whether a call has changed the schema since the last commit, or has tried to.
+    has_changed_schema: bool,
+    /// Whether the caches may differ from those after a restart in more than speed.
+    must_empty_caches: bool,
+}
+
+struct UncommittedCall {
+    context: SavedContext,
+    repeat: Repeat,
+    digest: u64,
+}
+
+impl Writer {
+    /// Also returns the mark.
+    pub(crate) fn open(file: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
+        let connection = GuardedConnection::open(file)?;
+        let (raw, cache_kib) = (&connection.raw, cache_bytes >> 10);
+        let is_new = file.metadata()?.len() == 0;
+        // With `auto_vacuum`, deletions shrink the file, and an import can restore the root pages.
+        let format =
+            "PRAGMA page_size = 4096; PRAGMA auto_vacuum = FULL; PRAGMA journal_mode = WAL;";
+        raw.execute_batch(&format!(
+            "{} PRAGMA synchronous = NORMAL; PRAGMA cache_size = -{cache_kib}",
+            if is_new { format } else { "PRAGMA journal_mode = WAL;" }
+        ))
+        .map_err(failed)?;
+        let mark = position::read_mark(raw).map_err(failed)?;
+        let position = CommitPosition::read(raw).map_err(failed)?;
+        position.check_engine()?;
+        let mut writer = Writer {
+            connection,
+            position,
+            uncommitted: Vec::new(),
+            ticks: 0,
+            has_repeated: false,
+            has_changed_schema: false,
+            must_empty_caches: false,
+        };
+        writer.load_schema()?;
+        Ok((writer, mark))
+    }
+
+    /// Call it outside of a transaction.
+    pub(crate) fn load_schema(&mut self) -> io::Result<()> {
+        let connection = &self.connection;
+        (self.must_empty_caches, self.has_changed_schema) = (true, true);
+        connection.empty_caches().map_err(failed)?;
+        connection.schema.borrow().create_triggers(&connection.raw).map_err(failed)
+    }
+
+    /// Runs a call as a whole or not at all. `steps_max` is `None` for a migration.
+    pub(crate) fn run<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        steps_max: Option<u64>,
+        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal> + Send + 'static,
+    ) -> io::Result<Result<T, Refusal>> {
+        self.begin()?;
+        let virtual_tables = self.connection.schema.borrow().virtual_tables.len();
+        let trial = steps_max.map(|steps| StepBudget::trial(steps, virtual_tables));
+        let (mut result, mut outcome) = self.attempt(context, trial, &call)?;
+        if let Some(steps) = steps_max.filter(|_| outcome.is_near_limit) {
+            self.begin()?;
+            self.must_empty_caches = true;
+            (result, outcome) = self.attempt(context, Some(StepBudget::deciding(steps)), &call)?;
+            self.must_empty_caches = true;
+        }
+        self.must_empty_caches |= steps_max.is_none();
+        if result.is_ok() && outcome.has_written {
+            let CallOutcome { digest, ticks, .. } = outcome;
+            context
+                .add_to_digest(&[&digest.to_le_bytes(), &rusqlite::version_number().to_le_bytes()]);
+            let repeat: Repeat = Box::new(move |transaction, it| call(transaction, it).map(drop));
+            self.uncommitted.push(UncommittedCall { context: context.save(), repeat, digest });
+            self.ticks += ticks + 1;
+        } else if self.uncommitted.is_empty() && !self.connection.raw.is_autocommit() {
+            // An open transaction would keep the write-ahead log from shrinking.
+            self.connection.run_own("ROLLBACK -- paxos_store").map_err(failed)?;
+            self.must_empty_caches |= self.has_changed_schema;
+        }
+        Ok(result)
+    }
+
+    /// Reads the state with all calls so far.
+    pub(crate) fn read<T>(
+        &mut self,
+        guard: Guard,
+        read: impl FnOnce(&SqlReader<'_>) -> Result<T, Refusal>,
+    ) -> io::Result<Result<T, Refusal>> {
+        if self.has_uncommitted() {
+            self.begin()?;
+        }
+        let connection = &self.connection;
+        let (result, mut outcome) = connection.call(guard, || read(&SqlReader::new(connection)));
+        outcome.verdict(result)
+    }
+
+    pub(crate) fn has_uncommitted(&self) -> bool {
+        !self.uncommitted.is_empty()
+    }
+
+    pub(crate) fn wants_commit(&self) -> bool {
+        self.has_repeated || self.ticks > REPEAT_TICKS_MAX
+    }
+
+    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+        self.position.check_engine()?;
+        self.begin()?;
+        self.position.engine = rusqlite::version_number();
+        self.position.schema_changes += i64::from(std::mem::take(&mut self.has_changed_schema));
+        self.position.write(&self.connection.raw, mark).map_err(failed)?;
+        self.connection.run_own("COMMIT -- paxos_store").map_err(failed)?;
+        self.uncommitted.clear();
+        (self.ticks, self.has_repeated) = (0, false);
+        Ok(())
+    }
+
+    /// Opens the transaction if there is none, with all uncommitted calls.
+    fn begin(&mut self) -> io::Result<()> {
+        if !self.connection.raw.is_autocommit() {
+            return Ok(());
+        }
+        self.connection.run_own("BEGIN IMMEDIATE -- paxos_store").map_err(failed)?;
+        let calls = std::mem::take(&mut self.uncommitted);
+        self.has_repeated |= !calls.is_empty();
+        self.must_empty_caches |= !calls.is_empty();
+        for UncommittedCall { context, repeat, digest } in &calls {
+            let (result, outcome) =
+                context.repeat(|context| self.attempt(context, None, repeat))?;
+            if result.is_err() || outcome.digest != *digest {
+                return Err(io::Error::other(
+                    "an earlier call has another effect when it is repeated after a rollback: the \
+                     service is not deterministic",
+                ));
+            }
+        }
+        self.must_empty_caches |= !calls.is_empty();
+        self.uncommitted = calls;
+        Ok(())
+    }
+
+    /// Its changes stay only if it has succeeded, and is no trial that came near a limit.
+    fn attempt<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        budget: Option<StepBudget>,
+        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal>,
+    ) -> io::Result<(Result<T, Refusal>, CallOutcome)> {
+        let (connection, events) = (&self.connection, context.savepoint());
+        if std::mem::take(&mut self.must_empty_caches) {
+            connection.empty_caches().map_err(failed)?;
+        }
+        connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
+        let limit = budget.map_or(CallLimit::Unlimited, CallLimit::Steps);
+        let guard =
+            Guard { limit, date: context.date(), random: seed(context), ..Guard::default() };
+        let (result, mut outcome) = connection.call(guard, || {
+            let result = call(&SqlTransaction::new(connection), context)?;
+            complete(connection).map(|()| result)
+        });
+        let result = outcome.verdict(result)?;
+        let is_open = outcome.is_near_limit && budget.is_some_and(|budget| budget.is_trial());
+        self.has_changed_schema |= outcome.has_changed_schema;
+        self.must_empty_caches |= outcome.has_changed_schema;
+        if result.is_err() || is_open {
+            context.roll_back(events);
+            // A rollback drops the compiled statements if the transaction has changed the schema.
+            self.must_empty_caches |=
+                self.has_changed_schema || !connection.schema.borrow().virtual_tables.is_empty();
+            if connection.raw.is_autocommit() {
+                return Ok((result, outcome));
+            }
+            connection.run_own("ROLLBACK TO paxos_store").map_err(failed)?;
+        }
+        connection.run_own("RELEASE paxos_store").map_err(failed)?;
+        Ok((result, outcome))
+    }
+}
+
+/// Does now what SQLite would leave to the commit, where an error would belong to no command.
+fn complete(connection: &GuardedConnection) -> Result<(), Refusal> {
+    if ffi::violates_deferred_key(&connection.raw) {
+        return Err(Refusal::new("FOREIGN KEY constraint failed"));
+    }
+    if !connection.schema.borrow().virtual_tables.is_empty() && !connection.raw.is_autocommit() {
+        // A savepoint makes a full-text table write its index.
+        connection
+            .run_own("SAVEPOINT paxos_store_flush")
+            .and_then(|()| connection.run_own("RELEASE paxos_store_flush"))
+            .map_err(|error| connection.classify(error, false))?;
+    }
+    Ok(())
+}
+
+/// Invariant: this never changes, because old logs must give the same numbers.
+fn seed(context: &Context<'_>) -> u64 {
+    let date = context.date().unwrap_or_default().as_micros() as u64;
+    let parts = [context.slot.0, context.index.into(), context.session.0, context.time.0, date];
+    XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
+}

@@ -1,0 +1,62 @@
+//! The refusal of a command or a query.
+
+use std::error::Error;
+use std::{fmt, io};
+
+use paxos_core::encoding::marks;
+
+/// Why a service refuses a command or a query. The client gets the text as
+/// [`ClientError::RefusedByService`](paxos_net::ClientError::RefusedByService), over HTTP with
+/// status 409. `?` makes a refusal of any error.
+///
+/// Every node must refuse the same commands with the same text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal(String);
+
+/// A refusal within an [`io::Error`]. `Refusal` cannot be an [`Error`] and also convert from all.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct WrappedRefusal(Refusal);
+
+impl Refusal {
+    /// A refusal with this text, shortened to 1,000 characters.
+    pub fn new(reason: impl fmt::Display) -> Self {
+        Refusal(marks::printable(reason))
+    }
+
+    /// The error that stops a node, because it could not convert its data to version `to`.
+    pub fn of_upgrade(&self, to: u32) -> io::Error {
+        io::Error::other(format!(
+            "the service could not convert its data to version {to}: {self}. Nothing is lost: \
+             correct the service, and start the nodes again"
+        ))
+    }
+
+    /// The result of a hook. It has no client, so its refusal goes to the log.
+    pub fn logged<T: Default>(hook: &str, result: Result<T, Self>) -> T {
+        result.inspect_err(|reason| tracing::warn!(%reason, "`{hook}` failed")).unwrap_or_default()
+    }
+
+    /// The refusal that this error was made from, if any.
+    pub fn within(error: &io::Error) -> Option<&Self> {
+        Some(&error.get_ref()?.downcast_ref::<WrappedRefusal>()?.0)
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl<E: Error> From<E> for Refusal {
+    fn from(error: E) -> Self {
+        Refusal::new(error)
+    }
+}
+
+impl From<Refusal> for io::Error {
+    fn from(refusal: Refusal) -> Self {
+        io::Error::other(WrappedRefusal(refusal))
+    }
+}

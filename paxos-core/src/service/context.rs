@@ -1,0 +1,162 @@
+//! What a call into a service knows, and what it leaves besides its reply.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use twox_hash::XxHash3_64;
+
+use crate::base::ids::{SessionId, Slot, Time};
+use crate::encoding::{Encoding, marks};
+use crate::service::events::{Event, Position};
+
+/// The context of a call. It has the same contents on every node, and it publishes events.
+#[derive(Debug)]
+pub struct Context<'a> {
+    /// The slot that is being applied.
+    pub slot: Slot,
+    /// The number of the command in its batch, from 0; 0 in calls before the commands.
+    pub index: u32,
+    /// Replicated time: the latest timestamp of a batch so far.
+    pub time: Time,
+    /// The version of the service that the cluster runs in this slot.
+    pub version: u32,
+    /// The session of the command; 0 in calls without a command.
+    pub session: SessionId,
+    /// The name of the client from its certificate; empty in calls without a command.
+    pub identity: &'a str,
+    events: &'a mut Vec<Event>,
+    pub(crate) migrated: bool,
+    pub(crate) encoding: Encoding,
+    pub(crate) date: Option<Duration>,
+    pub(crate) first_number: u64,
+    /// The sum of the hashes of [`Context::add_to_digest`].
+    pub(crate) digest: u64,
+}
+
+/// The events and the digest of a context at one moment: see [`Context::roll_back`].
+#[derive(Clone, Copy, Debug)]
+pub struct ContextSavepoint {
+    events: usize,
+    digest: u64,
+}
+
+/// A copy of a [`Context`], for a database that has to repeat a call after a rollback.
+#[derive(Clone, Debug)]
+pub struct SavedContext {
+    slot: Slot,
+    index: u32,
+    time: Time,
+    version: u32,
+    session: SessionId,
+    identity: String,
+    encoding: Encoding,
+    date: Option<Duration>,
+    first_number: u64,
+}
+
+impl<'a> Context<'a> {
+    /// The context of the first command of a slot in version 1 of the service, for tests of a state
+    /// machine. Published events are appended to `events`.
+    pub fn new(
+        slot: Slot,
+        time: Time,
+        session: SessionId,
+        identity: &'a str,
+        events: &'a mut Vec<Event>,
+    ) -> Self {
+        Context {
+            slot,
+            index: 0,
+            time,
+            version: 1,
+            session,
+            identity,
+            events,
+            migrated: false,
+            encoding: Encoding::Compact,
+            date: None,
+            first_number: 1,
+            digest: 0,
+        }
+    }
+
+    /// The same context with this date, for tests of a state machine.
+    #[must_use]
+    pub fn with_date(self, date: Duration) -> Self {
+        Context { date: Some(date), ..self }
+    }
+
+    /// The same context for a service with this encoding, for tests that decode its events.
+    #[must_use]
+    pub fn with_encoding(self, encoding: Encoding) -> Self {
+        Context { encoding, ..self }
+    }
+
+    /// The date, as the time since 1970 in UTC. `None` until the cluster has switched to release
+    /// 0.2.0; a new cluster has a date from its first command on.
+    ///
+    /// It follows the median of the clocks of the nodes, and never decreases: if those clocks are
+    /// set back, it stands still until they catch up. It can jump forward, so measure timeouts and
+    /// leases with [`time`](Self::time).
+    pub fn date(&self) -> Option<Duration> {
+        self.date
+    }
+
+    /// The argument of the last [`StateMachine::on_restore`], or 1 if the cluster was never
+    /// restored. A counter that the service creates later must start here too.
+    pub fn first_number(&self) -> u64 {
+        self.first_number
+    }
+
+    /// Whether release 24bdc03 proposed this slot. The service must then behave as it did under
+    /// that release, because other nodes have the result in their snapshots.
+    pub fn is_migrated(&self) -> bool {
+        self.migrated
+    }
+
+    /// Publishes an event to the watchers of a topic. If it cannot be encoded, they get the error.
+    pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
+        let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
+        let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));
+        self.events.push(Event { position, topic: topic.to_owned(), bytes });
+    }
+
+    /// Adds the parts of a change to the hashes that nodes compare every second, together with the
+    /// replies. The order of the changes within a call does not matter. A program must not add
+    /// more or less than other programs do in the same [version](Self::version).
+    pub fn add_to_digest(&mut self, parts: &[&[u8]]) {
+        let hash = parts.iter().fold(0, |hash, part| XxHash3_64::oneshot_with_seed(hash, part));
+        self.digest = self.digest.wrapping_add(hash);
+    }
+
+    /// The present events and digest.
+    pub fn savepoint(&self) -> ContextSavepoint {
+        ContextSavepoint { events: self.events.len(), digest: self.digest }
+    }
+
+    /// Removes what was published or added to the digest since a savepoint of this context.
+    pub fn roll_back(&mut self, to: ContextSavepoint) {
+        self.events.truncate(to.events);
+        self.digest = to.digest;
+    }
+
+    /// A copy that outlives the call.
+    pub fn save(&self) -> SavedContext {
+        let Context { slot, index, time, version, session, encoding, date, first_number, .. } =
+            *self;
+        let identity = self.identity.to_owned();
+        SavedContext { slot, index, time, version, session, identity, encoding, date, first_number }
+    }
+}
+
+impl SavedContext {
+    /// Calls a function with the saved context, and drops its events.
+    pub fn repeat<T>(&self, call: impl FnOnce(&mut Context<'_>) -> T) -> T {
+        let SavedContext { slot, index, time, version, session, encoding, date, .. } = *self;
+        let mut events = Vec::new();
+        let context = Context::new(slot, time, session, &self.identity, &mut events);
+        let first_number = self.first_number;
+        call(&mut Context { index, version, encoding, date, first_number, ..context })
+    }
+}

@@ -1,0 +1,105 @@
+//! The service `counter` on the ready stores, so that its clients and its tests can use them.
+
+use counter::machine::PAGE_MAX;
+use counter::{Answer, Command, CounterError, Counters, Query};
+use paxos_actors::{Context, Encoding, Refusal, StateMachine};
+use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext};
+use paxos_sqlite::rusqlite::OptionalExtension;
+use paxos_sqlite::{Row, SqlReader, SqlService, SqlTransaction, params};
+
+/// Counters in either store.
+pub struct ReadyCounters;
+
+type Reply = Result<u64, CounterError>;
+
+impl KvService for ReadyCounters {
+    const NAME: &'static str = Counters::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
+    type Command = Command;
+    type Reply = Reply;
+    type Query = Query;
+    type Answer = Answer;
+
+    fn apply(
+        keys: &mut KvTransaction,
+        _: &mut Context,
+        command: Command,
+    ) -> Result<Reply, Refusal> {
+        let (name, reply) = changed(command, |name| keys.get_as(name))?;
+        reply.iter().try_for_each(|value| keys.put_as(&name, value))?;
+        Ok(reply)
+    }
+
+    fn query(keys: &KvReader, _: &QueryContext, query: Query) -> Result<Answer, Refusal> {
+        let first = match query {
+            Query::Get { name } => return Ok(Answer::Value(keys.get_as(name)?.unwrap_or(0))),
+            Query::List { after } => after.map(|name| name + "\0").unwrap_or_default(),
+        };
+        let counter = |(name, value): (_, Vec<u8>)| -> Result<_, Refusal> {
+            Ok((String::from_utf8(name)?, KvReader::decode(&value)?))
+        };
+        let page = keys.page(first.., PAGE_MAX)?.entries;
+        page.into_iter().map(counter).collect::<Result<_, _>>().map(Answer::Page)
+    }
+}
+
+impl SqlService for ReadyCounters {
+    const NAME: &'static str = Counters::NAME;
+    const ENCODING: Encoding = Encoding::Compact;
+    type Command = Command;
+    type Reply = Reply;
+    type Query = Query;
+    type Answer = Answer;
+
+    fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), Refusal> {
+        database.execute("CREATE TABLE counters (name TEXT PRIMARY KEY, value)", params![])?;
+        Ok(())
+    }
+
+    fn apply(
+        database: &SqlTransaction,
+        _: &mut Context,
+        command: Command,
+    ) -> Result<Reply, Refusal> {
+        let (name, reply) = changed(command, |name| value_in(database, name))?;
+        if let Ok(value) = reply {
+            database.execute("REPLACE INTO counters VALUES (?, ?)", params![name, value as i64])?;
+        }
+        Ok(reply)
+    }
+
+    fn query(database: &SqlReader, _: &QueryContext, query: Query) -> Result<Answer, Refusal> {
+        let after = match query {
+            Query::Get { name } => {
+                return Ok(Answer::Value(value_in(database, &name)?.unwrap_or(0)));
+            }
+            Query::List { after } => after.unwrap_or_default(),
+        };
+        let page = "SELECT * FROM counters WHERE name > ? ORDER BY name LIMIT ?";
+        let counter = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, i64>(1)? as u64));
+        Ok(Answer::Page(database.query(page, params![after, PAGE_MAX as i64], counter)?))
+    }
+}
+
+/// The counter of a command, and its new value.
+fn changed(
+    command: Command,
+    value_of: impl Fn(&str) -> Result<Option<u64>, Refusal>,
+) -> Result<(String, Reply), Refusal> {
+    let (Command::Incr { name, .. } | Command::Set { name, .. }) = &command;
+    let present = value_of(name)?.unwrap_or(0);
+    let reply = match command {
+        Command::Incr { by, .. } => Ok(present.wrapping_add(by)),
+        Command::Set { value, if_value, .. } if if_value.is_none_or(|it| it == present) => {
+            Ok(value)
+        }
+        Command::Set { .. } => Err(CounterError::Differs { present }),
+    };
+    Ok((name.clone(), reply))
+}
+
+fn value_in(database: &SqlReader, name: &str) -> Result<Option<u64>, Refusal> {
+    let select = "SELECT value FROM counters WHERE name = ?";
+    let value = database.query_row(select, params![name], |row| row.get::<_, i64>(0));
+    Ok(value.optional()?.map(|value| value as u64))
+}
