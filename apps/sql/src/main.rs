@@ -116,7 +116,9 @@ fn table(columns: &[String], rows: &[Vec<SqlValue>]) -> String {
 }
 
 fn line(cells: &[impl ToString]) -> String {
-    let cells = cells.iter().map(|cell| escape_text(&cell.to_string()).into_owned());
+    let cells = cells
+        .iter()
+        .map(|cell| escape_text(&cell.to_string()).replace('\t', "\\t").replace('\n', "\\n"));
     cells.collect::<Vec<_>>().join("\t")
 }
 

@@ -1,12 +1,13 @@
 //! The limits of one command.
 //!
 //! They count SQLite's instructions, which depend only on the data and the schema. An instruction
-//! costs time and space in proportion to its values, so the longer a command has run, the shorter
-//! its values must be.
+//! costs time and space in proportion to its values, so a command with long values gets fewer.
+//! SQLite can only limit their length, and not report it. So a command first runs with short values
+//! and all steps. If a value is too long, it runs again with longer values and fewer steps.
 //!
-//! The count also depends a little on what SQLite has cached. So the first run of a command, with
-//! caches, is only a trial: it counts at least as much as a run without them. If it comes near a
-//! limit, the command runs again with empty caches, and only that run decides.
+//! The count also depends a little on what SQLite has cached. So a run with caches is only a trial:
+//! it counts at least as much as a run without them. If it reaches a limit, the command runs again
+//! with empty caches, and only that run decides.
 
 /// The most bytes of a text, a blob or a row, except in a migration.
 pub const VALUE_MAX: usize = 2 << 20;
@@ -14,11 +15,11 @@ pub const VALUE_MAX: usize = 2 << 20;
 /// SQLite reports its progress after this many instructions.
 pub(crate) const STEPS_PER_TICK: u64 = 100;
 
-/// Values of this size are always allowed. SQLite checks only values that overflow their page, and
-/// all longer ones do.
+/// Values of this size get all steps. SQLite checks only the stored values that overflow their
+/// page, and all longer ones do.
 pub(crate) const VALUE_MIN: usize = 4096;
 
-/// The steps so far, times the length of a value, may reach this many times the limit of steps.
+/// With longer values, the steps times their length may reach this many times the limit of steps.
 const BYTES_PER_STEP: u64 = 1024;
 
 /// More than the steps with which a virtual table reads its settings at its first use.
@@ -27,56 +28,67 @@ const CONNECT_STEPS: u64 = 1000;
 /// The limit of the planner for one statement. A trial has half of it.
 const COMPILE_TICKS_MAX: u64 = 10_000;
 
+/// The limits of one run of a command.
 #[derive(Clone, Copy)]
 pub(crate) struct StepBudget {
+    /// With short values.
     steps_max: u64,
     steps: u64,
+    length_max: usize,
     is_trial: bool,
 }
 
 impl StepBudget {
-    /// For a run with caches, in a database with this many virtual tables.
-    pub(crate) fn trial(steps_max: u64, virtual_tables: usize) -> Self {
-        StepBudget { steps_max, steps: CONNECT_STEPS * virtual_tables as u64, is_trial: true }
+    /// For a first run with empty caches. SQLite checks the length of a literal only when its
+    /// statement runs for the first time, so those of the schema must fit from the start.
+    pub(crate) fn deciding(steps_max: u64, longest_definition: usize) -> Self {
+        let first = StepBudget { steps_max, steps: 0, length_max: VALUE_MIN, is_trial: false };
+        let all = std::iter::successors(Some(first), StepBudget::with_longer_values);
+        all.reduce(|it, next| if it.length_max < longest_definition { next } else { it })
+            .unwrap_or(first)
     }
 
-    /// For a run with empty caches.
-    pub(crate) fn deciding(steps_max: u64) -> Self {
-        StepBudget { steps_max, steps: 0, is_trial: false }
+    /// The same for a run with caches, in a database with this many virtual tables.
+    pub(crate) fn as_trial(self, virtual_tables: usize) -> Self {
+        StepBudget { steps: CONNECT_STEPS * virtual_tables as u64, is_trial: true, ..self }
+    }
+
+    /// For the next run, after a value was too long.
+    pub(crate) fn with_longer_values(&self) -> Option<Self> {
+        let length_max = VALUE_MAX.min(4 * self.length_max);
+        (length_max > self.length_max).then_some(StepBudget { length_max, ..*self })
+    }
+
+    /// For the repeat of a run that has succeeded.
+    pub(crate) fn without_end(self) -> Self {
+        StepBudget { steps_max: u64::MAX, is_trial: false, ..self }
     }
 
     pub(crate) fn is_trial(&self) -> bool {
         self.is_trial
     }
 
+    /// The most bytes of a value.
+    pub(crate) fn length_max(&self) -> usize {
+        self.length_max
+    }
+
     /// Fails with the text of the refusal.
     pub(crate) fn spend(&mut self, steps: u64) -> Result<(), String> {
         self.steps += steps;
-        match self.steps <= self.steps_max {
-            true => Ok(()),
-            false => Err(format!(
-                "the command needs more than {} steps of SQLite: split it, or add an index",
-                self.steps_max
-            )),
+        let allowed = match self.length_max {
+            VALUE_MIN => self.steps_max,
+            length => self.steps_max.saturating_mul(BYTES_PER_STEP) / length as u64,
+        };
+        if self.steps <= allowed {
+            return Ok(());
         }
-    }
-
-    /// The most bytes of a value from now on.
-    pub(crate) fn length_max(&self) -> usize {
-        let length = self.steps_max.saturating_mul(BYTES_PER_STEP) / self.steps.max(1);
-        length.clamp(VALUE_MIN as u64, VALUE_MAX as u64) as usize
-    }
-
-    /// The text of the refusal after a value was too long.
-    pub(crate) fn too_long(&self) -> String {
-        match self.length_max() {
-            VALUE_MAX => format!("string or blob too big: a row may have {VALUE_MAX} bytes"),
-            length => format!(
-                "string or blob too big: after {} steps of SQLite, a row may have {length} bytes. \
-                 Split the command",
-                self.steps
-            ),
-        }
+        let values = (self.length_max > VALUE_MIN)
+            .then(|| format!(", the limit with rows of up to {} bytes", self.length_max));
+        Err(format!(
+            "the command needs more than {allowed} steps of SQLite{}: split it, or add an index",
+            values.unwrap_or_default()
+        ))
     }
 
     pub(crate) fn compile_ticks_max(budget: Option<&Self>) -> u64 {

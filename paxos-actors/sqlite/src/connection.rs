@@ -15,8 +15,8 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Batch, Connection, Error, ErrorCode, OpenFlags, Result, Row, Statement, ToSql};
 
 use crate::authorizer::{self, StatementKind};
-use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
-use crate::guard::{CallLimit, CallOutcome, Guard, Phase, SharedGuard, TOO_COMPLEX, hash_value};
+use crate::budget::{STEPS_PER_TICK, VALUE_MIN};
+use crate::guard::{CallOutcome, Guard, Phase, SharedGuard, TOO_COMPLEX, hash_value};
 use crate::schema::{self, Schema};
 use crate::{ffi, functions};
 
@@ -37,9 +37,11 @@ const STACK_BYTES: usize = 256 << 20;
 /// multiply an expression without end. One that needs this much exceeds the size of a program too.
 const HEAP_BYTES: i64 = 256 << 20;
 
-/// Compiled statements are dropped when there are more, or when their texts have more bytes.
+/// Compiled statements are dropped when there are more.
 const CACHED_MAX: usize = 256;
-const CACHED_BYTES_MAX: usize = 256 << 10;
+
+/// What each statement counts besides its instructions.
+const STATEMENT_STEPS: u64 = 10;
 
 /// Receives the result of a statement.
 pub(crate) trait ResultSink {
@@ -86,13 +88,7 @@ impl GuardedConnection {
         *self.guard.lock() = guard;
         ffi::forget_last_insert(&self.raw);
         let result = call();
-        let Guard { mut outcome, limit, .. } = std::mem::take(&mut *self.guard.lock());
-        if let CallLimit::Steps(budget) = limit {
-            // SQLite checks the length of a literal only at the first run of its statement.
-            let literal_max = outcome.longest_text.max(self.schema.borrow().longest_text);
-            outcome.is_near_limit |= budget.length_max() < literal_max;
-        }
-        (result, outcome)
+        (result, std::mem::take(&mut *self.guard.lock()).outcome)
     }
 
     /// Runs statements of the service. Returns the number of rows that they have changed.
@@ -150,26 +146,24 @@ impl GuardedConnection {
         };
         let Some(cause) = error.sqlite_error() else { return error };
         let mut guard = self.guard.lock();
-        let budget = guard.budget().copied();
-        let is_limited = budget.is_some_and(|budget| budget.length_max() < VALUE_MAX);
         let has_heap_limit = guard.is_query() || matches!(guard.phase, Phase::Compiling(_));
-        match (cause.code, budget) {
-            (ErrorCode::OutOfMemory, _) if has_heap_limit => {
+        match cause.code {
+            ErrorCode::OutOfMemory if has_heap_limit => {
                 guard.refuse_at_limit(TOO_COMPLEX.to_owned());
             }
-            (ErrorCode::TooBig, Some(budget)) => guard.refuse_at_limit(budget.too_long()),
+            ErrorCode::TooBig if guard.budget().is_some() => guard.refuse_long_value(),
+            // A query writes only temporary files.
+            ErrorCode::DiskFull if guard.is_query() => guard.refuse(error.to_string()),
             // After the highest row id, SQLite reports a full disk.
-            (ErrorCode::DiskFull, _) if guard.outcome.violation.is_some() => {}
+            ErrorCode::DiskFull if guard.outcome.violation.is_some() => {}
             // SQLite reports a new definition that it cannot read as damage.
-            (ErrorCode::DatabaseCorrupt, _) if changes_schema && is_about_schema(&error) => {
+            ErrorCode::DatabaseCorrupt if changes_schema && is_about_schema(&error) => {
+                guard.outcome.has_long_value |= guard.outcome.violation.is_none();
                 guard.refuse_at_limit(error.to_string());
             }
             _ if is_of_machine(cause) => {
                 guard.outcome.fault.get_or_insert_with(|| io::Error::other(error.to_string()));
             }
-            (ErrorCode::ConstraintViolation, _) => {}
-            // A virtual table may report a value that is too long in its own way.
-            _ if is_limited => guard.refuse_at_limit(error.to_string()),
             _ => {}
         }
         if self.raw.is_autocommit() && guard.outcome.has_written {
@@ -195,7 +189,8 @@ impl GuardedConnection {
         }
         functions::install(&self.raw, &self.guard)?;
         let guard = self.guard.clone();
-        ffi::on_progress(&mut self.raw, STEPS_PER_TICK as i32, move || guard.lock().on_progress())?;
+        self.raw
+            .progress_handler(STEPS_PER_TICK as i32, Some(move || !guard.lock().on_progress()))?;
         let guard = self.guard.clone();
         self.raw
             .authorizer(Some(move |context: AuthContext<'_>| guard.lock().authorize(&context)))?;
@@ -227,12 +222,9 @@ impl GuardedConnection {
 
     fn run_new(&self, script: &mut Script<'_>) -> Result<()> {
         authorizer::check_text(script.sql).map_err(|reason| self.refuse(reason))?;
-        if !script.sql.contains(';') && script.sql.len() < CACHED_BYTES_MAX {
-            let (count, bytes) = {
-                let cached = self.cached.borrow();
-                (cached.len(), cached.iter().map(String::len).sum::<usize>())
-            };
-            if count >= CACHED_MAX || bytes > CACHED_BYTES_MAX {
+        // SQLite checks the length of a literal only at the first run of its statement.
+        if !script.sql.contains(';') && script.sql.len() <= VALUE_MIN {
+            if self.cached.borrow().len() >= CACHED_MAX {
                 self.forget_statements();
             }
             return self.run_cached(script).or_else(|error| match error {
@@ -261,6 +253,7 @@ impl GuardedConnection {
     ) -> Result<()> {
         let writes = !statement.readonly();
         self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
+        self.check()?;
         let count = statement.parameter_count();
         let (parameters, rest) = script.parameters.split_at_checked(count).ok_or_else(|| {
             self.refuse(format!("a statement needs {count} parameters, and has too few"))
@@ -314,9 +307,10 @@ impl GuardedConnection {
         {
             return Err(format!("ALTER TABLE may have at most {VALUE_MIN} bytes"));
         }
+        // SQLite reports no progress for a short statement.
+        guard.spend(STATEMENT_STEPS);
         guard.outcome.has_written |= !statement.readonly();
         guard.outcome.has_changed_schema |= kind.changes_schema;
-        guard.outcome.longest_text = guard.outcome.longest_text.max(script.sql.len());
         Ok(())
     }
 

@@ -35,14 +35,6 @@ pub(crate) enum SqlClock {
     Replicated(Option<Duration>),
 }
 
-/// The decision of a progress handler.
-pub(crate) enum Progress {
-    Continue,
-    /// From now on, a text, a blob or a row may have this many bytes.
-    LimitLength(i32),
-    Stop,
-}
-
 /// The previous settings of this thread. A drop restores them.
 pub(crate) struct ThreadSettings(SqlClock, Option<i64>);
 
@@ -53,12 +45,6 @@ struct Allocator {
     free: unsafe extern "C" fn(*mut c_void),
     size: unsafe extern "C" fn(*mut c_void) -> c_int,
 }
-
-/// The handle of a connection, within one of its own callbacks.
-struct OwnHandle(*mut sys::sqlite3);
-
-// SAFETY: the connection owns the callback, so both move to another thread together.
-unsafe impl Send for OwnHandle {}
 
 /// Prepares SQLite for the store, which calls this itself. A program that also opens databases of
 /// its own with rusqlite must call it first.
@@ -71,22 +57,6 @@ pub fn initialize() -> io::Result<()> {
     IS_DONE.get_or_init(done).then_some(()).ok_or_else(|| {
         io::Error::other("call `paxos_sqlite::initialize` before any other use of SQLite")
     })
-}
-
-/// Calls the handler after this many instructions, again and again.
-pub(crate) fn on_progress(
-    connection: &mut Connection,
-    steps: c_int,
-    mut handler: impl FnMut() -> Progress + Send + 'static,
-) -> rusqlite::Result<()> {
-    // SAFETY: the handle is only used while the connection runs the callback.
-    let handle = OwnHandle(unsafe { connection.handle() });
-    let callback = move || match handler() {
-        Progress::Continue => false,
-        Progress::LimitLength(bytes) => handle.limit_length(bytes),
-        Progress::Stop => true,
-    };
-    connection.progress_handler(steps, Some(callback))
 }
 
 /// Whether a commit would fail now, because of a deferred foreign key.
@@ -121,16 +91,6 @@ impl Drop for ThreadSettings {
     fn drop(&mut self) {
         CLOCK.set(self.0);
         HEAP_LEFT.set(self.1);
-    }
-}
-
-impl OwnHandle {
-    /// Returns false, so that the statement continues.
-    fn limit_length(&self, bytes: i32) -> bool {
-        // SAFETY: the connection is open. The call only stores a number, which SQLite reads anew
-        // at each check.
-        unsafe { sys::sqlite3_limit(self.0, sys::SQLITE_LIMIT_LENGTH, bytes) };
-        false
     }
 }
 

@@ -15,7 +15,7 @@ use twox_hash::XxHash3_64;
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
-use crate::ffi::{Progress, SqlClock};
+use crate::ffi::SqlClock;
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
 const CHANGED_ROWS_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub(crate) struct Guard {
 
 #[derive(Default)]
 pub(crate) enum CallLimit {
-    /// A migration, or a call that has succeeded before.
+    /// A migration, or a read of the store itself.
     #[default]
     Unlimited,
     Steps(StepBudget),
@@ -67,15 +67,15 @@ pub(crate) enum Phase {
 pub(crate) struct CallOutcome {
     /// The first reason for which the call must be refused.
     pub(crate) violation: Option<String>,
-    /// Whether a run with other caches might have ended differently.
-    pub(crate) is_near_limit: bool,
+    /// Whether that reason is a limit, which a run with other caches might not reach.
+    pub(crate) is_at_limit: bool,
+    /// Whether that reason is a value that is too long.
+    pub(crate) has_long_value: bool,
     /// The first error of this machine.
     pub(crate) fault: Option<io::Error>,
     pub(crate) has_written: bool,
     pub(crate) has_changed_schema: bool,
     pub(crate) ticks: u64,
-    /// The length of its longest statement.
-    pub(crate) longest_text: usize,
     /// The sum of the hashes of its changes.
     pub(crate) digest: u64,
 }
@@ -121,8 +121,13 @@ impl Guard {
     }
 
     pub(crate) fn refuse_at_limit(&mut self, reason: String) {
-        self.outcome.is_near_limit |= self.outcome.violation.is_none();
+        self.outcome.is_at_limit |= self.outcome.violation.is_none();
         self.refuse(reason);
+    }
+
+    pub(crate) fn refuse_long_value(&mut self) {
+        self.outcome.has_long_value |= self.outcome.violation.is_none();
+        self.refuse_at_limit(format!("string or blob too big: a row may have {VALUE_MAX} bytes"));
     }
 
     /// Whether the call may continue after this much work.
@@ -140,24 +145,22 @@ impl Guard {
         spent.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
     }
 
-    pub(crate) fn on_progress(&mut self) -> Progress {
+    /// Whether SQLite may continue.
+    pub(crate) fn on_progress(&mut self) -> bool {
         match self.phase {
-            Phase::Store => Progress::Continue,
+            Phase::Store => true,
             Phase::Compiling(ticks) if ticks < StepBudget::compile_ticks_max(self.budget()) => {
                 self.phase = Phase::Compiling(ticks + 1);
-                Progress::Continue
+                true
             }
-            Phase::Compiling(_) if matches!(self.limit, CallLimit::Unlimited) => Progress::Continue,
+            Phase::Compiling(_) if matches!(self.limit, CallLimit::Unlimited) => true,
             Phase::Compiling(_) => {
                 self.refuse_at_limit(TOO_COMPLEX.to_owned());
-                Progress::Stop
+                false
             }
             Phase::Running => {
                 self.outcome.ticks += 1;
-                match self.spend(STEPS_PER_TICK) {
-                    true => Progress::LimitLength(self.length_max()),
-                    false => Progress::Stop,
-                }
+                self.spend(STEPS_PER_TICK)
             }
         }
     }

@@ -38,6 +38,7 @@ pub(crate) struct Writer {
 
 struct UncommittedCall {
     context: SavedContext,
+    budget: Option<StepBudget>,
     repeat: Repeat,
     digest: u64,
 }
@@ -88,22 +89,31 @@ impl Writer {
         call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal> + Send + 'static,
     ) -> io::Result<Result<T, Refusal>> {
         self.begin()?;
-        let virtual_tables = self.connection.schema.borrow().virtual_tables.len();
-        let trial = steps_max.map(|steps| StepBudget::trial(steps, virtual_tables));
-        let (mut result, mut outcome) = self.attempt(context, trial, &call)?;
-        if let Some(steps) = steps_max.filter(|_| outcome.is_near_limit) {
+        self.refresh_caches()?;
+        let schema = self.connection.schema.borrow();
+        let deciding = steps_max.map(|steps| StepBudget::deciding(steps, schema.longest_text));
+        let mut budget = deciding.map(|budget| budget.as_trial(schema.virtual_tables.len()));
+        drop(schema);
+        let (result, outcome) = loop {
+            let is_deciding = budget.is_some_and(|budget| !budget.is_trial());
+            self.must_empty_caches |= is_deciding;
+            let (result, outcome) = self.attempt(context, budget, &call)?;
+            self.must_empty_caches |= is_deciding;
+            budget = match budget.and_then(|budget| budget.with_longer_values()) {
+                Some(longer) if outcome.has_long_value => Some(longer),
+                _ if outcome.is_at_limit && budget.is_some() && !is_deciding => deciding,
+                _ => break (result, outcome),
+            };
             self.begin()?;
-            self.must_empty_caches = true;
-            (result, outcome) = self.attempt(context, Some(StepBudget::deciding(steps)), &call)?;
-            self.must_empty_caches = true;
-        }
+        };
         self.must_empty_caches |= steps_max.is_none();
         if result.is_ok() && outcome.has_written {
             let CallOutcome { digest, ticks, .. } = outcome;
             context
                 .add_to_digest(&[&digest.to_le_bytes(), &rusqlite::version_number().to_le_bytes()]);
             let repeat: Repeat = Box::new(move |transaction, it| call(transaction, it).map(drop));
-            self.uncommitted.push(UncommittedCall { context: context.save(), repeat, digest });
+            let (context, budget) = (context.save(), budget.map(StepBudget::without_end));
+            self.uncommitted.push(UncommittedCall { context, budget, repeat, digest });
             self.ticks += ticks + 1;
         } else if self.uncommitted.is_empty() && !self.connection.raw.is_autocommit() {
             // An open transaction would keep the write-ahead log from shrinking.
@@ -156,9 +166,9 @@ impl Writer {
         let calls = std::mem::take(&mut self.uncommitted);
         self.has_repeated |= !calls.is_empty();
         self.must_empty_caches |= !calls.is_empty();
-        for UncommittedCall { context, repeat, digest } in &calls {
+        for UncommittedCall { context, budget, repeat, digest } in &calls {
             let (result, outcome) =
-                context.repeat(|context| self.attempt(context, None, repeat))?;
+                context.repeat(|context| self.attempt(context, *budget, repeat))?;
             if result.is_err() || outcome.digest != *digest {
                 return Err(io::Error::other(
                     "an earlier call has another effect when it is repeated after a rollback: the \
@@ -171,17 +181,22 @@ impl Writer {
         Ok(())
     }
 
-    /// Its changes stay only if it has succeeded, and is no trial that came near a limit.
+    fn refresh_caches(&mut self) -> io::Result<()> {
+        match std::mem::take(&mut self.must_empty_caches) {
+            true => self.connection.empty_caches().map_err(failed),
+            false => Ok(()),
+        }
+    }
+
+    /// One run of a call. Its changes stay only if it has succeeded.
     fn attempt<T>(
         &mut self,
         context: &mut Context<'_>,
         budget: Option<StepBudget>,
         call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal>,
     ) -> io::Result<(Result<T, Refusal>, CallOutcome)> {
+        self.refresh_caches()?;
         let (connection, events) = (&self.connection, context.savepoint());
-        if std::mem::take(&mut self.must_empty_caches) {
-            connection.empty_caches().map_err(failed)?;
-        }
         connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
         let limit = budget.map_or(CallLimit::Unlimited, CallLimit::Steps);
         let guard =
@@ -191,14 +206,13 @@ impl Writer {
             complete(connection).map(|()| result)
         });
         let result = outcome.verdict(result)?;
-        let is_open = outcome.is_near_limit && budget.is_some_and(|budget| budget.is_trial());
         self.has_changed_schema |= outcome.has_changed_schema;
         self.must_empty_caches |= outcome.has_changed_schema;
-        if result.is_err() || is_open {
+        if result.is_err() {
             context.roll_back(events);
             // A rollback drops the compiled statements if the transaction has changed the schema.
-            self.must_empty_caches |=
-                self.has_changed_schema || !connection.schema.borrow().virtual_tables.is_empty();
+            self.must_empty_caches |= self.has_changed_schema
+                || outcome.has_written && !connection.schema.borrow().virtual_tables.is_empty();
             if connection.raw.is_autocommit() {
                 return Ok((result, outcome));
             }

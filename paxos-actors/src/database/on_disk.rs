@@ -48,7 +48,7 @@ impl<D: DiskStateMachine> OnDisk<D> {
         let reader = database.typed::<D>().ok()?.reader()?;
         Some(DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
             let answer = match decode_request::<Self, D::Query>(&bytes) {
-                Ok(query) => (reader.answer)(context, query)?,
+                Ok(query) => reader.answer(context, query)?,
                 Err(rejection) => return Ok(Err(rejection)),
             };
             Ok(Ok(encode_answer::<Self>(&answer, &bytes).into()))

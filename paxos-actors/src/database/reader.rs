@@ -25,7 +25,7 @@ pub struct QueryLimits {
 /// [`DiskStateMachine::reader`](super::DiskStateMachine::reader).
 pub struct DatabaseReader<Q, A> {
     pub(crate) limits: QueryLimits,
-    pub(crate) answer: Arc<Answering<Q, A>>,
+    answer: Arc<Answering<Q, A>>,
 }
 
 /// The context of a query.
@@ -55,6 +55,14 @@ impl<Q, A> DatabaseReader<Q, A> {
         answer: impl Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sync + 'static,
     ) -> Self {
         DatabaseReader { limits, answer: Arc::new(answer) }
+    }
+
+    /// Answers a query on this thread.
+    ///
+    /// # Errors
+    /// Those of its function.
+    pub fn answer(&self, context: &mut QueryContext, query: Q) -> io::Result<A> {
+        (self.answer)(context, query)
     }
 }
 

@@ -54,7 +54,11 @@ fn chat_rooms_are_kept() {
 #[test]
 fn databases_and_their_backups_are_kept() {
     for release in releases_since_0_2() {
-        assert_opens(release, "disk_kv", r#"query {"Range":{"from":"","to":null,"limit":1000}}"#);
+        let listing = r#"query {"Range":{"from":"","to":null,"limit":1000}}"#;
+        // It restarts the nodes after the switch, so they have converted their databases.
+        let database = assert_opens(release, "disk_kv", listing);
+        let has = |name: &str| database.path("node-1/data/database").join(name).exists();
+        assert!(has("keys") && !has("store.redb"));
         let cluster = SampleCluster::restore(release, "disk_kv");
         assert_same_values(&cluster, &sample(release, "disk_kv/restored.jsonl"));
     }

@@ -184,7 +184,7 @@ impl SharedQueries {
         if let Err(rejection) = job.state.encodings.check(&job.query, u32::MAX) {
             return Ok(Err(Refused::Rejected(rejection)));
         }
-        let answer = panics::catch(|| (job.state.reader.answer)(context, job.query.clone()));
+        let answer = panics::catch(|| job.state.reader.answer(context, job.query.clone()));
         let answer = answer.unwrap_or_else(|panic| Ok(Ok(panics::as_answer(&panic))))?;
         Ok(answer.map_err(Refused::Rejected))
     }

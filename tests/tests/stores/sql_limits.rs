@@ -1,0 +1,180 @@
+//! No SQL text stops a node, and all nodes agree at the edge of a limit.
+
+use std::time::Duration;
+
+use paxos_actors::database::QueryContext;
+use paxos_actors::{Context, DiskStateMachine, Refusal, Time};
+use paxos_sqlite::{SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
+
+use crate::bare_store::{BareSql, BareStore, query, refusal};
+
+const ENDLESS: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n)";
+
+/// The example with a low limit, and a migration that exceeds it.
+struct Limited;
+
+type BareLimited = BareStore<SqlStore<Limited>>;
+
+impl SqlService for Limited {
+    const NAME: &'static str = "limited";
+    type Command = SqlCommand;
+    type Reply = SqlReply;
+    type Query = SqlQuery;
+    type Answer = <SqlText as SqlService>::Answer;
+
+    fn migrate(database: &SqlTransaction, _: u32) -> Result<(), Refusal> {
+        let numbers = format!("CREATE TABLE numbers AS {ENDLESS} SELECT x FROM n LIMIT 10000");
+        database.execute(&numbers, params![])?;
+        Ok(())
+    }
+
+    fn steps_max(_: u32) -> u64 {
+        20_000
+    }
+
+    fn apply(
+        database: &SqlTransaction,
+        context: &mut Context,
+        command: SqlCommand,
+    ) -> Result<SqlReply, Refusal> {
+        context.publish("commands", &());
+        SqlText::apply(database, context, command)
+    }
+
+    fn query(
+        database: &SqlReader,
+        context: &QueryContext,
+        query: SqlQuery,
+    ) -> Result<Self::Answer, Refusal> {
+        SqlText::query(database, context, query)
+    }
+}
+
+#[test]
+fn endless_and_growing_statements_are_refused() {
+    let mut store = BareLimited::new();
+    store.ok("CREATE TABLE t (x); INSERT INTO t VALUES (1)");
+    store.events.clear();
+    let doubling = "WITH RECURSIVE n(x) AS (SELECT 'a' UNION ALL SELECT x || x FROM n)";
+    for (sql, reason) in [
+        (format!("{ENDLESS} SELECT count(*) FROM n"), "more than 20000 steps"),
+        (format!("{ENDLESS} INSERT INTO t SELECT x FROM n"), "more than 20000 steps"),
+        (
+            format!("{ENDLESS} INSERT INTO t SELECT randomblob(1000) FROM n"),
+            "more than 20000 steps",
+        ),
+        (format!("{ENDLESS} INSERT INTO t SELECT zeroblob(100000) FROM n"), "with rows of up to"),
+        (
+            format!("{ENDLESS} SELECT printf('%.*c', 100000, 'a') || x FROM n ORDER BY 1"),
+            "with rows of up to",
+        ),
+        (format!("{doubling} SELECT max(length(x)) FROM n"), "with rows of up to"),
+        ("INSERT INTO t VALUES (zeroblob(2000000000))".to_owned(), "too big"),
+        ("INSERT INTO t VALUES (randomblob(1e18))".to_owned(), "too big"),
+        ("UPDATE numbers SET x = 0".to_owned(), "more than 20000 steps"),
+        ("CREATE TABLE u (x); DROP TABLE u;".repeat(1000), "more than 20000 steps"),
+        ("SELECT 1;".repeat(100_000), "more than 20000 steps"),
+        (
+            format!(
+                "CREATE VIEW v AS {ENDLESS} SELECT x FROM n; CREATE VIRTUAL TABLE f USING \
+                     fts5(x, content = v, content_rowid = x); SELECT * FROM f"
+            ),
+            "may not use a view",
+        ),
+    ] {
+        store.refuses(&sql, reason);
+    }
+    assert!(store.events.is_empty());
+    store.restart();
+    assert_eq!(store.ok("SELECT count(*), (SELECT count(*) FROM numbers) FROM t"), "1 10000");
+}
+
+#[test]
+fn statements_that_explode_in_the_compiler_are_refused() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE t (a)");
+    let nested = |depth, wrap: &dyn Fn(String) -> String| {
+        (0..depth).fold("SELECT a FROM t".to_owned(), |inner, _| wrap(inner))
+    };
+    let multiplied =
+        nested(12, &|inner| format!("SELECT max({}) AS a FROM ({inner})", ["a"; 9].join(",")));
+    store.refuses(&multiplied, "too complex");
+    let tables = (1..40).map(|it| format!(", c{it} AS (SELECT x.a FROM c{0} x, c{0} y)", it - 1));
+    store.refuses(
+        &format!("WITH c0 AS (SELECT 1 a){} SELECT * FROM c39", tables.collect::<String>()),
+        "too many",
+    );
+    store.refuses(&format!("SELECT {}", ["1"; 100_000].join("+")), "too large");
+    // A thread of a test has 2 MiB of stack.
+    let deep =
+        nested(100, &|inner| format!("SELECT a FROM ({inner}){}", " UNION SELECT 1".repeat(98)));
+    assert_eq!(
+        store.exec(&deep).map(|it| it.rows.len()),
+        store.imported().exec(&deep).map(|it| it.rows.len())
+    );
+}
+
+#[test]
+fn a_query_has_limits_of_time_and_memory() {
+    let mut store = BareSql::new();
+    store.commit();
+    let read = |store: &mut BareSql, sql: &str, time| {
+        let mut context = QueryContext::new(Time(0), time);
+        store.store().reader().unwrap().answer(&mut context, query(sql)).map_err(refusal)
+    };
+    let count = format!("{ENDLESS} SELECT count(*) FROM n");
+    assert!(
+        read(&mut store, &count, Duration::from_millis(20)).unwrap_err().contains("time limit")
+    );
+    let wide = format!(
+        "SELECT {}",
+        (0..100).map(|it| format!("zeroblob(9000000) || {it}")).collect::<Vec<_>>().join(",")
+    );
+    assert!(read(&mut store, &wide, Duration::MAX).unwrap_err().contains("too much memory"));
+    assert!(read(&mut store, "SELECT 1", Duration::MAX).is_ok());
+}
+
+/// For each statement, finds the highest number with which it passes. Stores with other caches and
+/// other files must draw the same line.
+#[test]
+fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
+    let long = "x".repeat(6000);
+    let statements = [
+        "UPDATE numbers SET x = x WHERE rowid <= ?".to_owned(),
+        "SELECT count(*) FROM (SELECT 1 FROM numbers, words('red') LIMIT ?)".to_owned(),
+        "INSERT INTO inbox SELECT x FROM numbers LIMIT ?".to_owned(),
+        format!(
+            "SELECT max(CASE WHEN rowid = ?1 THEN length(x || '{long}') END) FROM numbers WHERE rowid <= ?1"
+        ),
+    ];
+    let mut warm = BareLimited::new();
+    warm.ok("CREATE VIRTUAL TABLE words USING fts5(text); CREATE VIRTUAL TABLE boxes USING rtree(id, a, b);
+             CREATE VIEW inbox AS SELECT 1 AS x; INSERT INTO words VALUES ('red'), ('red red');
+             CREATE TRIGGER copy INSTEAD OF INSERT ON inbox BEGIN
+                 INSERT INTO words VALUES (new.x); INSERT INTO boxes VALUES (NULL, new.x, new.x); END");
+    for sql in statements {
+        let command =
+            |count| SqlCommand { sql: sql.clone(), params: vec![sql::SqlValue::Integer(count)] };
+        let counts: Vec<i64> = (1..10_000).collect();
+        let edge =
+            counts.partition_point(|count| warm.imported().apply(command(*count)).is_ok()) as i64;
+        assert!((2..9_000).contains(&edge), "{sql:.80}: {edge}");
+        for count in [edge + 1, edge] {
+            let (mut used, mut restarted, mut imported) =
+                (warm.imported(), warm.imported(), warm.imported());
+            for store in [&mut used, &mut restarted, &mut imported] {
+                (0..3).for_each(|_| drop(store.apply(command(0)).unwrap()));
+            }
+            restarted.restart();
+            let mut imported = imported.imported();
+            let expected = used.apply(command(count));
+            assert_eq!(expected.is_ok(), count == edge, "{sql:.80}: {count}");
+            for other in [&mut restarted, &mut imported] {
+                assert_eq!(other.apply(command(count)), expected, "{sql:.80}: {count}");
+                assert!(other.digest == used.digest, "{sql:.80}: {count}");
+                assert!(other.export() == used.export(), "{sql:.80}: {count}");
+            }
+        }
+    }
+}

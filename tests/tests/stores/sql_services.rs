@@ -1,0 +1,150 @@
+//! Migrations, hooks and handled errors of a service on SQLite.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use paxos_actors::{Context, DiskStateMachine, OnDisk, Refusal, Time};
+use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use paxos_testkit::Local;
+
+use crate::bare_store::BareStore;
+
+static OUTSIDE: AtomicU32 = AtomicU32::new(0);
+
+/// Runs each text of a command, and replies which have succeeded. A note expires after a minute.
+pub struct Notes<const VERSION: u32>;
+
+impl<const VERSION: u32> SqlService for Notes<VERSION> {
+    const NAME: &'static str = "notes";
+    const VERSION: u32 = VERSION;
+    type Command = Vec<String>;
+    type Reply = Vec<bool>;
+    type Query = String;
+    type Answer = Vec<String>;
+
+    fn migrate(database: &SqlTransaction, to: u32) -> Result<(), Refusal> {
+        let sql = match to {
+            1 => "CREATE TABLE notes (text UNIQUE, until)",
+            2 => "ALTER TABLE notes ADD COLUMN loud; UPDATE notes SET loud = upper(text)",
+            _ => "ALTER TABLE missing ADD COLUMN x",
+        };
+        database.execute(sql, params![])?;
+        Ok(())
+    }
+
+    fn apply(
+        database: &SqlTransaction,
+        context: &mut Context,
+        texts: Vec<String>,
+    ) -> Result<Vec<bool>, Refusal> {
+        let until = context.time.after(Duration::from_secs(60)).0 as i64;
+        let run = |text: &String| match text.as_str() {
+            "outside" => {
+                insert(database, &OUTSIDE.fetch_add(1, Ordering::Relaxed).to_string(), until)
+            }
+            sql if sql.contains(' ') => database.execute(sql, params![]).is_ok(),
+            text => insert(database, text, until),
+        };
+        context.publish("notes", &texts);
+        Ok(texts.iter().map(run).collect())
+    }
+
+    fn query(
+        database: &SqlReader,
+        _: &QueryContext,
+        column: String,
+    ) -> Result<Vec<String>, Refusal> {
+        Ok(database.query(&format!("SELECT {column} FROM notes"), params![], |row| row.get(0))?)
+    }
+
+    fn next_deadline(database: &SqlReader) -> Result<Option<Time>, Refusal> {
+        let first = database.query_row("SELECT min(until) FROM notes", params![], |row| {
+            row.get::<_, Option<i64>>(0)
+        })?;
+        Ok(first.map(|time| Time(time as u64)))
+    }
+
+    fn on_timer(database: &SqlTransaction, context: &mut Context) -> Result<(), Refusal> {
+        database.execute("DELETE FROM notes WHERE until <= ?", params![context.time.0 as i64])?;
+        Ok(())
+    }
+
+    fn on_restore(database: &SqlTransaction, first_number: u64) -> Result<(), Refusal> {
+        database.execute("UPDATE notes SET text = text || ?", params![first_number as i64])?;
+        Ok(())
+    }
+}
+
+fn insert(database: &SqlTransaction, text: &str, until: i64) -> bool {
+    database.execute("INSERT INTO notes (text, until) VALUES (?, ?)", params![text, until]).is_ok()
+}
+
+pub fn texts(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| text.to_string()).collect()
+}
+
+#[test]
+fn migrations_run_once_before_any_query_sees_their_version() {
+    let mut notes = Local::<OnDisk<SqlStore<Notes<2>>>>::in_version(1);
+    assert!(notes.query("text".into()).is_empty());
+    notes.execute(texts(&["a"]));
+    assert!(notes.try_query("loud".into()).unwrap_err().contains("no such column"));
+    notes.upgrade();
+    assert_eq!(notes.query("loud".into()), ["A"]);
+    notes.restart();
+    notes.execute(texts(&["b"]));
+    assert_eq!(notes.query("ifnull(loud, text)".into()), ["A", "b"]);
+    assert!(Local::<OnDisk<SqlStore<Notes<2>>>>::new().query("loud".into()).is_empty());
+}
+
+#[test]
+fn a_crash_between_a_migration_and_its_commit_repeats_it() {
+    let mut notes = BareStore::<SqlStore<Notes<3>>>::new();
+    notes.apply(texts(&["a"])).unwrap();
+    notes.sync();
+    notes.version = 2;
+    for _ in 0..2 {
+        notes.call(|store, context| store.on_upgrade(context, 2)).unwrap();
+        assert!(notes.store().hides_changes() && notes.query("loud".into()).unwrap() == ["A"]);
+        notes.crash();
+        assert!(notes.query("loud".into()).is_err());
+    }
+    notes.version = 3;
+    let error = notes.call(|store, context| store.on_upgrade(context, 3)).unwrap_err();
+    assert!(
+        Refusal::within(&error).is_none() && error.to_string().contains("version 3: no such table")
+    );
+}
+
+#[test]
+fn a_service_may_handle_a_conflict_but_cannot_hide_a_rollback() {
+    let mut notes = Local::<OnDisk<SqlStore<Notes<1>>>>::new();
+    assert_eq!(notes.execute(texts(&["a", "a", "b"])), [true, false, true]);
+    for (sql, reason) in [
+        ("INSERT OR ROLLBACK INTO notes (text) VALUES ('a')", "UNIQUE"),
+        ("PRAGMA foreign_keys = 0", "PRAGMA"),
+    ] {
+        assert!(notes.try_execute(texts(&["c", sql, "d"])).unwrap_err().contains(reason));
+    }
+    assert_eq!(notes.query("text".into()), ["a", "b"]);
+    assert_eq!(notes.take_events::<Vec<String>>("notes").len(), 1);
+}
+
+#[test]
+fn timers_and_restores_reach_the_service() {
+    let mut notes = Local::<OnDisk<SqlStore<Notes<1>>>>::new();
+    for text in ["a", "b"] {
+        notes.execute(texts(&[text]));
+        notes.advance(Duration::from_secs(40));
+    }
+    notes.restore_backup(7);
+    assert_eq!(notes.query("text".into()), ["b7"]);
+}
+
+#[test]
+fn a_call_that_differs_when_it_is_repeated_stops_the_node() {
+    let mut notes = BareStore::<SqlStore<Notes<1>>>::new();
+    notes.apply(texts(&["a", "outside"])).unwrap();
+    notes.apply(texts(&["INSERT OR ROLLBACK INTO notes (text) VALUES ('a')"])).unwrap_err();
+    assert!(notes.store().commit(b"").unwrap_err().to_string().contains("not deterministic"));
+}
