@@ -38,6 +38,7 @@ mod reader;
 mod service;
 mod store;
 mod stored_keys;
+mod system;
 mod transaction;
 mod tree;
 

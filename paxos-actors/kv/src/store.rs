@@ -20,8 +20,9 @@ use crate::tree::{Batch, Tree};
 /// The folder of the tree within that of the database.
 const TREE: &str = "keys";
 
-/// Changes go to the tree once they take this much memory.
-const BATCH_BYTES: usize = 32 << 20;
+/// Changes go to the tree at each sync, and once they take this much memory. With usual values, the
+/// default interval of syncs comes first, so that they make no small tables in between.
+const BATCH_BYTES: usize = 48 << 20;
 
 /// The memory of a change besides its key and its value.
 const CHANGE_BYTES: usize = 64;

@@ -20,19 +20,23 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use paxos_actors::database::Synced;
 
 use crate::layers::{Changes, Layers, failed};
-use crate::stored_keys::{MARK, stored_key, stored_value};
+use crate::stored_keys::{MARK, are_unordered, stored_key, stored_value};
+use crate::system;
 
 /// Commands wait while more changes than this are on their way to the tree.
 const FROZEN_MAX: usize = 2;
 
 /// A compaction begins at this many tables in the first level.
-const FIRST_LEVEL_TABLES: u8 = 6;
+const FIRST_LEVEL_TABLES: u8 = 12;
 
-/// New tables wait for a compaction while the first level has this many runs.
-const RUNS_MAX: usize = 24;
+/// For each run of the first level beyond this many, a new table waits a little longer. So commands
+/// slow down to the speed of compactions, and never wait for a whole one.
+const USUAL_RUNS: usize = 24;
+const DELAY_PER_RUN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(3);
 
-/// The same if no usual compaction can run. The format of the tree allows 255.
-const RUNS_HARD_MAX: usize = 200;
+/// With this many runs, new tables wait for a compaction. The format of the tree allows 255.
+const RUNS_MAX: usize = 200;
 
 const TABLE_BYTES: u64 = 64 << 20;
 
@@ -78,8 +82,6 @@ struct TreeWork {
     earlier: Vec<Weak<Layers>>,
     /// Whether the oldest batch waits for disk space.
     lacks_space: bool,
-    /// Whether usual compactions have to wait, for disk space or for a rewrite.
-    cannot_compact: bool,
     has_new_table: bool,
     wants_rewrite: bool,
     fault: Option<Arc<io::Error>>,
@@ -100,7 +102,6 @@ impl Tree {
             layers: Arc::new(Layers { frozen: Vec::new(), snapshot, keyspace: keyspace.clone() }),
             earlier: Vec::new(),
             lacks_space: false,
-            cannot_compact: false,
             has_new_table: true,
             wants_rewrite: false,
             fault: None,
@@ -157,7 +158,10 @@ impl Tree {
 
     fn spawn(&mut self, name: &str, run: fn(&SharedTree) -> io::Result<()>) -> io::Result<()> {
         let shared = self.shared.clone();
-        let run = move || run(&shared).unwrap_or_else(|error| shared.fail(error));
+        let run = move || {
+            system::lower_priority();
+            run(&shared).unwrap_or_else(|error| shared.fail(error));
+        };
         self.threads.push(thread::Builder::new().name(name.to_owned()).spawn(run)?);
         Ok(())
     }
@@ -218,12 +222,14 @@ impl SharedTree {
         let mut work = self.work.lock();
         while !work.is_closing && work.fault.is_none() {
             let runs = self.keyspace.tree.l0_run_count();
-            let batch = work.batches.front().map(|(batch, _)| batch.clone());
-            let Some(batch) = batch.filter(|_| runs < RUNS_MAX || work.cannot_compact) else {
+            let Some((batch, _)) = work.batches.front() else {
                 self.changed.wait(&mut work);
                 continue;
             };
-            let write = || match runs < RUNS_HARD_MAX {
+            let batch = batch.clone();
+            let delay = DELAY_MAX.min(DELAY_PER_RUN * runs.saturating_sub(USUAL_RUNS) as u32);
+            self.changed.wait_while_for(&mut work, |work| !work.is_closing, delay);
+            let write = || match runs < RUNS_MAX {
                 true => self.if_space(batch.bytes as u64, || self.ingest(&batch)),
                 false => Ok(false),
             };
@@ -245,19 +251,18 @@ impl SharedTree {
     }
 
     fn ingest(&self, batch: &Batch) -> fjall::Result<()> {
-        let stored = |(key, value): (&Slice, &Option<Slice>)| {
-            (stored_key(key), value.as_ref().map(|value| stored_value(key, value)))
-        };
-        let mark = batch.mark.clone().map(|mark| (MARK.into(), Some(mark)));
-        let mut entries: Vec<_> =
-            mark.into_iter().chain(batch.changes.iter().map(stored)).collect();
-        // Only long keys are out of order.
-        entries.sort_by(|a, b| a.0.cmp(&b.0));
         let mut ingestion = self.keyspace.start_ingestion()?;
-        for (key, value) in entries {
-            match value {
-                Some(value) => ingestion.write(key, value)?,
-                None => ingestion.write_tombstone(key)?,
+        let mut write = |key: Slice, value: Option<Slice>| match value {
+            Some(value) => ingestion.write(key, value),
+            None => ingestion.write_tombstone(key),
+        };
+        batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
+        let (mut entries, mut neighbours) = (batch.changes.iter().peekable(), Vec::new());
+        while let Some((key, value)) = entries.next() {
+            neighbours.push((stored_key(key), value.as_ref().map(|it| stored_value(key, it))));
+            if entries.peek().is_none_or(|(next, _)| !are_unordered(key, next)) {
+                neighbours.sort_unstable();
+                neighbours.drain(..).try_for_each(|(key, value)| write(key, value))?;
             }
         }
         ingestion.finish()
@@ -265,25 +270,26 @@ impl SharedTree {
 
     fn run_compactions(&self) -> io::Result<()> {
         let (tree, mut rewrite_at) = (&self.keyspace.tree, Instant::now());
+        let leveled = Leveled::default().with_l0_threshold(FIRST_LEVEL_TABLES);
+        let strategy = Arc::new(leveled.with_table_target_size(TABLE_BYTES));
         let mut work = self.work.lock();
         while !work.is_closing {
             let (oldest_read, bytes) = (work.oldest_read(), tree.disk_space());
             let has_many_deletions = 4 * tree.tombstone_count() > tree.approximate_len() as u64;
             let rewrites = work.wants_rewrite || (has_many_deletions && bytes <= SMALL_TREE_BYTES);
-            let before = self.database.seqno();
+            let (before, mut lacks_space) = (self.database.seqno(), false);
             if rewrites && work.batches.is_empty() && Instant::now() >= rewrite_at {
-                (work.cannot_compact, work.wants_rewrite) = (true, false);
+                work.wants_rewrite = false;
                 let began = Instant::now();
                 let rewrite = || Ok(tree.major_compact(TABLE_BYTES, oldest_read)?);
                 let is_done = MutexGuard::unlocked(&mut work, || self.if_space(bytes, rewrite))?;
-                (work.cannot_compact, work.wants_rewrite) = (false, work.wants_rewrite || !is_done);
+                work.wants_rewrite |= !is_done;
                 rewrite_at = Instant::now() + RETRY.max(began.elapsed() * REWRITE_PAUSE);
             } else if std::mem::take(&mut work.has_new_table) {
-                let strategy = self.keyspace.config.compaction_strategy.clone();
-                let compact = || Ok(tree.compact(strategy, oldest_read)?);
+                let compact = || Ok(tree.compact(strategy.clone(), oldest_read)?);
                 let compact = || self.if_space(bytes.min(COMPACTION_BYTES_MAX), compact);
-                work.cannot_compact = !MutexGuard::unlocked(&mut work, compact)?;
-                work.has_new_table |= work.cannot_compact;
+                lacks_space = !MutexGuard::unlocked(&mut work, compact)?;
+                work.has_new_table |= lacks_space;
             }
             let has_changed = self.database.seqno() != before;
             if has_changed {
@@ -292,8 +298,7 @@ impl SharedTree {
             }
             let oldest_read = work.oldest_read();
             MutexGuard::unlocked(&mut work, || self.remove_unread_files(oldest_read))?;
-            if work.cannot_compact {
-                self.changed.notify_all();
+            if lacks_space {
                 self.changed.wait_while_for(&mut work, |work| !work.is_closing, RETRY);
             } else if !work.has_new_table && !work.is_closing {
                 self.changed.wait_for(&mut work, RETRY);
@@ -314,7 +319,8 @@ impl SharedTree {
         if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes + bytes / 16 + (256 << 10) {
             return Ok(false);
         }
-        match write().map_err(failed) {
+        let tables = self.keyspace.path().join("tables");
+        match system::with_frequent_syncs(&tables, || write().map_err(failed)) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
             {
@@ -328,11 +334,7 @@ impl SharedTree {
 
 /// Filters and indexes are read in small parts, so that the cache holds those in use.
 fn keyspace_options() -> KeyspaceCreateOptions {
-    let strategy = Leveled::default()
-        .with_l0_threshold(FIRST_LEVEL_TABLES)
-        .with_table_target_size(TABLE_BYTES);
     KeyspaceCreateOptions::default()
-        .compaction_strategy(Arc::new(strategy))
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
