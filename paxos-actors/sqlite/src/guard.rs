@@ -31,6 +31,8 @@ pub(crate) type SharedGuard = Arc<Mutex<Guard>>;
 #[derive(Default)]
 pub(crate) struct Guard {
     pub(crate) limit: CallLimit,
+    /// The last migration that has ended.
+    pub(crate) version: u32,
     pub(crate) date: Option<Duration>,
     /// The state of `random()`.
     pub(crate) random: u64,

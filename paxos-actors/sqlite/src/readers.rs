@@ -53,8 +53,9 @@ impl Readers {
             connection.forget_statements();
         }
         context.next = context.next.max(position.next);
+        let guard = Guard { version: position.version, ..self.guard(context) };
         let (result, mut outcome) =
-            connection.call(self.guard(context), || query(&SqlReader::new(&connection), context));
+            connection.call(guard, || query(&SqlReader::new(&connection), context));
         let result = outcome.verdict(result)?;
         if !connection.raw.is_autocommit() {
             connection.run_own("ROLLBACK -- paxos_store").map_err(failed)?;

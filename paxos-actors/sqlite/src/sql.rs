@@ -39,6 +39,11 @@ impl<'a> SqlReader<'a> {
         SqlReader { connection, may_write: false }
     }
 
+    /// The version of the service that the schema has: the last migration that has ended.
+    pub fn version(&self) -> u32 {
+        self.connection.guard.lock().version
+    }
+
     /// Converts all rows, of at most 64 MiB.
     ///
     /// # Errors

@@ -38,6 +38,7 @@ pub(crate) struct Writer {
 
 struct UncommittedCall {
     context: SavedContext,
+    version: u32,
     budget: Option<StepBudget>,
     repeat: Repeat,
     digest: u64,
@@ -113,7 +114,13 @@ impl Writer {
                 .add_to_digest(&[&digest.to_le_bytes(), &rusqlite::version_number().to_le_bytes()]);
             let repeat: Repeat = Box::new(move |transaction, it| call(transaction, it).map(drop));
             let (context, budget) = (context.save(), budget.map(StepBudget::without_end));
-            self.uncommitted.push(UncommittedCall { context, budget, repeat, digest });
+            self.uncommitted.push(UncommittedCall {
+                context,
+                version: self.position.version,
+                budget,
+                repeat,
+                digest,
+            });
             self.ticks += ticks + 1;
         } else if self.uncommitted.is_empty() && !self.connection.raw.is_autocommit() {
             // An open transaction would keep the write-ahead log from shrinking.
@@ -132,7 +139,8 @@ impl Writer {
         if self.has_uncommitted() {
             self.begin()?;
         }
-        let connection = &self.connection;
+        let (connection, guard) =
+            (&self.connection, Guard { version: self.position.version, ..guard });
         let (result, mut outcome) = connection.call(guard, || read(&SqlReader::new(connection)));
         outcome.verdict(result)
     }
@@ -166,7 +174,9 @@ impl Writer {
         let calls = std::mem::take(&mut self.uncommitted);
         self.has_repeated |= !calls.is_empty();
         self.must_empty_caches |= !calls.is_empty();
-        for UncommittedCall { context, budget, repeat, digest } in &calls {
+        let present_version = self.position.version;
+        for UncommittedCall { context, version, budget, repeat, digest } in &calls {
+            self.position.version = *version;
             let (result, outcome) =
                 context.repeat(|context| self.attempt(context, *budget, repeat))?;
             if result.is_err() || outcome.digest != *digest {
@@ -177,7 +187,7 @@ impl Writer {
             }
         }
         self.must_empty_caches |= !calls.is_empty();
-        self.uncommitted = calls;
+        (self.uncommitted, self.position.version) = (calls, present_version);
         Ok(())
     }
 
@@ -199,8 +209,13 @@ impl Writer {
         let (connection, events) = (&self.connection, context.savepoint());
         connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
         let limit = budget.map_or(CallLimit::Unlimited, CallLimit::Steps);
-        let guard =
-            Guard { limit, date: context.date(), random: seed(context), ..Guard::default() };
+        let guard = Guard {
+            limit,
+            version: self.position.version,
+            date: context.date(),
+            random: seed(context),
+            ..Guard::default()
+        };
         let (result, mut outcome) = connection.call(guard, || {
             let result = call(&SqlTransaction::new(connection), context)?;
             complete(connection).map(|()| result)

@@ -23,6 +23,7 @@ impl<const VERSION: u32> SqlService for Notes<VERSION> {
     type Answer = Vec<String>;
 
     fn migrate(database: &SqlTransaction, to: u32) -> Result<(), Refusal> {
+        assert_eq!(database.version(), to - 1);
         let sql = match to {
             1 => "CREATE TABLE notes (text UNIQUE, until)",
             2 => "ALTER TABLE notes ADD COLUMN loud; UPDATE notes SET loud = upper(text)",
