@@ -1,43 +1,37 @@
 //! Decides which statements a service may compile.
 
-use rusqlite::hooks::{AuthAction, AuthContext};
+use libsqlite3_sys as sys;
+
+use crate::ffi::SqlAction;
 
 /// The names of the store's own tables, triggers and functions begin with this, and its cached
 /// statements contain it. SQLite reports not every read, so the text of a statement is checked.
 pub(crate) const RESERVED: &str = "paxos_store";
 
 /// These pragmas show only the schema.
-const PRAGMAS: [&str; 7] = [
-    "table_info",
-    "table_xinfo",
-    "index_list",
-    "index_info",
-    "index_xinfo",
-    "foreign_key_list",
-    // R*Trees read it.
-    "page_size",
-];
+const PRAGMAS: [&str; 6] =
+    ["table_info", "table_xinfo", "index_list", "index_info", "index_xinfo", "foreign_key_list"];
 
 /// What a statement does besides reading and changing rows.
 #[derive(Clone, Default)]
 pub(crate) struct StatementKind {
-    /// It changes the schema, or `sqlite_sequence`.
     pub(crate) changes_schema: bool,
     pub(crate) altered_table: Option<String>,
 }
 
 impl StatementKind {
-    pub(crate) fn note(&mut self, action: AuthAction<'_>) {
-        match action {
-            AuthAction::AlterTable { table_name, .. } => {
-                (self.changes_schema, self.altered_table) = (true, Some(table_name.to_owned()));
+    pub(crate) fn note(&mut self, action: &SqlAction<'_>) {
+        let table = action.first.as_deref().unwrap_or_default();
+        match action.code {
+            sys::SQLITE_ALTER_TABLE => {
+                self.changes_schema = true;
+                self.altered_table = action.second.as_deref().map(str::to_owned);
             }
-            // All other changes of the schema write `sqlite_master`.
-            AuthAction::Insert { table_name } | AuthAction::Delete { table_name } => {
-                self.changes_schema |= table_name.starts_with("sqlite_");
+            // All other changes of the schema do this. An update is no sign of one: a virtual
+            // table compiles it when it is connected.
+            sys::SQLITE_INSERT | sys::SQLITE_DELETE => {
+                self.changes_schema |= matches!(table, "sqlite_master" | "sqlite_temp_master");
             }
-            // A virtual table compiles an update of `sqlite_master` when it is connected.
-            AuthAction::Update { table_name: "sqlite_sequence", .. } => self.changes_schema = true,
             _ => {}
         }
     }
@@ -52,37 +46,39 @@ pub(crate) fn check_text(sql: &str) -> Result<(), String> {
     }
 }
 
-/// Checks one action. While a statement `is_running`, a virtual table compiles one of its own.
-pub(crate) fn check_action(context: &AuthContext<'_>, is_running: bool) -> Result<(), String> {
-    let (what, why) = match context.action {
-        AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
-            ("ATTACH", "other databases are not replicated")
-        }
-        AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
+/// Checks one action. While a statement of some kind is `running`, SQLite compiles one of its own.
+pub(crate) fn check_action(
+    action: &SqlAction<'_>,
+    running: Option<&StatementKind>,
+) -> Result<(), String> {
+    let (what, why) = match action.code {
+        sys::SQLITE_ATTACH | sys::SQLITE_DETACH => ("ATTACH", "other databases are not replicated"),
+        sys::SQLITE_TRANSACTION | sys::SQLITE_SAVEPOINT => {
             ("BEGIN, COMMIT, ROLLBACK or SAVEPOINT", "each command is one transaction")
         }
-        AuthAction::Analyze { .. } => ("ANALYZE", "statistics would differ between nodes"),
-        AuthAction::CreateTempTable { .. }
-        | AuthAction::CreateTempIndex { .. }
-        | AuthAction::CreateTempTrigger { .. }
-        | AuthAction::CreateTempView { .. } => ("a temporary object", "a restart would lose it"),
-        // FTS5 reads it, with the name of its database. `pragma_data_version` has no such name.
-        AuthAction::Pragma { pragma_name: "data_version", .. }
-            if is_running && context.database_name.is_some() =>
-        {
-            return Ok(());
-        }
-        AuthAction::Pragma { pragma_name, pragma_value } => {
-            let name = pragma_name.to_ascii_lowercase();
-            if PRAGMAS.contains(&name.as_str()) && (name != "page_size" || pragma_value.is_none()) {
-                return Ok(());
-            }
+        sys::SQLITE_ANALYZE => ("ANALYZE", "statistics would differ between nodes"),
+        sys::SQLITE_CREATE_TEMP_TABLE
+        | sys::SQLITE_CREATE_TEMP_INDEX
+        | sys::SQLITE_CREATE_TEMP_TRIGGER
+        | sys::SQLITE_CREATE_TEMP_VIEW => ("a temporary object", "a restart would lose it"),
+        sys::SQLITE_PRAGMA if !allows_pragma(action, running) => {
             ("this PRAGMA", "it concerns one node, and not the replicated data")
         }
-        AuthAction::Unknown { .. } => ("this statement", "the store does not know it"),
         _ => return Ok(()),
     };
     Err(format!("{what} is not allowed: {why}"))
+}
+
+fn allows_pragma(action: &SqlAction<'_>, running: Option<&StatementKind>) -> bool {
+    match action.first.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
+        // FTS5 reads it, with the name of its database. `pragma_data_version` has no such name.
+        "data_version" => running.is_some() && action.names_database,
+        // R*Trees read it.
+        "page_size" => action.second.is_none(),
+        // `ADD COLUMN` checks its constraints with it.
+        "quick_check" => running.is_some_and(|kind| kind.altered_table.is_some()),
+        name => PRAGMAS.contains(&name),
+    }
 }
 
 /// SQLite gives a random name such as `a:3141592` to the sixth column `a` of a subquery.

@@ -75,7 +75,7 @@ impl StepBudget {
 
     /// Fails with the text of the refusal.
     pub(crate) fn spend(&mut self, steps: u64) -> Result<(), String> {
-        self.steps += steps;
+        self.steps = self.steps.saturating_add(steps);
         let allowed = match self.length_max {
             VALUE_MIN => self.steps_max,
             length => self.steps_max.saturating_mul(BYTES_PER_STEP) / length as u64,

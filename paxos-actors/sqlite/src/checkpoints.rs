@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use paxos_actors::database::Synced;
 use rusqlite::{Connection, ErrorCode};
 
-use crate::connection::{GuardedConnection, failed};
+use crate::connection::GuardedConnection;
+use crate::errors::failed;
 
 /// The thread begins to copy after this many new pages of 4 KiB.
 const COPY_PAGES: u32 = 2 << 10;

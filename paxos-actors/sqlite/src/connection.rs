@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
-use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT_SEQUENCE, SQLITE_CORRUPT_VTAB};
-use rusqlite::hooks::AuthContext;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Batch, Connection, Error, ErrorCode, OpenFlags, Result, Row, Statement, ToSql};
+use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, ToSql};
 
 use crate::authorizer::{self, StatementKind};
-use crate::budget::{STEPS_PER_TICK, VALUE_MIN};
-use crate::guard::{CallOutcome, Guard, Phase, SharedGuard, TOO_COMPLEX, hash_value};
+use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
+use crate::errors::{self, failed, violation};
+use crate::guard::{CallLimit, CallOutcome, Guard, Phase, SharedGuard};
 use crate::schema::{self, Schema};
-use crate::{ffi, functions};
+use crate::values::{hash_value, size_of_value, values_of};
+use crate::{ffi, functions, schema_rules};
 
 /// They bound the recursion of SQLite's compiler, and the size of its programs.
 const LIMITS: [(Limit, i32); 6] = [
@@ -87,6 +87,7 @@ impl GuardedConnection {
     pub(crate) fn call<T>(&self, guard: Guard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
         *self.guard.lock() = guard;
         ffi::forget_last_insert(&self.raw);
+        ffi::take_failed_write();
         let result = call();
         (result, std::mem::take(&mut *self.guard.lock()).outcome)
     }
@@ -140,41 +141,7 @@ impl GuardedConnection {
 
     /// Notes what an error of SQLite means for the call. Returns the error for the service.
     pub(crate) fn classify(&self, error: Error, changes_schema: bool) -> Error {
-        let error = match error {
-            Error::SqlInputError { error, msg, .. } => Error::SqliteFailure(error, Some(msg)),
-            error => error,
-        };
-        let Some(cause) = error.sqlite_error() else { return error };
-        let mut guard = self.guard.lock();
-        let has_heap_limit = guard.is_query() || matches!(guard.phase, Phase::Compiling(_));
-        match cause.code {
-            ErrorCode::OutOfMemory if has_heap_limit => {
-                guard.refuse_at_limit(TOO_COMPLEX.to_owned());
-            }
-            ErrorCode::TooBig if guard.budget().is_some() => guard.refuse_long_value(),
-            // A query writes only temporary files.
-            ErrorCode::DiskFull if guard.is_query() => guard.refuse(error.to_string()),
-            // After the highest row id, SQLite reports a full disk.
-            ErrorCode::DiskFull if guard.outcome.violation.is_some() => {}
-            // SQLite reports a new definition that it cannot read as damage.
-            ErrorCode::DatabaseCorrupt if changes_schema && is_about_schema(&error) => {
-                guard.outcome.has_long_value |= guard.outcome.violation.is_none();
-                guard.refuse_at_limit(error.to_string());
-            }
-            _ if is_of_machine(cause) => {
-                guard.outcome.fault.get_or_insert_with(|| io::Error::other(error.to_string()));
-            }
-            _ => {}
-        }
-        if self.raw.is_autocommit() && guard.outcome.has_written {
-            guard.refuse(error.to_string());
-        }
-        guard
-            .outcome
-            .violation
-            .as_deref()
-            .filter(|it| *it != error.to_string())
-            .map_or(error, violation)
+        errors::classify(error, &mut self.guard.lock(), changes_schema, self.raw.is_autocommit())
     }
 
     fn configure(&mut self) -> Result<()> {
@@ -184,6 +151,9 @@ impl GuardedConnection {
         // Otherwise the values of parameters would change plans.
         self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        // Otherwise a new column could turn the text "c" of an index into a name.
+        self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
+        self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
         for (limit, value) in LIMITS {
             self.raw.set_limit(limit, value)?;
         }
@@ -192,8 +162,7 @@ impl GuardedConnection {
         self.raw
             .progress_handler(STEPS_PER_TICK as i32, Some(move || !guard.lock().on_progress()))?;
         let guard = self.guard.clone();
-        self.raw
-            .authorizer(Some(move |context: AuthContext<'_>| guard.lock().authorize(&context)))?;
+        ffi::set_authorizer(&self.raw, Box::new(move |action| guard.lock().allows(action)));
         let guard = self.guard.clone();
         self.raw.update_hook(Some(move |_, _: &str, table: &str, row| {
             guard.lock().on_row_change(table, row);
@@ -240,9 +209,9 @@ impl GuardedConnection {
     }
 
     fn compile<T>(&self, prepare: impl FnOnce() -> Result<T>) -> Result<(T, StatementKind)> {
-        let compiled = self.in_phase(Phase::Compiling(0), false, prepare);
-        let kind = std::mem::take(&mut self.guard.lock().kind);
-        Ok((compiled?, kind))
+        self.guard.lock().kind = StatementKind::default();
+        let compiled = self.in_phase(Phase::Compiling(0), false, prepare)?;
+        Ok((compiled, self.guard.lock().kind.clone()))
     }
 
     fn run_statement(
@@ -266,20 +235,23 @@ impl GuardedConnection {
         script.sink.begin(statement);
         let ran = self.in_phase(Phase::Running, kind.changes_schema, || {
             let mut rows = statement.query(parameters)?;
-            // A statement that writes must run to its end.
-            while let Some(row) = rows.next()?
-                && (script.sink.row(row)? || writes)
-            {}
+            while let Some(row) = rows.next()? {
+                self.check_size(row)?;
+                // A statement that writes must run to its end.
+                if !script.sink.row(row)? && !writes {
+                    break;
+                }
+            }
             Ok(())
         });
         if writes && self.check().is_ok() {
             let has_changes = !kind.changes_schema && self.raw.total_changes() != before;
             let changes = if has_changes { self.raw.changes() } else { 0 };
             script.changes += changes;
-            match kind.changes_schema {
-                true => self.adopt_schema(kind, script.sql)?,
-                false => self.in_phase(Phase::Store, false, || self.digest_rows(changes))?,
+            if kind.changes_schema {
+                self.adopt_schema(kind, script.sql)?;
             }
+            self.in_phase(Phase::Store, false, || self.digest_rows(changes))?;
         }
         ran.and_then(|()| self.check())
     }
@@ -301,7 +273,7 @@ impl GuardedConnection {
             }
             statement.column_names().try_for_each(authorizer::check_column_name)?;
         }
-        // SQLite checks the length of a new column's default only in rows that an import has written.
+        // SQLite checks the length of a new default only in the rows that an import has written.
         if kind.altered_table.is_some()
             && statement.expanded_sql().is_some_and(|it| it.len() > VALUE_MIN)
         {
@@ -312,6 +284,17 @@ impl GuardedConnection {
         guard.outcome.has_written |= !statement.readonly();
         guard.outcome.has_changed_schema |= kind.changes_schema;
         Ok(())
+    }
+
+    /// SQLite limits the rows that it stores, but not those that it returns.
+    fn check_size(&self, row: &Row<'_>) -> Result<()> {
+        let max = match self.guard.lock().limit {
+            CallLimit::Unlimited => return Ok(()),
+            CallLimit::Steps(_) => VALUE_MAX,
+            CallLimit::Time(..) => 8 * VALUE_MAX,
+        };
+        let rest = values_of(row).try_fold(max, |rest, it| rest.checked_sub(size_of_value(it)));
+        rest.map(drop).ok_or_else(|| self.refuse(format!("a row may have at most {max} bytes")))
     }
 
     /// Adds the rows that a statement has written to the digest.
@@ -337,15 +320,16 @@ impl GuardedConnection {
     /// Checks the schema after a statement that may have changed it.
     fn adopt_schema(&self, kind: &StatementKind, sql: &str) -> Result<()> {
         let mut guard = self.guard.lock();
-        guard.changed.clear();
         guard.add_to_digest(hash_value(0, sql.into()));
         // The work below grows with the schema.
         guard.spend(STEPS_PER_TICK * (1 + self.schema.borrow().tables.len() as u64));
         drop(guard);
         let problem = self.in_phase(Phase::Store, true, || {
-            self.schema.replace(Schema::load(&self.raw)?);
-            let problem = self.schema.borrow().problem(&self.raw)?;
-            self.schema.borrow().create_triggers(&self.raw).map(|()| problem)
+            let earlier = self.schema.replace(Schema::load(&self.raw)?);
+            let schema = self.schema.borrow();
+            let altered = kind.altered_table.is_some().then_some(&earlier);
+            let problem = schema_rules::problem(&self.raw, &schema, altered)?;
+            schema.create_triggers(&self.raw).map(|()| problem)
         });
         self.forget_statements();
         problem
@@ -384,46 +368,5 @@ impl GuardedConnection {
         guard.phase = outer;
         self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;
         done
-    }
-}
-
-/// An error of the store's own statements.
-pub(crate) fn failed(error: Error) -> io::Error {
-    match error.sqlite_error_code() {
-        Some(ErrorCode::DiskFull) => io::Error::new(io::ErrorKind::StorageFull, error),
-        _ => io::Error::other(error),
-    }
-}
-
-pub(crate) fn values_of<'a>(row: &'a Row<'_>) -> impl Iterator<Item = ValueRef<'a>> {
-    (0..row.as_ref().column_count()).filter_map(|index| row.get_ref(index).ok())
-}
-
-fn violation(reason: &str) -> Error {
-    Error::SqliteFailure(rusqlite::ffi::Error::new(SQLITE_AUTH), Some(reason.to_owned()))
-}
-
-fn is_about_schema(error: &Error) -> bool {
-    error.to_string().starts_with("malformed database schema")
-}
-
-/// Whether other nodes would not get this error.
-fn is_of_machine(error: &rusqlite::ffi::Error) -> bool {
-    match error.code {
-        // Statements can make a full-text index inconsistent.
-        ErrorCode::DatabaseCorrupt => {
-            ![SQLITE_CORRUPT_VTAB, SQLITE_CORRUPT_SEQUENCE].contains(&error.extended_code.get())
-        }
-        ErrorCode::Unknown
-        | ErrorCode::ConstraintViolation
-        | ErrorCode::TypeMismatch
-        | ErrorCode::TooBig
-        | ErrorCode::ParameterOutOfRange
-        | ErrorCode::OperationInterrupted
-        | ErrorCode::OperationAborted
-        | ErrorCode::AuthorizationForStatementDenied
-        | ErrorCode::DatabaseLocked
-        | ErrorCode::SchemaChanged => false,
-        _ => true,
     }
 }

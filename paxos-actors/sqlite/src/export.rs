@@ -13,13 +13,14 @@ use std::sync::Arc;
 
 use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, ToSql, params_from_iter};
+use rusqlite::{Connection, params_from_iter};
 
 use crate::authorizer::RESERVED;
-use crate::connection::{GuardedConnection, failed, values_of};
-use crate::guard::size_of_value;
+use crate::connection::GuardedConnection;
+use crate::errors::failed;
 use crate::position::CommitPosition;
 use crate::schema::{Schema, Table, TableKey};
+use crate::values::{StoredValue, size_of_value, values_of};
 
 const FORMAT: i64 = 1;
 
@@ -31,15 +32,6 @@ pub struct SqlView {
     connection: GuardedConnection,
     position: CommitPosition,
     _counted: Arc<()>,
-}
-
-/// A value with its own bytes. A text need not be valid UTF-8.
-enum StoredValue {
-    Null,
-    Integer(i64),
-    Real(f64),
-    Text(Vec<u8>),
-    Blob(Vec<u8>),
 }
 
 impl SqlView {
@@ -217,22 +209,4 @@ fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
 fn read_array<const N: usize>(from: &mut dyn BufRead) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     from.read_exact(&mut bytes).map(|()| bytes)
-}
-
-impl StoredValue {
-    fn borrow(&self) -> ValueRef<'_> {
-        match self {
-            StoredValue::Null => ValueRef::Null,
-            StoredValue::Integer(number) => ValueRef::Integer(*number),
-            StoredValue::Real(number) => ValueRef::Real(*number),
-            StoredValue::Text(bytes) => ValueRef::Text(bytes),
-            StoredValue::Blob(bytes) => ValueRef::Blob(bytes),
-        }
-    }
-}
-
-impl ToSql for StoredValue {
-    fn to_sql(&self, assign: rusqlite::types::Assign) -> rusqlite::Result<()> {
-        self.borrow().to_sql(assign)
-    }
 }

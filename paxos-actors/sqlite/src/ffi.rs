@@ -1,10 +1,11 @@
 //! The functions of SQLite that rusqlite does not wrap. No other module has unsafe code.
 //!
-//! SQLite asks the whole process for the date, the time zone and memory. The callbacks here look at
+//! SQLite asks the whole process for the date, the time zone, memory and writes. The callbacks here look at
 //! the current thread, and behave as SQLite's own do unless it runs a statement of a service.
 
+use std::borrow::Cow;
 use std::cell::Cell;
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{io, ptr};
@@ -19,11 +20,27 @@ pub(crate) const VFS: &CStr = c"paxos";
 const EPOCH_MS: i64 = 210_866_760_000_000;
 
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
+static WRITE: OnceLock<WriteAt> = OnceLock::new();
 
 thread_local! {
     static CLOCK: Cell<SqlClock> = const { Cell::new(SqlClock::Machine) };
     /// By how many bytes the memory of SQLite may still grow on this thread.
     static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
+    static HAS_FAILED_WRITE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// `pwrite`, with the offsets of 64 bits that SQLite is built with.
+type WriteAt = unsafe extern "C" fn(c_int, *const c_void, usize, i64) -> isize;
+
+type Authorizer = Box<dyn Fn(&SqlAction<'_>) -> bool + Send>;
+
+/// What a statement wants to do: see `sqlite3_set_authorizer`.
+pub(crate) struct SqlAction<'a> {
+    pub(crate) code: c_int,
+    pub(crate) first: Option<Cow<'a, str>>,
+    pub(crate) second: Option<Cow<'a, str>>,
+    pub(crate) names_database: bool,
+    pub(crate) is_in_view_or_trigger: bool,
 }
 
 /// What `'now'` means.
@@ -53,10 +70,35 @@ struct Allocator {
 /// If SQLite is in use already.
 pub fn initialize() -> io::Result<()> {
     static IS_DONE: OnceLock<bool> = OnceLock::new();
-    let done = || replace_allocator().and_then(|()| replace_clock()).is_some();
+    let done = || {
+        replace_allocator().and_then(|()| replace_clock()).and_then(|()| watch_writes()).is_some()
+    };
     IS_DONE.get_or_init(done).then_some(()).ok_or_else(|| {
         io::Error::other("call `paxos_sqlite::initialize` before any other use of SQLite")
     })
+}
+
+/// Whether a write of this thread has failed since the last call. SQLite also reports a full disk
+/// when a sequence has no more numbers.
+pub(crate) fn take_failed_write() -> bool {
+    HAS_FAILED_WRITE.take()
+}
+
+/// Sets the function that allows an action. That of rusqlite panics at a name that is no valid
+/// UTF-8, and a statement can compute one.
+pub(crate) fn set_authorizer(connection: &Connection, allows: Authorizer) {
+    unsafe extern "C" fn release(authorizer: *mut c_void) {
+        // SAFETY: SQLite passes the pointer below, once, when the connection is closed.
+        drop(unsafe { Box::from_raw(authorizer.cast::<Authorizer>()) });
+    }
+    let authorizer = Box::into_raw(Box::new(allows)).cast();
+    // SAFETY: the connection is open, and owns the function. If it cannot store it, it releases it.
+    unsafe {
+        let handle = connection.handle();
+        let stored = sys::sqlite3_set_clientdata(handle, VFS.as_ptr(), authorizer, Some(release));
+        assert_eq!(stored, sys::SQLITE_OK, "SQLite has no memory");
+        sys::sqlite3_set_authorizer(handle, Some(authorize), authorizer);
+    }
 }
 
 /// Whether a commit would fail now, because of a deferred foreign key.
@@ -128,6 +170,21 @@ fn replace_clock() -> Option<()> {
     })
 }
 
+fn watch_writes() -> Option<()> {
+    // SAFETY: the default file system lives as long as the process, and this is the type that it
+    // gives the function of this name. No connection is open yet.
+    unsafe {
+        let vfs = sys::sqlite3_vfs_find(ptr::null());
+        let (get, set) = (vfs.as_ref()?.xGetSystemCall?, vfs.as_ref()?.xSetSystemCall?);
+        let (name, own) = [c"pwrite", c"pwrite64"]
+            .into_iter()
+            .find_map(|name| Some((name, get(vfs, name.as_ptr())?)))?;
+        WRITE.set(std::mem::transmute::<unsafe extern "C" fn(), WriteAt>(own)).ok()?;
+        let watched = std::mem::transmute::<WriteAt, unsafe extern "C" fn()>(write_at);
+        checked(set(vfs, name.as_ptr(), Some(watched)))
+    }
+}
+
 fn checked(code: c_int) -> Option<()> {
     (code == sys::SQLITE_OK).then_some(())
 }
@@ -167,6 +224,31 @@ unsafe extern "C" fn free(memory: *mut c_void) {
         may_grow(-(own.size)(memory));
         (own.free)(memory);
     }
+}
+
+unsafe extern "C" fn write_at(file: c_int, bytes: *const c_void, count: usize, at: i64) -> isize {
+    // SAFETY: SQLite passes what its own function expects.
+    let written = WRITE.get().map_or(-1, |own| unsafe { own(file, bytes, count, at) });
+    HAS_FAILED_WRITE.set(HAS_FAILED_WRITE.get() || written <= 0);
+    written
+}
+
+unsafe extern "C" fn authorize(
+    authorizer: *mut c_void,
+    code: c_int,
+    first: *const c_char,
+    second: *const c_char,
+    database: *const c_char,
+    accessor: *const c_char,
+) -> c_int {
+    // SAFETY: SQLite passes null or a text that outlives this call.
+    let text = |it: *const c_char| (!it.is_null()).then(|| unsafe { CStr::from_ptr(it) });
+    let [first, second] = [first, second].map(|it| text(it).map(CStr::to_string_lossy));
+    let (names_database, is_in_view_or_trigger) = (!database.is_null(), !accessor.is_null());
+    let action = SqlAction { code, first, second, names_database, is_in_view_or_trigger };
+    // SAFETY: `set_authorizer` has stored this function with the connection.
+    let allows = unsafe { &*authorizer.cast::<Authorizer>() };
+    if allows(&action) { sys::SQLITE_OK } else { sys::SQLITE_DENY }
 }
 
 unsafe extern "C" fn current_time(_: *mut sys::sqlite3_vfs, julian_ms: *mut i64) -> c_int {

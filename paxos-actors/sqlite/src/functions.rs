@@ -1,21 +1,25 @@
-//! Replaces the SQL functions that would differ between nodes.
+//! Replaces the SQL functions that would differ between nodes, or escape the limits.
 //!
 //! SQLite does not ask the authorizer about a function in the default of a column. So those that
 //! are not allowed fail when they run.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Null;
-use rusqlite::{Connection, Error, Result};
+use rusqlite::{Connection, Error, Result, params_from_iter};
 use twox_hash::XxHash3_64;
 
 use crate::ffi;
-use crate::guard::{SharedGuard, hash_value};
+use crate::guard::SharedGuard;
+use crate::values::{StoredValue, hash_value, size_of_value};
 
 /// Adds its arguments to the digest.
 pub(crate) const ADD_TO_DIGEST: &str = "paxos_store_changed";
 
 /// They show the history of a connection, the build of SQLite, or addresses in memory.
-const REFUSED: [(&str, i32); 10] = [
+const REFUSED: [(&str, i32); 11] = [
     ("changes", 0),
     ("total_changes", 0),
     ("sqlite_compileoption_get", 1),
@@ -26,7 +30,15 @@ const REFUSED: [(&str, i32); 10] = [
     ("fts5_locale", 2),
     ("rtreecheck", -1),
     ("load_extension", 1),
+    ("subtype", 1),
 ];
+
+/// Their time grows with the product of the lengths of their arguments.
+const QUADRATIC: [(&str, i32); 6] =
+    [("instr", 2), ("replace", 3), ("trim", 2), ("ltrim", 2), ("rtrim", 2), ("unhex", 2)];
+
+/// The same. SQLite uses no index for a replaced one, so queries keep the original.
+const PATTERNS: [(&str, i32); 3] = [("like", 2), ("like", 3), ("glob", 2)];
 
 /// `randomblob` counts one step for this many bytes.
 const RANDOM_BYTES_PER_STEP: u64 = 16;
@@ -39,6 +51,7 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
             Err(failed(format!("{name}() is not allowed: it could differ between nodes")))
         })?;
     }
+    count_pairs(connection, guard, &QUADRATIC)?;
     let shared = guard.clone();
     connection.create_scalar_function("random", 0, flags, move |_| {
         // As in SQLite, `abs` of the result does not overflow.
@@ -51,6 +64,41 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
         shared.lock().add_to_digest((0..call.len()).map(|it| call.get_raw(it)).fold(0, hash_value));
         Ok(Null)
     })
+}
+
+/// For the connection of commands.
+pub(crate) fn count_patterns(connection: &Connection, guard: &SharedGuard) -> Result<()> {
+    count_pairs(connection, guard, &PATTERNS)
+}
+
+/// Lets each function count its work first, and then run as the original in an empty database.
+fn count_pairs(
+    connection: &Connection,
+    guard: &SharedGuard,
+    functions: &[(&str, i32)],
+) -> Result<()> {
+    let plain = Arc::new(Mutex::new(Connection::open_in_memory()?));
+    let flags = FunctionFlags::SQLITE_UTF8
+        | FunctionFlags::SQLITE_INNOCUOUS
+        | FunctionFlags::SQLITE_DETERMINISTIC;
+    for &(name, count) in functions {
+        let select = format!("SELECT {name}({})", vec!["?"; count as usize].join(","));
+        let (guard, plain) = (guard.clone(), plain.clone());
+        connection.create_scalar_function(name, count, flags, move |call| {
+            let arguments = || (0..call.len()).map(|index| call.get_raw(index));
+            let mut sizes = arguments().map(|value| size_of_value(value) as u64);
+            let pairs = sizes.next().unwrap_or(0).saturating_mul(sizes.sum());
+            if !guard.lock().spend_pairs(pairs) {
+                return Err(failed("the arguments are too long".to_owned()));
+            }
+            let plain = plain.lock();
+            let mut original = plain.prepare_cached(&select)?;
+            original.query_row(params_from_iter(arguments()), |row| {
+                row.get_ref(0).map(StoredValue::from)
+            })
+        })?;
+    }
+    Ok(())
 }
 
 fn blob(guard: &SharedGuard, call: &Context<'_>) -> Result<Vec<u8>> {

@@ -9,19 +9,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::Refusal;
 use paxos_actors::database::QueryContext;
-use rusqlite::hooks::{AuthContext, Authorization};
-use rusqlite::types::ValueRef;
-use twox_hash::XxHash3_64;
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
-use crate::ffi::SqlClock;
+use crate::ffi::{SqlAction, SqlClock};
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
 const CHANGED_ROWS_MAX: usize = 1 << 20;
 
 /// A query that has run this long ends if it keeps the write-ahead log from shrinking.
 const LONG_QUERY: Duration = Duration::from_millis(200);
+
+/// The product of the lengths of two arguments of a text function in a query.
+const QUERY_PAIRS_MAX: u64 = 1 << 30;
 
 pub(crate) const TOO_COMPLEX: &str = "the statement is too complex, or needs too much memory";
 
@@ -37,7 +37,7 @@ pub(crate) struct Guard {
     /// The state of `random()`.
     pub(crate) random: u64,
     pub(crate) phase: Phase,
-    /// Of the statement that is being compiled.
+    /// Of the statement that was compiled last.
     pub(crate) kind: StatementKind,
     /// The row ids that the present statement has written, by table.
     pub(crate) changed: BTreeMap<String, BTreeSet<i64>>,
@@ -167,21 +167,34 @@ impl Guard {
         }
     }
 
-    pub(crate) fn authorize(&mut self, context: &AuthContext<'_>) -> Authorization {
+    pub(crate) fn allows(&mut self, action: &SqlAction<'_>) -> bool {
         match self.phase {
-            Phase::Store => return Authorization::Allow,
-            Phase::Compiling(_) => self.kind.note(context.action),
+            Phase::Store => return true,
+            Phase::Compiling(_) => self.kind.note(action),
             // No limit of memory applies to what a virtual table compiles.
-            Phase::Running if context.accessor.is_some() && self.budget().is_some() => {
+            Phase::Running if action.is_in_view_or_trigger && self.budget().is_some() => {
                 let reason = "a virtual table may not use a view or a trigger in a command";
                 self.refuse_at_limit(reason.to_owned());
-                return Authorization::Deny;
+                return false;
             }
             Phase::Running => {}
         }
-        authorizer::check_action(context, self.phase == Phase::Running)
-            .map_err(|reason| self.refuse(reason))
-            .map_or(Authorization::Deny, |()| Authorization::Allow)
+        let running = Some(&self.kind).filter(|_| self.phase == Phase::Running);
+        authorizer::check_action(action, running).map_err(|reason| self.refuse(reason)).is_ok()
+    }
+
+    /// Whether a function may compare this many pairs of bytes. Nothing can interrupt it.
+    pub(crate) fn spend_pairs(&mut self, pairs: u64) -> bool {
+        match (&self.limit, self.phase) {
+            (CallLimit::Steps(budget), Phase::Running) => {
+                self.spend(pairs.saturating_mul(4) / budget.length_max() as u64)
+            }
+            (CallLimit::Time(..), Phase::Running) if pairs > QUERY_PAIRS_MAX => {
+                self.refuse("the arguments of a text function are too long".to_owned());
+                false
+            }
+            _ => true,
+        }
     }
 
     pub(crate) fn on_row_change(&mut self, table: &str, row: i64) {
@@ -200,25 +213,5 @@ impl Guard {
 
     pub(crate) fn add_to_digest(&mut self, hash: u64) {
         self.outcome.digest = self.outcome.digest.wrapping_add(hash);
-    }
-}
-
-/// Continues a hash with a value and its type.
-pub(crate) fn hash_value(hash: u64, value: ValueRef<'_>) -> u64 {
-    let (kind, bytes): (u64, &[u8]) = match value {
-        ValueRef::Null => (0, &[]),
-        ValueRef::Integer(number) => (1, &number.to_le_bytes()),
-        ValueRef::Real(number) => (2, &number.to_le_bytes()),
-        ValueRef::Text(bytes) => (3, bytes),
-        ValueRef::Blob(bytes) => (4, bytes),
-    };
-    XxHash3_64::oneshot_with_seed(hash.wrapping_add(kind), bytes)
-}
-
-/// What a value counts towards the limits of results.
-pub(crate) fn size_of_value(value: ValueRef<'_>) -> usize {
-    match value {
-        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => bytes.len() + 16,
-        _ => 16,
     }
 }

@@ -37,6 +37,7 @@ mod authorizer;
 mod budget;
 mod checkpoints;
 mod connection;
+mod errors;
 mod export;
 #[allow(unsafe_code, reason = "rusqlite does not wrap these functions of SQLite")]
 mod ffi;
@@ -46,9 +47,11 @@ mod page;
 mod position;
 mod readers;
 mod schema;
+mod schema_rules;
 mod service;
 mod sql;
 mod store;
+mod values;
 mod writer;
 
 pub use paxos_actors::Refusal;

@@ -3,8 +3,8 @@
 use rusqlite::{Result, Row, Statement};
 use serde::{Deserialize, Serialize};
 
-use crate::connection::{ResultSink, values_of};
-use crate::guard::{hash_value, size_of_value};
+use crate::connection::ResultSink;
+use crate::values::{hash_value, size_of_value, values_of};
 
 /// A page has at most this many bytes of values, or one larger row.
 pub const PAGE_BYTES: usize = 256 << 10;

@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use paxos_actors::Refusal;
 use paxos_actors::database::QueryContext;
 
-use crate::connection::{GuardedConnection, failed};
+use crate::connection::GuardedConnection;
+use crate::errors::failed;
 use crate::guard::{CallLimit, Guard};
 use crate::position::CommitPosition;
 use crate::sql::SqlReader;

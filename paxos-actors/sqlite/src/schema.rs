@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 
 use rusqlite::{Connection, Result, Row};
 
-use crate::authorizer::{RESERVED, check_column_name};
+use crate::authorizer::RESERVED;
 use crate::functions::ADD_TO_DIGEST;
 
 /// A function takes at most this many columns at once.
 const ARGUMENTS_MAX: usize = 100;
+
+/// The kinds of columns, as `table_xinfo` reports them. The last two are generated.
+const PLAIN: u8 = 0;
+const VIRTUAL: u8 = 2;
+const STORED: u8 = 3;
 
 #[derive(Default)]
 pub(crate) struct Schema {
@@ -18,15 +23,18 @@ pub(crate) struct Schema {
     pub(crate) virtual_tables: Vec<String>,
     /// The length of the longest definition.
     pub(crate) longest_text: usize,
+    /// Whether a foreign key may be deferred.
+    pub(crate) defers_keys: bool,
 }
 
 pub(crate) struct Table {
     /// All names are quoted.
     pub(crate) name: String,
     pub(crate) key: TableKey,
+    /// The columns that are not generated.
     pub(crate) stored: Vec<String>,
     pub(crate) generated: Vec<String>,
-    /// Reads the stored columns of a row id.
+    /// Reads all columns that the file has for a row id.
     pub(crate) lookup: String,
 }
 
@@ -42,11 +50,12 @@ pub(crate) enum TableKey {
 impl Schema {
     pub(crate) fn load(connection: &Connection) -> Result<Self> {
         let mut schema = Schema::default();
-        let objects = "SELECT type = 'table', name, rootpage, ifnull(octet_length(sql), 0) \
-                       FROM main.sqlite_master";
-        let object = |row: &Row<'_>| <(bool, String, u32, u32)>::try_from(row);
-        for (is_table, name, root, length) in all(connection, objects, object)? {
-            schema.longest_text = schema.longest_text.max(length as usize);
+        let objects =
+            "SELECT type = 'table', name, rootpage, ifnull(sql, '') FROM main.sqlite_master";
+        let object = |row: &Row<'_>| <(bool, String, u32, String)>::try_from(row);
+        for (is_table, name, root, sql) in all(connection, objects, object)? {
+            schema.longest_text = schema.longest_text.max(sql.len());
+            schema.defers_keys |= is_table && sql.to_ascii_lowercase().contains("deferred");
             if is_table && root == 0 {
                 schema.virtual_tables.push(name.to_ascii_lowercase());
             } else if is_table && !name.starts_with(RESERVED) {
@@ -55,30 +64,6 @@ impl Schema {
             }
         }
         Ok(schema)
-    }
-
-    /// Why the nodes could not export this schema, or keep it equal.
-    pub(crate) fn problem(&self, connection: &Connection) -> Result<Option<String>> {
-        for table in self.tables.values() {
-            if table.key == TableKey::Hidden {
-                return Ok(Some("a table may not have the columns rowid, _rowid_ and oid".into()));
-            }
-            let mut names = table.stored.iter().map(|name| name.trim_matches('"'));
-            if let Err(reason) = names.try_for_each(check_column_name) {
-                return Ok(Some(reason));
-            }
-        }
-        let temporary =
-            format!("SELECT 1 FROM sqlite_temp_master WHERE name NOT GLOB '{RESERVED}*'");
-        if connection.prepare(&temporary)?.exists([])? {
-            return Ok(Some("a temporary object is not allowed: a restart would lose it".into()));
-        }
-        // SQLite would report the next insert as a full disk.
-        let exhausted =
-            format!("SELECT 1 FROM sqlite_sequence WHERE CAST(seq AS INTEGER) = {}", i64::MAX);
-        let is_exhausted = self.tables.contains_key("sqlite_sequence")
-            && connection.prepare(&exhausted)?.exists([])?;
-        Ok(is_exhausted.then(|| "a sequence may not have the highest integer".into()))
     }
 
     /// SQLite's hook reports only changes of tables with row ids. Temporary triggers add the rows
@@ -104,9 +89,12 @@ impl Schema {
         Ok(())
     }
 
-    fn belongs_to_virtual_table(&self, name: &str) -> bool {
+    /// Whether this is the name of an inner table of FTS5 or of an R*Tree.
+    pub(crate) fn belongs_to_virtual_table(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
-        let owner = name.strip_suffix("_idx").or(name.strip_suffix("_config"));
+        let ends =
+            ["_data", "_idx", "_content", "_docsize", "_config", "_node", "_parent", "_rowid"];
+        let owner = ends.iter().find_map(|end| name.strip_suffix(end));
         self.virtual_tables.iter().any(|table| Some(table.as_str()) == owner)
     }
 }
@@ -116,7 +104,7 @@ impl Table {
         let name = quoted(name);
         let column =
             |row: &Row<'_>| Ok((quoted(&row.get::<_, String>("name")?), row.get("hidden")?));
-        let columns: Vec<(String, bool)> =
+        let columns: Vec<(String, u8)> =
             all(connection, &format!("PRAGMA main.table_xinfo({name})"), column)?;
         let is_free =
             |alias: &&str| !columns.iter().any(|it| it.0.eq_ignore_ascii_case(&quoted(alias)));
@@ -129,14 +117,13 @@ impl Table {
                 .find(is_free)
                 .map_or(TableKey::Hidden, TableKey::RowId),
         };
-        let those =
-            |generated| columns.iter().filter(move |it| it.1 == generated).map(|it| it.0.clone());
-        let (stored, generated): (Vec<_>, _) = (those(false).collect(), those(true).collect());
+        let those = |kinds: &[u8]| -> Vec<_> {
+            columns.iter().filter(|it| kinds.contains(&it.1)).map(|it| it.0.clone()).collect()
+        };
+        let (stored, generated) = (those(&[PLAIN]), those(&[VIRTUAL, STORED]));
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
-        let lookup = format!(
-            "SELECT {} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}",
-            stored.join(",")
-        );
+        let in_file = those(&[PLAIN, STORED]).join(",");
+        let lookup = format!("SELECT {in_file} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}");
         Ok(Table { name, key, stored, generated, lookup })
     }
 }
@@ -157,6 +144,6 @@ pub(crate) fn all<T>(
     connection.prepare(sql)?.query_map([], map)?.collect()
 }
 
-fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -4,9 +4,10 @@ use std::ops::Deref;
 
 use rusqlite::{Error, Result, Row, ToSql};
 
-use crate::connection::{GuardedConnection, ResultSink, values_of};
-use crate::guard::{CallLimit, size_of_value};
+use crate::connection::{GuardedConnection, ResultSink};
+use crate::guard::CallLimit;
 use crate::page::{PageSink, PageToken, SqlPage};
+use crate::values::{size_of_value, values_of};
 
 /// [`SqlReader::query`] collects at most this many bytes, except in a migration.
 const RESULT_BYTES_MAX: usize = 64 << 20;

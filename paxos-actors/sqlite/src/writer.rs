@@ -12,11 +12,12 @@ use paxos_core::SavedContext;
 use twox_hash::XxHash3_64;
 
 use crate::budget::StepBudget;
-use crate::connection::{GuardedConnection, failed};
-use crate::ffi;
+use crate::connection::GuardedConnection;
+use crate::errors::failed;
 use crate::guard::{CallLimit, CallOutcome, Guard};
 use crate::position::{self, CommitPosition};
 use crate::sql::{SqlReader, SqlTransaction};
+use crate::{ffi, functions};
 
 /// A commit is due when a repeat of the calls would take this many ticks.
 const REPEAT_TICKS_MAX: u64 = 10_000;
@@ -48,6 +49,7 @@ impl Writer {
     /// Also returns the mark.
     pub(crate) fn open(file: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
         let connection = GuardedConnection::open(file)?;
+        functions::count_patterns(&connection.raw, &connection.guard).map_err(failed)?;
         let (raw, cache_kib) = (&connection.raw, cache_bytes >> 10);
         let is_new = file.metadata()?.len() == 0;
         // With `auto_vacuum`, deletions shrink the file, and an import can restore the root pages.
@@ -242,6 +244,12 @@ impl Writer {
 fn complete(connection: &GuardedConnection) -> Result<(), Refusal> {
     if ffi::violates_deferred_key(&connection.raw) {
         return Err(Refusal::new("FOREIGN KEY constraint failed"));
+    }
+    if connection.schema.borrow().defers_keys {
+        // A parent for rows that had none makes the count of violations negative. That would hide
+        // a later one, and fail the commit. Compiling this resets it; a run would expire all others.
+        let reset = connection.raw.prepare("PRAGMA defer_foreign_keys = OFF");
+        reset.map_err(|error| connection.classify(error, false))?;
     }
     if !connection.schema.borrow().virtual_tables.is_empty() && !connection.raw.is_autocommit() {
         // A savepoint makes a full-text table write its index.

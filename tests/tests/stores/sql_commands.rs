@@ -39,6 +39,30 @@ fn a_deferred_key_is_checked_at_the_end_of_its_command() {
 }
 
 #[test]
+fn a_parent_for_orphans_neither_fails_the_commit_nor_hides_a_violation() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE p (id); CREATE UNIQUE INDEX u ON p (id); INSERT INTO p VALUES (1);
+              CREATE TABLE c (p REFERENCES p (id) DEFERRABLE INITIALLY DEFERRED);
+              INSERT INTO c VALUES (1), (1)");
+    store.ok("DROP INDEX u; DROP TABLE p; CREATE TABLE p (id PRIMARY KEY)");
+    store.ok("INSERT INTO c VALUES (1); INSERT INTO p VALUES (1)");
+    store.refuses("INSERT INTO c VALUES (2)", "FOREIGN KEY constraint failed");
+    store.restart();
+    assert_eq!(store.ok("SELECT count(*) FROM c"), "3");
+}
+
+#[test]
+fn replaced_text_functions_give_the_results_of_the_originals() {
+    let mut store = BareSql::new();
+    let select = r"SELECT instr('héllo', 'l'), instr(x'0102', x'02'), replace(12, 2, NULL), trim('xax', 'x'),
+                   hex(rtrim(CAST(x'ff61' AS TEXT), 'a')), 'a%' LIKE 'A\%' ESCAPE '\', 'ab' GLOB 'A*'";
+    assert_eq!(store.ok(select), "3 2 NULL a FF 1 0");
+    store.refuses("SELECT 'a' LIKE 'a' ESCAPE 'long'", "single character");
+    store.ok("CREATE TABLE t (x); CREATE INDEX i ON t (instr(x, '@')) WHERE x LIKE 'a%'; INSERT INTO t VALUES ('a@')");
+    assert_eq!(store.imported().ok("DELETE FROM t RETURNING x"), "a@");
+}
+
+#[test]
 fn dates_and_random_numbers_come_from_the_log() {
     let run = || {
         let mut store = BareSql::new();
@@ -70,7 +94,7 @@ fn statements_that_escape_the_store_or_differ_between_nodes_are_refused() {
     store.ok("CREATE TABLE t (x); CREATE TABLE s (id INTEGER PRIMARY KEY AUTOINCREMENT);
               INSERT INTO s VALUES (1); CREATE TABLE d (x DEFAULT (total_changes()));
               CREATE TABLE j (text); INSERT INTO j VALUES ('no JSON')");
-    let before = store.export();
+    let (before, columns) = (store.export(), Vec::from_iter((0..2000).map(|it| format!("c{it}"))));
     let file = store.folder.path().join("other").display().to_string();
     for (sql, reason) in [
         (&*format!("ATTACH '{file}' AS other"), "ATTACH is not allowed"),
@@ -99,7 +123,28 @@ fn statements_that_escape_the_store_or_differ_between_nodes_are_refused() {
         ("UPDATE sqlite_master SET sql = ''", "may not be modified"),
         ("INSERT INTO t (rowid) VALUES (9223372036854775807), (NULL)", "would be random"),
         ("INSERT INTO s VALUES (9223372036854775807), (NULL)", "would be random"),
-        ("UPDATE sqlite_sequence SET seq = 1e99; INSERT INTO s VALUES (NULL)", "highest integer"),
+        (
+            "UPDATE sqlite_sequence SET seq = 1e99; INSERT INTO s VALUES (NULL)",
+            "database or disk is full",
+        ),
+        (
+            "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, x UNIQUE); INSERT OR IGNORE INTO u \
+             VALUES (1, 1), (9223372036854775807, 1), (NULL, 2)",
+            "database or disk is full",
+        ),
+        (r#"CREATE INDEX u ON t (x) WHERE "y" IS NULL"#, "no such column"),
+        (r#"ALTER TABLE t ADD COLUMN "false""#, "may not add or remove"),
+        ("ALTER TABLE t RENAME x TO oid", "may not add or remove"),
+        ("CREATE INDEX u ON t (x) WHERE json_quote(x) LIKE 'a%'", "json_quote() is not allowed"),
+        ("ALTER TABLE t ADD COLUMN y AS (JSONB_ARRAY(x))", "jsonb_array() is not allowed"),
+        (
+            "CREATE TABLE u (x REFERENCES f_data); CREATE VIRTUAL TABLE f USING fts5(x)",
+            "inner table",
+        ),
+        ("CREATE VIEW pragma_quick_check AS SELECT 1", "may not begin with pragma_"),
+        ("SELECT * FROM pragma_quick_check", "PRAGMA is not allowed"),
+        ("ALTER TABLE j ADD COLUMN y DEFAULT 0 CHECK (y > 0)", "CHECK constraint failed"),
+        (&*format!("CREATE TABLE u ({})", columns.join(",")), "at most 1999 columns"),
         ("CREATE TABLE u (rowid, oid, _rowid_)", "may not have the columns"),
         ("CREATE TABLE u AS SELECT x, x, x, x, x, x FROM t", "too many columns"),
         ("SELECT * FROM (SELECT x, x, x, x, x, x FROM t)", "too many columns"),
@@ -110,6 +155,10 @@ fn statements_that_escape_the_store_or_differ_between_nodes_are_refused() {
     }
     assert!(store.export() == before && !std::fs::exists(file).unwrap());
     assert_eq!(store.ok("SELECT name FROM pragma_table_info('t')"), "x");
+    assert_eq!(store.ok("SELECT name FROM pragma_table_info(CAST(x'ff' AS TEXT))"), "");
+    store.ok(
+        "ALTER TABLE j ADD COLUMN y DEFAULT 1 CHECK (y > 0); ALTER TABLE j ADD z AS (y) NOT NULL",
+    );
     for sql in ["DELETE FROM t", "CREATE TABLE u (x)", "SELECT 1; DROP TABLE t"] {
         assert!(store.query(query(sql)).unwrap_err().contains("may not change"), "{sql}");
     }

@@ -56,6 +56,7 @@ fn endless_and_growing_statements_are_refused() {
     let mut store = BareLimited::new();
     store.ok("CREATE TABLE t (x); INSERT INTO t VALUES (1)");
     store.events.clear();
+    let (a, b) = ("printf('%.*c', 4000, 'a')", "printf('%.*c', 900, 'b')");
     let doubling = "WITH RECURSIVE n(x) AS (SELECT 'a' UNION ALL SELECT x || x FROM n)";
     for (sql, reason) in [
         (format!("{ENDLESS} SELECT count(*) FROM n"), "more than 20000 steps"),
@@ -72,6 +73,14 @@ fn endless_and_growing_statements_are_refused() {
         (format!("{doubling} SELECT max(length(x)) FROM n"), "with rows of up to"),
         ("INSERT INTO t VALUES (zeroblob(2000000000))".to_owned(), "too big"),
         ("INSERT INTO t VALUES (randomblob(1e18))".to_owned(), "too big"),
+        (
+            format!("SELECT count(*) FROM numbers WHERE rowid < 9 AND ltrim({a} || x, {b})"),
+            "20000 steps",
+        ),
+        (
+            format!("SELECT count(*) FROM numbers WHERE rowid < 9 AND {a} || x LIKE {b}"),
+            "20000 steps",
+        ),
         ("UPDATE numbers SET x = 0".to_owned(), "more than 20000 steps"),
         ("CREATE TABLE u (x); DROP TABLE u;".repeat(1000), "more than 20000 steps"),
         ("SELECT 1;".repeat(100_000), "more than 20000 steps"),
@@ -106,6 +115,7 @@ fn statements_that_explode_in_the_compiler_are_refused() {
         "too many",
     );
     store.refuses(&format!("SELECT {}", ["1"; 100_000].join("+")), "too large");
+    store.refuses(&format!("SELECT {}", ["zeroblob(1000000)"; 2000].join(",")), "a row may have");
     // A thread of a test has 2 MiB of stack.
     let deep =
         nested(100, &|inner| format!("SELECT a FROM ({inner}){}", " UNION SELECT 1".repeat(98)));
@@ -132,6 +142,8 @@ fn a_query_has_limits_of_time_and_memory() {
         (0..100).map(|it| format!("zeroblob(9000000) || {it}")).collect::<Vec<_>>().join(",")
     );
     assert!(read(&mut store, &wide, Duration::MAX).unwrap_err().contains("too much memory"));
+    let trim = "SELECT trim(hex(zeroblob(1000000)), printf('%.*c', 100000, 'b') || '0')";
+    assert!(read(&mut store, trim, Duration::MAX).unwrap_err().contains("too long"));
     assert!(read(&mut store, "SELECT 1", Duration::MAX).is_ok());
 }
 

@@ -1,0 +1,80 @@
+//! Tells the errors that every node gets from the faults of one machine.
+
+use std::io;
+
+use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT};
+use rusqlite::{Error, ErrorCode};
+
+use crate::ffi;
+use crate::guard::{Guard, Phase, TOO_COMPLEX};
+
+/// Notes what an error of a statement means for its call. Returns the error for the service.
+pub(crate) fn classify(
+    error: Error,
+    guard: &mut Guard,
+    changes_schema: bool,
+    is_rolled_back: bool,
+) -> Error {
+    let error = match error {
+        Error::SqlInputError { error, msg, .. } => Error::SqliteFailure(error, Some(msg)),
+        error => error,
+    };
+    let Some(cause) = error.sqlite_error() else { return error };
+    let text = error.to_string();
+    let has_heap_limit = guard.is_query() || matches!(guard.phase, Phase::Compiling(_));
+    match cause.code {
+        ErrorCode::OutOfMemory if has_heap_limit => guard.refuse_at_limit(TOO_COMPLEX.to_owned()),
+        ErrorCode::TooBig if guard.budget().is_some() => guard.refuse_long_value(),
+        // A query writes only temporary files.
+        ErrorCode::DiskFull if !ffi::take_failed_write() || guard.is_query() => {
+            guard.refuse(text.clone());
+        }
+        // SQLite reports a new definition that it cannot read as damage. It may just be too long.
+        ErrorCode::DatabaseCorrupt
+            if changes_schema && text.contains("malformed database schema") =>
+        {
+            guard.outcome.has_long_value |= guard.outcome.violation.is_none();
+            guard.refuse_at_limit(text.clone());
+        }
+        _ if is_of_machine(cause) => {
+            guard.outcome.fault.get_or_insert_with(|| io::Error::other(text.clone()));
+        }
+        _ => {}
+    }
+    if is_rolled_back && guard.outcome.has_written {
+        guard.refuse(text.clone());
+    }
+    guard.outcome.violation.as_deref().filter(|reason| *reason != text).map_or(error, violation)
+}
+
+/// An error of the store's own statements.
+pub(crate) fn failed(error: Error) -> io::Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DiskFull) => io::Error::new(io::ErrorKind::StorageFull, error),
+        _ => io::Error::other(error),
+    }
+}
+
+/// The error that a service gets once its call must be refused.
+pub(crate) fn violation(reason: &str) -> Error {
+    Error::SqliteFailure(rusqlite::ffi::Error::new(SQLITE_AUTH), Some(reason.to_owned()))
+}
+
+/// If one node alone gets another error, the nodes raise the alarm for different replies.
+fn is_of_machine(error: &rusqlite::ffi::Error) -> bool {
+    match error.code {
+        // The other kinds are indexes that disagree with their tables. Statements can cause that.
+        ErrorCode::DatabaseCorrupt => error.extended_code.get() == SQLITE_CORRUPT,
+        ErrorCode::SystemIoFailure
+        | ErrorCode::DiskFull
+        | ErrorCode::OutOfMemory
+        | ErrorCode::CannotOpen
+        | ErrorCode::PermissionDenied
+        | ErrorCode::ReadOnly
+        | ErrorCode::NotADatabase
+        | ErrorCode::NoLargeFileSupport
+        | ErrorCode::DatabaseBusy
+        | ErrorCode::FileLockingProtocolFailed => true,
+        _ => false,
+    }
+}
