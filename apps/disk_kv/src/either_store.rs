@@ -14,7 +14,8 @@ use crate::on_redb::{self, Store, StoreConfig};
 
 type ReadyStore = KvStore<Entries>;
 
-/// The database that the folder of a node has. A new one is the ready store.
+/// The database that the folder of a node has. Once the cluster has switched, a new one is the
+/// ready store.
 #[non_exhaustive]
 pub enum EitherStore {
     Redb(Box<Store>),
@@ -37,6 +38,22 @@ macro_rules! either {
     };
 }
 
+impl EitherStore {
+    /// Release 0.2.0 may have left an empty file of redb beside a ready store.
+    fn open_as(
+        is_redb: bool,
+        config: &KvConfig,
+        folder: &Path,
+    ) -> io::Result<(Self, Option<Vec<u8>>)> {
+        if is_redb && !ReadyStore::is_in(folder) {
+            let config = StoreConfig { cache_bytes: config.cache_bytes as usize };
+            return Store::open(&config, folder)
+                .map(|(store, mark)| (Self::Redb(store.into()), mark));
+        }
+        ReadyStore::open(config, folder).map(|(store, mark)| (Self::Ready(store.into()), mark))
+    }
+}
+
 impl DiskStateMachine for EitherStore {
     const NAME: &'static str = Store::NAME;
     const SPARE_COPIES: u64 = ReadyStore::SPARE_COPIES;
@@ -48,15 +65,11 @@ impl DiskStateMachine for EitherStore {
     type Answer = Vec<(String, String)>;
 
     fn open(config: &KvConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        if folder.join(on_redb::FILE).try_exists()? && !ReadyStore::is_in(folder) {
-            return Self::open_outdated(config, folder);
-        }
-        ReadyStore::open(config, folder).map(|(store, mark)| (Self::Ready(store.into()), mark))
+        Self::open_as(folder.join(on_redb::FILE).try_exists()?, config, folder)
     }
 
     fn open_outdated(config: &KvConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let config = StoreConfig { cache_bytes: config.cache_bytes as usize };
-        Store::open(&config, folder).map(|(store, mark)| (Self::Redb(store.into()), mark))
+        Self::open_as(true, config, folder)
     }
 
     fn is_outdated(&self) -> bool {
@@ -103,8 +116,12 @@ impl DiskStateMachine for EitherStore {
         either!(self, store => store.wants_commit())
     }
 
-    fn reclaim(&mut self) {
-        either!(self, store => store.reclaim());
+    fn reclaim(&mut self) -> io::Result<()> {
+        either!(self, store => store.reclaim())
+    }
+
+    fn bytes(&self) -> Option<u64> {
+        either!(self, store => store.bytes())
     }
 
     fn view(&self) -> io::Result<EitherView> {

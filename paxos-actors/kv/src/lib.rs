@@ -33,6 +33,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod export;
+mod files;
 mod layers;
 mod reader;
 mod service;

@@ -11,11 +11,12 @@ use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{Context, DiskStateMachine, Encoding, Refusal, Time};
 
 use crate::export::{KvView, read_entry};
+use crate::files::Batch;
 use crate::layers::{Changes, LayeredState};
 use crate::reader::KvReader;
 use crate::service::KvService;
 use crate::transaction::{KeyWrite, KvTransaction};
-use crate::tree::{Batch, Tree};
+use crate::tree::Tree;
 
 /// The folder of the tree within that of the database.
 const TREE: &str = "keys";
@@ -35,6 +36,7 @@ pub struct KvStore<S> {
     /// The changes that the tree has not been given.
     changes: Changes,
     bytes: usize,
+    deletions: u64,
     first_deletion: Option<Instant>,
     /// The mark of the last commit, unless the tree has been given it.
     mark: Option<Slice>,
@@ -126,6 +128,7 @@ impl<S: KvService> KvStore<S> {
         self.bytes = self.bytes + size(value) - replaced.as_ref().map_or(0, size);
         self.has_garbage = true;
         if value.is_none() {
+            self.deletions += 1;
             self.first_deletion.get_or_insert_with(Instant::now);
         }
     }
@@ -135,7 +138,7 @@ impl<S: KvService> KvStore<S> {
         if self.mark.is_none() && self.changes.is_empty() {
             return Ok(());
         }
-        self.first_deletion = None;
+        (self.deletions, self.first_deletion) = (0, None);
         let (changes, bytes) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.bytes));
         let mark = self.mark.take();
         self.tree.add(Batch {
@@ -159,8 +162,8 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
-    /// One for an export, and one for a compaction.
-    const SPARE_COPIES: u64 = 2;
+    /// For the stored export, the next one, and a compaction.
+    const SPARE_COPIES: u64 = 3;
     type Config = KvConfig;
     type View = KvView;
     type Command = S::Command;
@@ -173,6 +176,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         let store = KvStore {
             changes: Changes::new(),
             bytes: 0,
+            deletions: 0,
             first_deletion: None,
             mark: None,
             has_garbage: true,
@@ -223,12 +227,20 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     fn wants_commit(&self) -> bool {
         self.bytes >= BATCH_BYTES
             || self.first_deletion.is_some_and(|at| at.elapsed() >= DELETION_DELAY)
+                && self.tree.takes_deletions(self.deletions)
     }
 
-    fn reclaim(&mut self) {
-        if std::mem::take(&mut self.has_garbage) {
+    fn bytes(&self) -> Option<u64> {
+        Some(self.tree.bytes() + self.bytes as u64)
+    }
+
+    fn reclaim(&mut self) -> io::Result<()> {
+        if self.has_garbage && self.tree.takes_deletions(self.deletions) {
+            self.has_garbage = false;
+            self.freeze()?;
             self.tree.request_rewrite();
         }
+        Ok(())
     }
 
     fn view(&self) -> io::Result<KvView> {

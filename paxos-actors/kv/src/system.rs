@@ -43,11 +43,17 @@ pub(crate) fn with_frequent_syncs<T>(
     })
 }
 
-/// The name of a table is its number. An ingestion and a compaction each write one at a time.
-fn sync_newest(tables: &Path) -> io::Result<()> {
+/// The tables in a folder, oldest first. The name of each is its number.
+pub(crate) fn numbers_in(tables: &Path) -> io::Result<Vec<u64>> {
     let number = |entry: fs::DirEntry| entry.file_name().to_str()?.parse().ok();
     let mut numbers: Vec<u64> = fs::read_dir(tables)?.flatten().filter_map(number).collect();
     numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// An ingestion and a compaction each write one table at a time.
+fn sync_newest(tables: &Path) -> io::Result<()> {
+    let numbers = numbers_in(tables)?;
     let files = numbers.iter().rev().take(2).flat_map(|it| File::open(tables.join(it.to_string())));
     files.into_iter().try_for_each(|file| file.sync_data())
 }

@@ -1,33 +1,23 @@
-//! The files of the store, and the two threads that write them.
-//!
-//! Invariant: the tree gets the changes since its last mark together with the next mark, in one
-//! atomic ingestion. So it has the data of exactly one commit after any crash.
-//!
-//! fjall's own threads do not run. They end at the first error, and a full disk must be survivable.
+//! The two threads that write the tree, and the changes that wait for them.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use fjall::compaction::Leveled;
-use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, Readable, SeqNo, Slice};
+use fjall::{Readable, SeqNo};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use paxos_actors::database::Synced;
 
-use crate::layers::{Changes, Layers, failed};
-use crate::stored_keys::{MARK, are_unordered, stored_key, stored_value};
+use crate::files::{Batch, TreeFiles, TreeShape};
+use crate::layers::{Layers, failed};
+use crate::stored_keys::MARK;
 use crate::system;
 
 /// Commands wait while more changes than this are on their way to the tree.
 const FROZEN_MAX: usize = 2;
-
-/// A compaction begins at this many tables in the first level.
-const FIRST_LEVEL_TABLES: u8 = 12;
 
 /// For each run of the first level beyond this many, a new table waits a little longer. So commands
 /// slow down to the speed of compactions, and never wait for a whole one.
@@ -37,11 +27,6 @@ const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// With this many runs, new tables wait for a compaction. The format of the tree allows 255.
 const RUNS_MAX: usize = 200;
-
-const TABLE_BYTES: u64 = 64 << 20;
-
-/// A usual compaction writes less than this, and less than the size of the tree.
-const COMPACTION_BYTES_MAX: u64 = 4 << 30;
 
 /// Up to this size, the tree is rewritten once a quarter of its entries are deletions.
 const SMALL_TREE_BYTES: u64 = 1 << 30;
@@ -58,20 +43,10 @@ pub(crate) struct Tree {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Changes for one table.
-#[derive(Clone)]
-pub(crate) struct Batch {
-    pub(crate) changes: Changes,
-    pub(crate) bytes: usize,
-    /// `None` within an import.
-    pub(crate) mark: Option<Slice>,
-}
-
 struct SharedTree {
     work: Mutex<TreeWork>,
     changed: Condvar,
-    keyspace: Keyspace,
-    database: Database,
+    files: TreeFiles,
 }
 
 struct TreeWork {
@@ -82,6 +57,9 @@ struct TreeWork {
     earlier: Vec<Weak<Layers>>,
     /// Whether the oldest batch waits for disk space.
     lacks_space: bool,
+    shape: TreeShape,
+    /// Whether a compaction waits for disk space. A delay of new tables would then not help.
+    cannot_compact: bool,
     has_new_table: bool,
     wants_rewrite: bool,
     fault: Option<Arc<io::Error>>,
@@ -91,23 +69,22 @@ struct TreeWork {
 impl Tree {
     /// Also returns the mark.
     pub(crate) fn open(folder: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let builder = Database::builder(folder).cache_size(cache_bytes).worker_threads_unchecked(0);
-        let database = builder.open().map_err(failed)?;
-        let keyspace = database.keyspace("entries", keyspace_options).map_err(failed)?;
-        sync_folders(folder)?;
-        let snapshot = database.snapshot();
-        let mark = snapshot.get(&keyspace, MARK).map_err(failed)?;
+        let files = TreeFiles::open(folder, cache_bytes)?;
+        let layers = files.layers(Vec::new());
+        let mark = layers.snapshot.get(&layers.keyspace, MARK).map_err(failed)?;
         let work = TreeWork {
             batches: VecDeque::new(),
-            layers: Arc::new(Layers { frozen: Vec::new(), snapshot, keyspace: keyspace.clone() }),
+            layers: Arc::new(layers),
             earlier: Vec::new(),
             lacks_space: false,
+            shape: files.shape(),
+            cannot_compact: false,
             has_new_table: true,
             wants_rewrite: false,
             fault: None,
             is_closing: false,
         };
-        let shared = SharedTree { work: work.into(), changed: Condvar::new(), keyspace, database };
+        let shared = SharedTree { work: work.into(), changed: Condvar::new(), files };
         let mut tree = Tree { shared: Arc::new(shared), threads: Vec::new() };
         tree.spawn("tables", SharedTree::write_batches)?;
         tree.spawn("compactions", SharedTree::run_compactions)?;
@@ -148,6 +125,22 @@ impl Tree {
     /// Fails if a thread has failed.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.shared.work.lock().check()
+    }
+
+    /// The size of the tables and the batches.
+    pub(crate) fn bytes(&self) -> u64 {
+        let work = self.shared.work.lock();
+        work.shape.bytes + work.batches.iter().map(|(batch, _)| batch.bytes as u64).sum::<u64>()
+    }
+
+    /// Whether to write a table only to free the space of this many deletions. Such tables must
+    /// not pile up while no compaction has room.
+    pub(crate) fn takes_deletions(&self, count: u64) -> bool {
+        let (shape, is_idle) = {
+            let work = self.shared.work.lock();
+            (work.shape, work.batches.is_empty())
+        };
+        is_idle && (shape.runs < USUAL_RUNS || self.shared.files.can_rewrite(&shape, count))
     }
 
     /// Asks for a rewrite of the tree, which frees the space of deleted and replaced values.
@@ -203,8 +196,7 @@ impl SharedTree {
     /// Lets later readers see the present batches and tables.
     fn publish(&self, work: &mut TreeWork) {
         let frozen = work.batches.iter().map(|(batch, _)| batch.changes.clone()).collect();
-        let layers =
-            Layers { frozen, snapshot: self.database.snapshot(), keyspace: self.keyspace.clone() };
+        let layers = self.files.layers(frozen);
         work.earlier.push(Arc::downgrade(&std::mem::replace(&mut work.layers, Arc::new(layers))));
         self.changed.notify_all();
     }
@@ -221,24 +213,25 @@ impl SharedTree {
     fn write_batches(&self) -> io::Result<()> {
         let mut work = self.work.lock();
         while !work.is_closing && work.fault.is_none() {
-            let runs = self.keyspace.tree.l0_run_count();
             let Some((batch, _)) = work.batches.front() else {
                 self.changed.wait(&mut work);
                 continue;
             };
-            let batch = batch.clone();
+            let (batch, runs) = (batch.clone(), work.shape.runs);
             let delay = DELAY_MAX.min(DELAY_PER_RUN * runs.saturating_sub(USUAL_RUNS) as u32);
-            self.changed.wait_while_for(&mut work, |work| !work.is_closing, delay);
-            let write = || match runs < RUNS_MAX {
-                true => self.if_space(batch.bytes as u64, || self.ingest(&batch)),
-                false => Ok(false),
-            };
+            self.changed.wait_while_for(
+                &mut work,
+                |it| !it.is_closing && !it.cannot_compact,
+                delay,
+            );
+            let write = || io::Result::Ok(runs < RUNS_MAX && self.files.ingest(&batch)?);
             work.lacks_space = !MutexGuard::unlocked(&mut work, write)?;
             if work.lacks_space {
                 self.changed.notify_all();
-                self.changed.wait_for(&mut work, RETRY);
+                self.changed.wait_while_for(&mut work, |work| !work.is_closing, RETRY);
                 continue;
             }
+            work.shape = MutexGuard::unlocked(&mut work, || self.files.shape());
             let waiting = work.batches.pop_front().map(|(_, waiting)| waiting);
             work.has_new_table = true;
             self.publish(&mut work);
@@ -250,102 +243,40 @@ impl SharedTree {
         Ok(())
     }
 
-    fn ingest(&self, batch: &Batch) -> fjall::Result<()> {
-        let mut ingestion = self.keyspace.start_ingestion()?;
-        let mut write = |key: Slice, value: Option<Slice>| match value {
-            Some(value) => ingestion.write(key, value),
-            None => ingestion.write_tombstone(key),
-        };
-        batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
-        let (mut entries, mut neighbours) = (batch.changes.iter().peekable(), Vec::new());
-        while let Some((key, value)) = entries.next() {
-            neighbours.push((stored_key(key), value.as_ref().map(|it| stored_value(key, it))));
-            if entries.peek().is_none_or(|(next, _)| !are_unordered(key, next)) {
-                neighbours.sort_unstable();
-                neighbours.drain(..).try_for_each(|(key, value)| write(key, value))?;
-            }
-        }
-        ingestion.finish()
-    }
-
     fn run_compactions(&self) -> io::Result<()> {
-        let (tree, mut rewrite_at) = (&self.keyspace.tree, Instant::now());
-        let leveled = Leveled::default().with_l0_threshold(FIRST_LEVEL_TABLES);
-        let strategy = Arc::new(leveled.with_table_target_size(TABLE_BYTES));
+        let (files, mut rewrite_at) = (&self.files, Instant::now());
         let mut work = self.work.lock();
         while !work.is_closing {
-            let (oldest_read, bytes) = (work.oldest_read(), tree.disk_space());
-            let has_many_deletions = 4 * tree.tombstone_count() > tree.approximate_len() as u64;
-            let rewrites = work.wants_rewrite || (has_many_deletions && bytes <= SMALL_TREE_BYTES);
-            let (before, mut lacks_space) = (self.database.seqno(), false);
-            if rewrites && work.batches.is_empty() && Instant::now() >= rewrite_at {
-                work.wants_rewrite = false;
-                let began = Instant::now();
-                let rewrite = || Ok(tree.major_compact(TABLE_BYTES, oldest_read)?);
-                let is_done = MutexGuard::unlocked(&mut work, || self.if_space(bytes, rewrite))?;
-                work.wants_rewrite |= !is_done;
+            let (oldest_read, shape, before) = (work.oldest_read(), work.shape, files.sequence());
+            let has_many_deletions =
+                4 * shape.deletions > shape.entries && shape.bytes <= SMALL_TREE_BYTES;
+            // An earlier reader would keep the old tables beside the new ones.
+            let is_quiet = work.batches.is_empty() && work.earlier.is_empty();
+            if (work.wants_rewrite || has_many_deletions)
+                && is_quiet
+                && Instant::now() >= rewrite_at
+            {
+                let (began, is_wanted) = (Instant::now(), std::mem::take(&mut work.wants_rewrite));
+                let is_done =
+                    MutexGuard::unlocked(&mut work, || files.rewrite(&shape, oldest_read))?;
+                work.wants_rewrite |= is_wanted && !is_done;
                 rewrite_at = Instant::now() + RETRY.max(began.elapsed() * REWRITE_PAUSE);
-            } else if std::mem::take(&mut work.has_new_table) {
-                let compact = || Ok(tree.compact(strategy.clone(), oldest_read)?);
-                let compact = || self.if_space(bytes.min(COMPACTION_BYTES_MAX), compact);
-                lacks_space = !MutexGuard::unlocked(&mut work, compact)?;
-                work.has_new_table |= lacks_space;
+            } else if std::mem::take(&mut work.has_new_table) || work.cannot_compact {
+                let compact = || files.compact(&shape, oldest_read);
+                work.cannot_compact = !MutexGuard::unlocked(&mut work, compact)?;
             }
-            let has_changed = self.database.seqno() != before;
+            let has_changed = files.sequence() != before;
             if has_changed {
-                work.has_new_table = true;
+                work.shape = MutexGuard::unlocked(&mut work, || files.shape());
                 self.publish(&mut work);
             }
+            work.has_new_table |= has_changed;
             let oldest_read = work.oldest_read();
-            MutexGuard::unlocked(&mut work, || self.remove_unread_files(oldest_read))?;
-            if lacks_space {
-                self.changed.wait_while_for(&mut work, |work| !work.is_closing, RETRY);
-            } else if !work.has_new_table && !work.is_closing {
+            MutexGuard::unlocked(&mut work, || files.remove_unread(oldest_read))?;
+            if !work.has_new_table && !work.is_closing {
                 self.changed.wait_for(&mut work, RETRY);
             }
         }
         Ok(())
     }
-
-    fn remove_unread_files(&self, oldest_read: SeqNo) -> io::Result<()> {
-        let mut versions = self.keyspace.tree.get_version_history_lock();
-        versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
-    }
-
-    /// Whether the disk had room for a write of about this size. A failed write leaves its files
-    /// until the next start, so it does not begin without room.
-    fn if_space(&self, bytes: u64, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
-        let disk = rustix::fs::statvfs(self.keyspace.path())?;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes + bytes / 16 + (256 << 10) {
-            return Ok(false);
-        }
-        let tables = self.keyspace.path().join("tables");
-        match system::with_frequent_syncs(&tables, || write().map_err(failed)) {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
-            {
-                tracing::warn!(%error, "no space for a table of the database, retrying");
-                Ok(false)
-            }
-            written => written.map(|()| true),
-        }
-    }
-}
-
-/// Filters and indexes are read in small parts, so that the cache holds those in use.
-fn keyspace_options() -> KeyspaceCreateOptions {
-    KeyspaceCreateOptions::default()
-        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
-        .index_block_partitioning_policy(PartitioningPolicy::all(true))
-}
-
-/// A process may have been killed between the rename of a file and the sync of its folder.
-fn sync_folders(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            sync_folders(&entry.path())?;
-        }
-    }
-    File::open(folder)?.sync_all()
 }

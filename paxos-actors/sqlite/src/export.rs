@@ -162,19 +162,31 @@ fn each_row(
     write_row(to, &[])
 }
 
-/// A value is its type and 8 bytes: a number, or the length of the bytes that follow.
+/// A value is its type and a number: itself, or the length of the bytes that follow.
 fn write_row(to: &mut dyn Write, values: &[ValueRef<'_>]) -> io::Result<()> {
     to.write_all(&(values.len() as u16).to_le_bytes())?;
     values.iter().try_for_each(|value| {
-        let (kind, number, bytes): (u8, u64, &[u8]) = match *value {
+        let (kind, number, bytes): (u8, i64, &[u8]) = match *value {
             ValueRef::Null => return to.write_all(&[0]),
-            ValueRef::Integer(number) => (1, number as u64, &[]),
-            ValueRef::Real(number) => (2, number.to_bits(), &[]),
-            ValueRef::Text(bytes) => (3, bytes.len() as u64, bytes),
-            ValueRef::Blob(bytes) => (4, bytes.len() as u64, bytes),
+            ValueRef::Integer(number) => (1, number, &[]),
+            ValueRef::Real(number) => {
+                return to.write_all(&[[2].as_slice(), &number.to_le_bytes()].concat());
+            }
+            ValueRef::Text(bytes) => (3, bytes.len() as i64, bytes),
+            ValueRef::Blob(bytes) => (4, bytes.len() as i64, bytes),
         };
-        [&[kind], &number.to_le_bytes()[..], bytes].iter().try_for_each(|part| to.write_all(part))
+        write_number(to, kind, number)?;
+        to.write_all(bytes)
     })
+}
+
+/// One byte has the type and the number of bytes that follow. So an export is rarely larger than
+/// its database.
+fn write_number(to: &mut dyn Write, kind: u8, number: i64) -> io::Result<()> {
+    let folded = ((number << 1) ^ (number >> 63)) as u64;
+    let length = 8 - folded.leading_zeros() as usize / 8;
+    to.write_all(&[kind | (length as u8) << 4])?;
+    to.write_all(&folded.to_le_bytes()[..length])
 }
 
 /// `None` at the end of a list.
@@ -187,8 +199,10 @@ fn read_row(from: &mut dyn BufRead) -> io::Result<Vec<StoredValue>> {
 }
 
 fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
-    let [kind] = read_array(from)?;
-    let number = if kind == 0 { 0 } else { u64::from_le_bytes(read_array(from)?) };
+    let ([head], mut folded) = (read_array(from)?, [0; 8]);
+    from.read_exact(&mut folded[..usize::from(head >> 4).min(8)])?;
+    let folded = u64::from_le_bytes(folded);
+    let number = (folded >> 1) ^ (folded & 1).wrapping_neg();
     let mut read_bytes = || {
         let mut bytes = Vec::new();
         match Read::take(&mut *from, number).read_to_end(&mut bytes)? as u64 == number {
@@ -196,10 +210,10 @@ fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
             false => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
         }
     };
-    match kind {
+    match head & 0xf {
         0 => Ok(StoredValue::Null),
         1 => Ok(StoredValue::Integer(number as i64)),
-        2 => Ok(StoredValue::Real(f64::from_bits(number))),
+        2 => read_array(from).map(|bytes| StoredValue::Real(f64::from_le_bytes(bytes))),
         3 => read_bytes().map(StoredValue::Text),
         4 => read_bytes().map(StoredValue::Blob),
         _ => Err(io::Error::other("the export has a value of an unknown type")),

@@ -92,8 +92,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
-    /// One for the stored export, and one for the next.
-    const SPARE_COPIES: u64 = 2;
+    /// For the stored export, the next one, and the write-ahead log meanwhile.
+    const SPARE_COPIES: u64 = 3;
     type Config = SqlConfig;
     type View = SqlView;
     type Command = S::Command;
@@ -166,10 +166,15 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         self.writer.borrow().wants_commit()
     }
 
-    fn reclaim(&mut self) {
+    fn bytes(&self) -> Option<u64> {
+        self.writer.borrow().bytes().ok()
+    }
+
+    fn reclaim(&mut self) -> io::Result<()> {
         if !self.writer.get_mut().has_uncommitted() {
             self.checkpointer.truncate();
         }
+        Ok(())
     }
 
     fn view(&self) -> io::Result<SqlView> {

@@ -147,6 +147,12 @@ impl Writer {
         outcome.verdict(result)
     }
 
+    pub(crate) fn bytes(&self) -> rusqlite::Result<u64> {
+        let pages =
+            self.connection.raw.query_row("PRAGMA page_count", [], |row| row.get::<_, u32>(0));
+        pages.map(|pages| u64::from(pages) << 12)
+    }
+
     pub(crate) fn has_uncommitted(&self) -> bool {
         !self.uncommitted.is_empty()
     }

@@ -86,7 +86,8 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()>;
     fn sync(&mut self, done: Synced);
     fn wants_commit(&self) -> bool;
-    fn reclaim(&mut self);
+    fn reclaim(&mut self) -> io::Result<()>;
+    fn bytes(&self) -> Option<u64>;
     fn hides_changes(&self) -> bool;
     fn is_outdated(&self) -> bool;
     fn spare_copies(&self) -> u64;
@@ -351,8 +352,12 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         DiskStateMachine::wants_commit(self)
     }
 
-    fn reclaim(&mut self) {
-        DiskStateMachine::reclaim(self);
+    fn reclaim(&mut self) -> io::Result<()> {
+        DiskStateMachine::reclaim(self)
+    }
+
+    fn bytes(&self) -> Option<u64> {
+        DiskStateMachine::bytes(self)
     }
 
     fn hides_changes(&self) -> bool {

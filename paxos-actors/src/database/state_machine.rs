@@ -144,8 +144,20 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     }
 
     /// Gives back the space of deleted data. While the disk is nearly full, it is called about once
-    /// a second, after a commit and its [`sync`](Self::sync). Default: does nothing.
-    fn reclaim(&mut self) {}
+    /// a second, directly after a commit. Default: does nothing.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn reclaim(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// The size of the data with all changes, but without files that will soon be removed. It is
+    /// called directly after a commit, and once a second. Default: `None`, for the size of its
+    /// folder.
+    fn bytes(&self) -> Option<u64> {
+        None
+    }
 
     /// Answers queries on other threads, while commands continue. It must see all commands so far,
     /// unless [`hides_changes`](Self::hides_changes). Default: `None`, so that the node calls
@@ -166,8 +178,8 @@ pub trait DiskStateMachine: Send + Sized + 'static {
         false
     }
 
-    /// Like [`open`](Self::open), but creates an [outdated](Self::is_outdated) database. A node
-    /// that can still go back imports into such a one. Default: calls `open`.
+    /// Like [`open`](Self::open), but a new database is an [outdated](Self::is_outdated) one. A
+    /// node calls it while it can still go back. Default: calls `open`.
     ///
     /// # Errors
     /// As for `open`.

@@ -13,7 +13,7 @@ use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{DiskSpace, SnapshotContent, Snapshots};
+use crate::log::{DiskSpace, SNAPSHOTS, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
@@ -63,10 +63,11 @@ impl DatabaseFolder {
         if path.is_symlink() {
             return Err(DatabaseError::Linked { path }.into());
         }
+        self.stays_outdated.store(!has_switched, Ordering::Relaxed);
         let completed = self.remove_temporary().and_then(|()| self.complete_conversion());
         completed.map_err(|error| self.failed(error))?;
         let is_missing = matches!(path.try_exists(), Ok(false));
-        let opened = self.open_live(trimmed, has_switched);
+        let opened = self.open_live(trimmed);
         let (database, mark) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };
         let head = mark.as_deref().map(|mark| head_of(self.cluster, mark).ok_or_else(foreign));
@@ -186,6 +187,11 @@ impl DatabaseFolder {
         bytes_in(&self.data.join(LIVE))
     }
 
+    /// The size of the stored export, and of one that is being written.
+    pub(crate) fn export_bytes(&self) -> u64 {
+        bytes_in(&self.data.join(SNAPSHOTS))
+    }
+
     pub(crate) fn failed(&self, source: io::Error) -> DatabaseError {
         DatabaseError::Io { path: self.data.join(LIVE), source }
     }
@@ -269,11 +275,10 @@ impl DatabaseFolder {
     }
 
     /// Opens the live database, or creates it.
-    fn open_live(&self, trimmed: Slot, has_switched: bool) -> io::Result<Opened> {
+    fn open_live(&self, trimmed: Slot) -> io::Result<Opened> {
         let path = self.data.join(LIVE);
         if path.try_exists()? {
             let (database, mark) = self.open(&path)?;
-            self.stays_outdated.store(database.is_outdated() && !has_switched, Ordering::Relaxed);
             if mark.is_some() || trimmed > Slot::FIRST {
                 return Ok((database, mark));
             }

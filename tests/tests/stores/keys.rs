@@ -136,7 +136,7 @@ fn a_reader_keeps_its_state_while_the_tree_is_rewritten() {
     for round in 0..20 {
         store.apply(put("a", [round])).unwrap();
         store.sync();
-        store.store().reclaim();
+        store.store().reclaim().unwrap();
     }
     let mut export = Vec::new();
     KvStore::<Writes>::export(view, 1, &mut export).unwrap();

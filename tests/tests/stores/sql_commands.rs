@@ -187,7 +187,7 @@ fn an_import_has_all_that_sql_can_see() {
         CREATE TRIGGER one AFTER INSERT ON s BEGIN INSERT INTO words (rowid, text) VALUES (new.id, new.text); INSERT INTO log VALUES (1); END;
         CREATE TRIGGER two AFTER INSERT ON s BEGIN INSERT INTO log VALUES (2); END;
         INSERT INTO s (text) VALUES ('red fox'), ('red hen'), (''); DELETE FROM s WHERE id = 3;
-        INSERT INTO "odd ""name" (oid, rowid, x) VALUES (70, CAST(x'ff00' AS TEXT), -0.0), (-5, x'', 9e999);
+        INSERT INTO "odd ""name" (oid, rowid, x) VALUES (70, CAST(x'ff00' AS TEXT), -0.0), (-9223372036854775808, x'', 9e999);
         INSERT INTO w VALUES (1, 1), (2, 2); ALTER TABLE w ADD COLUMN c DEFAULT 5; DROP TABLE gone"#);
     let mut copy = store.imported();
     for sql in [
@@ -230,7 +230,7 @@ fn another_sqlite_takes_over_only_through_a_restore() {
     store.ok("CREATE TABLE t (x)");
     let mut export = store.export();
     // The second value of the first row is the version of SQLite.
-    export[12] ^= 1;
+    export[5] ^= 2;
     let mut copy = BareSql::empty();
     copy.store().import(1, &mut &export[..]).unwrap();
     assert!(copy.store().commit(b"mark").unwrap_err().to_string().contains("restore a backup"));
@@ -305,7 +305,7 @@ fn deletions_give_their_space_back() {
     assert!(store.bytes() > 4_000_000);
     store.ok("DELETE FROM t WHERE rowid > 10");
     store.sync();
-    store.store().reclaim();
+    store.store().reclaim().unwrap();
     assert!(store.bytes() < 1_500_000);
     let adds = |sql| SqlStore::<SqlText>::adds_data(&crate::bare_store::command(sql));
     assert!(

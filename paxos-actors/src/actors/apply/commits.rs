@@ -42,8 +42,8 @@ pub(crate) struct Committer {
     /// The size of the log at the last commit, and at the last call.
     committed: u64,
     seen: u64,
-    /// The size of the log at the last sync.
-    synced: u64,
+    /// The first slot after the last commit of this run.
+    committed_next: Slot,
     /// The earliest time for the next commit for queries.
     query_commit_at: Time,
     /// In virtual time, nothing may depend on the speed of the database's own threads.
@@ -68,7 +68,7 @@ impl Committer {
             comparison_bytes,
             committed,
             seen,
-            synced: log_bytes,
+            committed_next: Slot(0),
             query_commit_at: Time(0),
             has_threads: true,
         }
@@ -165,24 +165,26 @@ impl Committer {
         router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
         if self.measure_space(replica, router) == DiskSpace::Short {
-            if replica.log_bytes().unwrap_or(0) > self.synced {
+            if replica.next() != self.committed_next {
                 self.commit(replica)?;
-                self.sync(replica, router, |_| ())?;
             }
-            database_of(replica).usable().map_err(|error| self.folder.failed(error))?.reclaim();
+            let reclaimed = database_of(replica).usable().and_then(|database| database.reclaim());
+            reclaimed.map_err(|error| self.folder.failed(error))?;
         }
         Ok(())
     }
 
     /// Tells the other actors how much space the database has.
     pub(super) fn measure_space(&self, replica: &mut dyn AnyReplica, router: &Router) -> DiskSpace {
-        let copies = database_of(replica).usable().map_or(0, |database| database.spare_copies());
-        let unsynced = replica.log_bytes().unwrap_or(0) - self.synced;
+        let database = database_of(replica).usable();
+        let (copies, bytes) = database.map_or((0, None), |it| (it.spare_copies(), it.bytes()));
         let needed = (copies > 0).then(|| {
-            let bytes = self.folder.bytes() + unsynced;
-            // The stored export is one of the copies.
-            let exported = router.exports().lock().retention.exported_bytes().min(bytes);
-            unsynced + copies * bytes - exported
+            let (files, stored) =
+                (self.folder.bytes(), router.exports().lock().retention.exported_bytes());
+            let bytes = bytes.unwrap_or(files);
+            // The exports and the temporary files of the database are among the copies.
+            let written = self.folder.export_bytes().saturating_sub(stored);
+            ((1 + copies) * bytes).saturating_sub(files + stored.min(bytes) + written.min(bytes))
         });
         let space = self.folder.space(needed.unwrap_or(0));
         if router.load.database_space.swap(space as u8, Ordering::Relaxed) != space as u8 {
@@ -200,6 +202,7 @@ impl Committer {
 
     fn commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
         let head = self.folder.commit(replica)?;
+        self.committed_next = replica.next();
         (self.committed, self.head_bytes) = (replica.log_bytes().unwrap_or(0), head.len() as u64);
         Ok(head)
     }
@@ -211,7 +214,6 @@ impl Committer {
         router: &SharedRouter,
         then: impl FnOnce(&Router) + Send + 'static,
     ) -> Result<(), DatabaseError> {
-        self.synced = self.committed;
         let (folder, router, next) = (self.folder.clone(), router.clone(), replica.next());
         let done = move |synced: io::Result<()>| match synced {
             Ok(()) => then(&router),

@@ -1,0 +1,217 @@
+//! The calls of fjall that write the files of the tree.
+//!
+//! Invariant: the tree gets the changes since its last mark together with the next mark, in one
+//! atomic ingestion. So it has the data of exactly one commit after any crash.
+//!
+//! fjall's own threads do not run. They end at the first error, and a full disk must be survivable.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use fjall::compaction::Leveled;
+use fjall::config::PartitioningPolicy;
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
+use parking_lot::{Mutex, RwLock};
+
+use crate::layers::{Changes, Layers, failed};
+use crate::stored_keys::{MARK, are_unordered, stored_key, stored_value};
+use crate::system;
+
+/// A compaction begins at this many tables in the first level.
+const FIRST_LEVEL_TABLES: u8 = 12;
+
+const TABLE_BYTES: u64 = 64 << 20;
+
+/// A usual compaction writes less than this, and less than the size of the tree.
+const COMPACTION_BYTES_MAX: u64 = 4 << 30;
+
+/// A compaction leaves this much of the disk to the log, or 3 % if that is less.
+const RESERVE_BYTES: u64 = 160 << 20;
+
+/// Changes for one table.
+#[derive(Clone)]
+pub(crate) struct Batch {
+    pub(crate) changes: Changes,
+    pub(crate) bytes: usize,
+    /// `None` within an import.
+    pub(crate) mark: Option<Slice>,
+}
+
+/// Reading these figures may wait for the sync of a new version of the tree.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TreeShape {
+    pub(crate) bytes: u64,
+    /// The runs of the first level. Each costs every read a little.
+    pub(crate) runs: usize,
+    /// The entries, with those that are deleted or replaced, and with the deletions.
+    pub(crate) entries: u64,
+    pub(crate) deletions: u64,
+}
+
+/// Its writes return false if the disk has no room for them.
+pub(crate) struct TreeFiles {
+    /// Each write holds a read lock, so that none runs while the files of a failed one are removed.
+    writing: RwLock<()>,
+    /// The tables that belong to a version of the tree.
+    complete: Mutex<BTreeSet<u64>>,
+    keyspace: Keyspace,
+    database: Database,
+}
+
+impl TreeShape {
+    /// An estimate of the size after a rewrite, if this many further entries are deleted.
+    fn live_bytes(&self, deletions: u64) -> u64 {
+        let values = self.entries - self.deletions;
+        let live = values.saturating_sub(self.deletions + deletions);
+        (u128::from(self.bytes) * u128::from(live) / u128::from(values.max(1))) as u64
+    }
+}
+
+impl TreeFiles {
+    pub(crate) fn open(folder: &Path, cache_bytes: u64) -> io::Result<Self> {
+        let builder = Database::builder(folder).cache_size(cache_bytes).worker_threads_unchecked(0);
+        let database = builder.open().map_err(failed)?;
+        let keyspace = database.keyspace("entries", keyspace_options).map_err(failed)?;
+        sync_folders(folder)?;
+        let files =
+            TreeFiles { writing: RwLock::new(()), complete: Mutex::default(), keyspace, database };
+        files.note_complete_tables();
+        Ok(files)
+    }
+
+    /// The present tables, below these changes.
+    pub(crate) fn layers(&self, frozen: Vec<Changes>) -> Layers {
+        Layers { frozen, snapshot: self.database.snapshot(), keyspace: self.keyspace.clone() }
+    }
+
+    /// It rises with each change of the tables.
+    pub(crate) fn sequence(&self) -> SeqNo {
+        self.database.seqno()
+    }
+
+    pub(crate) fn shape(&self) -> TreeShape {
+        let version = self.keyspace.tree.current_version();
+        let mut shape = TreeShape { runs: version.l0().run_count(), ..TreeShape::default() };
+        for table in version.iter_tables() {
+            shape.bytes += table.metadata.file_size;
+            shape.entries += table.metadata.item_count;
+            shape.deletions += table.tombstone_count();
+        }
+        shape
+    }
+
+    pub(crate) fn ingest(&self, batch: &Batch) -> io::Result<bool> {
+        Ok(self.has_room(batch.bytes as u64, false) && self.write(|| self.write_table(batch))?)
+    }
+
+    /// Runs the next usual compaction, if one is due.
+    pub(crate) fn compact(&self, shape: &TreeShape, oldest_read: SeqNo) -> io::Result<bool> {
+        let leveled = Leveled::default().with_l0_threshold(FIRST_LEVEL_TABLES);
+        let strategy = Arc::new(leveled.with_table_target_size(TABLE_BYTES));
+        let compact = || Ok(self.keyspace.tree.compact(strategy, oldest_read)?);
+        Ok(self.has_room(shape.bytes.min(COMPACTION_BYTES_MAX), true) && self.write(compact)?)
+    }
+
+    /// Merges all tables, which frees the space of all deleted and replaced values.
+    pub(crate) fn rewrite(&self, shape: &TreeShape, oldest_read: SeqNo) -> io::Result<bool> {
+        let rewrite = || Ok(self.keyspace.tree.major_compact(TABLE_BYTES, oldest_read)?);
+        Ok(self.can_rewrite(shape, 0) && self.write(rewrite)?)
+    }
+
+    /// Whether a rewrite would fit on the disk after this many further deletions.
+    pub(crate) fn can_rewrite(&self, shape: &TreeShape, deletions: u64) -> bool {
+        self.has_room(shape.live_bytes(deletions), true)
+    }
+
+    /// Removes the tables that only versions from before this number have.
+    pub(crate) fn remove_unread(&self, oldest_read: SeqNo) -> io::Result<()> {
+        let mut versions = self.keyspace.tree.get_version_history_lock();
+        versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
+    }
+
+    fn write_table(&self, batch: &Batch) -> fjall::Result<()> {
+        let mut ingestion = self.keyspace.start_ingestion()?;
+        let mut write = |key: Slice, value: Option<Slice>| match value {
+            Some(value) => ingestion.write(key, value),
+            None => ingestion.write_tombstone(key),
+        };
+        batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
+        let (mut entries, mut neighbours) = (batch.changes.iter().peekable(), Vec::new());
+        while let Some((key, value)) = entries.next() {
+            neighbours.push((stored_key(key), value.as_ref().map(|it| stored_value(key, it))));
+            if entries.peek().is_none_or(|(next, _)| !are_unordered(key, next)) {
+                neighbours.sort_unstable();
+                neighbours.drain(..).try_for_each(|(key, value)| write(key, value))?;
+            }
+        }
+        ingestion.finish()
+    }
+
+    fn has_room(&self, bytes: u64, keeps_reserve: bool) -> bool {
+        rustix::fs::statvfs(self.keyspace.path()).map_or(true, |disk| {
+            let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 33);
+            let rest = if keeps_reserve { reserve } else { 256 << 10 };
+            disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes + bytes / 16 + rest
+        })
+    }
+
+    fn write(&self, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
+        let writing = self.writing.read();
+        let written = system::with_frequent_syncs(&self.tables(), || write().map_err(failed));
+        self.note_complete_tables();
+        drop(writing);
+        match written {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
+            {
+                tracing::warn!(%error, "no space for a table of the database, retrying");
+                self.remove_incomplete().map(|()| false)
+            }
+            written => written.map(|()| true),
+        }
+    }
+
+    fn note_complete_tables(&self) {
+        let version = self.keyspace.tree.current_version();
+        let mut complete = self.complete.lock();
+        complete.extend(version.iter_tables().map(|table| table.id()));
+        // The others only matter while a reader keeps their files.
+        if complete.len() > 2 * version.table_count() + 1000 {
+            complete.retain(|table| self.tables().join(table.to_string()).exists());
+        }
+    }
+
+    /// fjall would leave them until its next start.
+    fn remove_incomplete(&self) -> io::Result<()> {
+        let _alone = self.writing.write();
+        let complete = self.complete.lock();
+        let incomplete =
+            system::numbers_in(&self.tables())?.into_iter().filter(|it| !complete.contains(it));
+        incomplete.map(|table| self.tables().join(table.to_string())).try_for_each(fs::remove_file)
+    }
+
+    fn tables(&self) -> PathBuf {
+        self.keyspace.path().join("tables")
+    }
+}
+
+/// Filters and indexes are read in small parts, so that the cache holds those in use.
+fn keyspace_options() -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+}
+
+/// A process may have been killed between the rename of a file and the sync of its folder.
+fn sync_folders(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            sync_folders(&entry.path())?;
+        }
+    }
+    File::open(folder)?.sync_all()
+}
