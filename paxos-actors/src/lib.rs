@@ -84,7 +84,7 @@ pub mod log;
 pub mod node;
 mod runtime;
 
-pub use database::{DiskStateMachine, OnDisk, Refusal};
+pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
 pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle};
 pub use paxos_core::{Context, Encoding, NodeId, StateMachine, Time};

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
-use paxos_actors::database::{DatabaseReader, Synced};
+use paxos_actors::database::{DatabaseReader, SyncCallback};
 use paxos_actors::service::Slot;
 use paxos_actors::{Context, DiskStateMachine};
 use paxos_kv::{KvConfig, KvStore, KvView};
@@ -108,7 +108,7 @@ impl DiskStateMachine for EitherStore {
         either!(self, store => store.commit_unsynced(next, mark))
     }
 
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         either!(self, store => store.sync(done));
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use paxos_actors::{Context, Encoding};
-use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, Refusal};
+use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, ServiceRefusal};
 
 use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply};
 
@@ -21,7 +21,7 @@ impl KvService for Entries {
         keys: &mut KvTransaction,
         _: &mut Context<'_>,
         command: StoreCommand,
-    ) -> Result<StoreReply, Refusal> {
+    ) -> Result<StoreReply, ServiceRefusal> {
         let (key, value) = match command {
             StoreCommand::Put { key, value } => (key, Some(value)),
             StoreCommand::Append { key, value } => {
@@ -46,7 +46,7 @@ impl KvService for Entries {
         keys: &KvReader,
         _: &QueryContext,
         query: StoreQuery,
-    ) -> Result<Self::Answer, Refusal> {
+    ) -> Result<Self::Answer, ServiceRefusal> {
         match query {
             StoreQuery::Get { key } => Ok(Vec::from_iter(text(keys, &key)?.map(|it| (key, it)))),
             StoreQuery::Range { from, to, limit } => {
@@ -62,6 +62,6 @@ impl KvService for Entries {
     }
 }
 
-fn text(keys: &KvReader, key: &str) -> Result<Option<String>, Refusal> {
+fn text(keys: &KvReader, key: &str) -> Result<Option<String>, ServiceRefusal> {
     Ok(keys.get(key)?.map(String::from_utf8).transpose()?)
 }

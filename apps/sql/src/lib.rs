@@ -5,8 +5,8 @@ mod value;
 
 use paxos_actors::Context;
 use paxos_sqlite::{
-    PAGE_BYTES, PageToken, QueryContext, Refusal, SqlPage, SqlReader, SqlService, SqlTransaction,
-    ToSql,
+    PAGE_BYTES, PageToken, QueryContext, ServiceRefusal, SqlPage, SqlReader, SqlService,
+    SqlTransaction, ToSql,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,10 +52,12 @@ impl SqlService for SqlText {
         database: &SqlTransaction<'_>,
         _: &mut Context<'_>,
         SqlCommand { sql, params }: SqlCommand,
-    ) -> Result<SqlReply, Refusal> {
+    ) -> Result<SqlReply, ServiceRefusal> {
         let page = database.page(&sql, &listed(&params), None, SqlValue::all_of)?;
         let SqlPage { columns, rows, changes, next: None, .. } = page else {
-            return Err(Refusal::new(format!("a command may return at most {PAGE_BYTES} bytes")));
+            return Err(ServiceRefusal::new(format!(
+                "a command may return at most {PAGE_BYTES} bytes"
+            )));
         };
         Ok(SqlReply { changes, last_insert_rowid: database.last_insert_rowid(), columns, rows })
     }
@@ -64,7 +66,7 @@ impl SqlService for SqlText {
         database: &SqlReader<'_>,
         _: &QueryContext,
         SqlQuery { sql, params, after }: SqlQuery,
-    ) -> Result<Self::Answer, Refusal> {
+    ) -> Result<Self::Answer, ServiceRefusal> {
         Ok(database.page(&sql, &listed(&params), after, SqlValue::all_of)?)
     }
 

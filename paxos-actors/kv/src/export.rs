@@ -25,6 +25,13 @@ impl KvView {
     }
 }
 
+/// For the fuzzer: the number of entries in an export.
+#[doc(hidden)]
+pub fn count_entries(mut export: &[u8]) -> io::Result<usize> {
+    std::iter::from_fn(|| read_entry(&mut export).transpose())
+        .try_fold(0, |count, it| it.map(|_| count + 1))
+}
+
 /// The next key with its value; `None` at the end.
 pub(crate) fn read_entry(mut from: &mut dyn BufRead) -> io::Result<Option<(Slice, Slice)>> {
     if from.fill_buf()?.is_empty() {

@@ -33,7 +33,7 @@ const RESERVE_BYTES: u64 = 160 << 20;
 
 /// Changes for one table.
 #[derive(Clone)]
-pub(crate) struct Batch {
+pub(crate) struct ChangeBatch {
     pub(crate) changes: Changes,
     pub(crate) bytes: usize,
     /// `None` within an import.
@@ -103,7 +103,7 @@ impl TreeFiles {
         shape
     }
 
-    pub(crate) fn ingest(&self, batch: &Batch) -> io::Result<bool> {
+    pub(crate) fn ingest(&self, batch: &ChangeBatch) -> io::Result<bool> {
         Ok(self.has_room(batch.bytes as u64, false) && self.write(|| self.write_table(batch))?)
     }
 
@@ -132,7 +132,7 @@ impl TreeFiles {
         versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
     }
 
-    fn write_table(&self, batch: &Batch) -> fjall::Result<()> {
+    fn write_table(&self, batch: &ChangeBatch) -> fjall::Result<()> {
         let mut ingestion = self.keyspace.start_ingestion()?;
         let mut write = |key: Slice, value: Option<Slice>| match value {
             Some(value) => ingestion.write(key, value),

@@ -4,7 +4,7 @@
 //!
 //! ```
 //! use paxos_actors::Context;
-//! use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, Refusal};
+//! use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, ServiceRefusal};
 //!
 //! struct Visits;
 //!
@@ -15,13 +15,17 @@
 //!     type Query = String;
 //!     type Answer = u64;
 //!
-//!     fn apply(keys: &mut KvTransaction, _: &mut Context, page: String) -> Result<u64, Refusal> {
+//!     fn apply(
+//!         keys: &mut KvTransaction,
+//!         _: &mut Context,
+//!         page: String,
+//!     ) -> Result<u64, ServiceRefusal> {
 //!         let visits = keys.get_as(&page)?.unwrap_or(0) + 1;
 //!         keys.put_as(&page, &visits)?;
 //!         Ok(visits)
 //!     }
 //!
-//!     fn query(keys: &KvReader, _: &QueryContext, page: String) -> Result<u64, Refusal> {
+//!     fn query(keys: &KvReader, _: &QueryContext, page: String) -> Result<u64, ServiceRefusal> {
 //!         Ok(keys.get_as(&page)?.unwrap_or(0))
 //!     }
 //! }
@@ -43,10 +47,12 @@ mod system;
 mod transaction;
 mod tree;
 
-pub use paxos_actors::Refusal;
+pub use paxos_actors::ServiceRefusal;
 pub use paxos_actors::database::{QueryContext, QueryLimits};
 
 pub use self::export::KvView;
+#[doc(hidden)]
+pub use self::export::count_entries;
 pub use self::reader::{KvPage, KvReader, PAGE_BYTES};
 pub use self::service::KvService;
 pub use self::store::{KvConfig, KvStore};

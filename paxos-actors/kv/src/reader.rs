@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 
 use fjall::Slice;
 use paxos_actors::database::QueryContext;
-use paxos_actors::{Encoding, Refusal};
+use paxos_actors::{Encoding, ServiceRefusal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -49,7 +49,7 @@ impl KvReader {
     ///
     /// # Errors
     /// If the disk fails, or the query has reached its time limit.
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Refusal> {
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, ServiceRefusal> {
         self.check_time()?;
         let value = self.state.get(key.as_ref()).map_err(|error| self.fail(error))?;
         Ok(value.map(|value| value.to_vec()))
@@ -62,7 +62,7 @@ impl KvReader {
     pub fn get_as<T: Serialize + DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
-    ) -> Result<Option<T>, Refusal> {
+    ) -> Result<Option<T>, ServiceRefusal> {
         self.get(key)?.map(|value| Self::decode(&value)).transpose()
     }
 
@@ -70,7 +70,7 @@ impl KvReader {
     ///
     /// # Errors
     /// If it is no `T`.
-    pub fn decode<T: Serialize + DeserializeOwned>(value: &[u8]) -> Result<T, Refusal> {
+    pub fn decode<T: Serialize + DeserializeOwned>(value: &[u8]) -> Result<T, ServiceRefusal> {
         Ok(Encoding::decode(value)?)
     }
 
@@ -79,7 +79,7 @@ impl KvReader {
     pub fn range<K: AsRef<[u8]>, R: RangeBounds<K>>(
         &self,
         range: R,
-    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), Refusal>> + use<'_, K, R> {
+    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ServiceRefusal>> + use<'_, K, R> {
         let owned = |bound: Bound<&K>| bound.map(|key| Slice::from(key.as_ref()));
         self.entries((owned(range.start_bound()), owned(range.end_bound())))
     }
@@ -88,7 +88,7 @@ impl KvReader {
     pub fn prefix<K: AsRef<[u8]>>(
         &self,
         prefix: K,
-    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), Refusal>> + use<'_, K> {
+    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ServiceRefusal>> + use<'_, K> {
         self.entries(fjall::util::prefix_to_range(prefix.as_ref()))
     }
 
@@ -100,7 +100,7 @@ impl KvReader {
         &self,
         range: impl RangeBounds<K>,
         limit: usize,
-    ) -> Result<KvPage, Refusal> {
+    ) -> Result<KvPage, ServiceRefusal> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for entry in self.range(range) {
             let (key, value) = entry?;
@@ -114,7 +114,10 @@ impl KvReader {
     }
 
     /// The result of a call that has used this reader.
-    pub(crate) fn outcome<T>(&self, result: Result<T, Refusal>) -> io::Result<Result<T, Refusal>> {
+    pub(crate) fn outcome<T>(
+        &self,
+        result: Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
         self.fault.take().map_or(Ok(result), Err)
     }
 
@@ -122,7 +125,7 @@ impl KvReader {
     fn entries(
         &self,
         range: KeyRange,
-    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), Refusal>> {
+    ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ServiceRefusal>> {
         let entries = self.state.range(range).enumerate().filter_map(|(count, entry)| {
             let checked = if count % ENTRIES_PER_CHECK == 0 { self.check_time() } else { Ok(()) };
             entry.map_err(|error| self.fail(error)).and_then(|it| checked.map(|()| it)).transpose()
@@ -133,11 +136,11 @@ impl KvReader {
         })
     }
 
-    fn check_time(&self) -> Result<(), Refusal> {
+    fn check_time(&self) -> Result<(), ServiceRefusal> {
         self.query.as_ref().map_or(Ok(()), QueryContext::check_time)
     }
 
-    fn fail(&self, error: io::Error) -> Refusal {
-        Refusal::new(self.fault.borrow_mut().get_or_insert(error))
+    fn fail(&self, error: io::Error) -> ServiceRefusal {
+        ServiceRefusal::new(self.fault.borrow_mut().get_or_insert(error))
     }
 }

@@ -2,7 +2,7 @@
 
 use paxos_actors::database::QueryContext;
 use paxos_actors::service::SessionId;
-use paxos_actors::{Context, Encoding, Refusal, Time};
+use paxos_actors::{Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -41,7 +41,7 @@ pub trait KvService: 'static {
         transaction: &mut KvTransaction,
         context: &mut Context<'_>,
         command: Self::Command,
-    ) -> Result<Self::Reply, Refusal>;
+    ) -> Result<Self::Reply, ServiceRefusal>;
 
     /// Answers a query, on another thread than the commands. It reads one unchanging state.
     ///
@@ -51,7 +51,7 @@ pub trait KvService: 'static {
         reader: &KvReader,
         context: &QueryContext,
         query: Self::Query,
-    ) -> Result<Self::Answer, Refusal>;
+    ) -> Result<Self::Answer, ServiceRefusal>;
 
     /// Converts the data when the cluster rises to version `to`. A new cluster does not call it.
     /// Its changes must fit in memory. Default: does nothing.
@@ -62,7 +62,7 @@ pub trait KvService: 'static {
         transaction: &mut KvTransaction,
         context: &mut Context<'_>,
         to: u32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context, to);
         Ok(())
     }
@@ -85,7 +85,7 @@ pub trait KvService: 'static {
     ///
     /// # Errors
     /// A refusal, which counts as "never".
-    fn next_deadline(reader: &KvReader) -> Result<Option<Time>, Refusal> {
+    fn next_deadline(reader: &KvReader) -> Result<Option<Time>, ServiceRefusal> {
         let _ = reader;
         Ok(None)
     }
@@ -94,7 +94,10 @@ pub trait KvService: 'static {
     ///
     /// # Errors
     /// A refusal.
-    fn on_timer(transaction: &mut KvTransaction, context: &mut Context<'_>) -> Result<(), Refusal> {
+    fn on_timer(
+        transaction: &mut KvTransaction,
+        context: &mut Context<'_>,
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context);
         Ok(())
     }
@@ -107,7 +110,7 @@ pub trait KvService: 'static {
         transaction: &mut KvTransaction,
         context: &mut Context<'_>,
         session: SessionId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context, session);
         Ok(())
     }
@@ -119,7 +122,7 @@ pub trait KvService: 'static {
     fn on_leader_change(
         transaction: &mut KvTransaction,
         context: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context);
         Ok(())
     }
@@ -129,7 +132,10 @@ pub trait KvService: 'static {
     ///
     /// # Errors
     /// A refusal, which keeps the node from starting.
-    fn on_restore(transaction: &mut KvTransaction, first_number: u64) -> Result<(), Refusal> {
+    fn on_restore(
+        transaction: &mut KvTransaction,
+        first_number: u64,
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, first_number);
         Ok(())
     }

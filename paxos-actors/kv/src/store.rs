@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fjall::Slice;
-use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, Synced};
+use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
 use paxos_actors::service::{SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, Encoding, Refusal, Time};
+use paxos_actors::{Context, DiskStateMachine, Encoding, ServiceRefusal, Time};
 
 use crate::export::{KvView, read_entry};
-use crate::files::Batch;
+use crate::files::ChangeBatch;
 use crate::layers::{Changes, LayeredState};
 use crate::reader::KvReader;
 use crate::service::KvService;
@@ -73,7 +73,10 @@ impl<S: KvService> KvStore<S> {
     ///
     /// # Errors
     /// If the disk fails, or the function refuses.
-    pub fn read<T>(&self, read: impl FnOnce(&KvReader) -> Result<T, Refusal>) -> io::Result<T> {
+    pub fn read<T>(
+        &self,
+        read: impl FnOnce(&KvReader) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<T> {
         let reader = KvReader::new(self.state(), None);
         Ok(reader.outcome(read(&reader))??)
     }
@@ -85,8 +88,8 @@ impl<S: KvService> KvStore<S> {
     /// Runs a call as a whole or not at all. Also returns its writes.
     fn write<T>(
         &mut self,
-        call: impl FnOnce(&mut KvTransaction) -> Result<T, Refusal>,
-    ) -> io::Result<(Result<T, Refusal>, Vec<KeyWrite>)> {
+        call: impl FnOnce(&mut KvTransaction) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<(Result<T, ServiceRefusal>, Vec<KeyWrite>)> {
         let (changes, below) = (std::mem::take(&mut self.changes), self.tree.layers());
         let mut transaction =
             KvTransaction::new(KvReader::new(LayeredState { changes, below }, None));
@@ -105,8 +108,8 @@ impl<S: KvService> KvStore<S> {
     fn run<T>(
         &mut self,
         context: &mut Context<'_>,
-        call: impl FnOnce(&mut KvTransaction, &mut Context<'_>) -> Result<T, Refusal>,
-    ) -> io::Result<Result<T, Refusal>> {
+        call: impl FnOnce(&mut KvTransaction, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
         let savepoint = context.savepoint();
         let (result, writes) = self.write(|transaction| call(transaction, context))?;
         if result.is_err() {
@@ -141,7 +144,7 @@ impl<S: KvService> KvStore<S> {
         (self.deletions, self.first_deletion) = (0, None);
         let (changes, bytes) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.bytes));
         let mark = self.mark.take();
-        self.tree.add(Batch {
+        self.tree.add(ChangeBatch {
             changes,
             bytes: bytes + mark.as_ref().map_or(0, |it| it.len()),
             mark,
@@ -217,7 +220,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         if self.wants_commit() { self.freeze() } else { self.tree.check() }
     }
 
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         match self.freeze() {
             Ok(()) => self.tree.when_durable(done),
             Err(error) => done(Err(error)),
@@ -272,21 +275,21 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     }
 
     fn next_deadline(&self) -> io::Result<Option<Time>> {
-        self.read(|reader| Ok(Refusal::logged("next_deadline", S::next_deadline(reader))))
+        self.read(|reader| Ok(ServiceRefusal::logged("next_deadline", S::next_deadline(reader))))
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        self.run(context, S::on_timer).map(|result| Refusal::logged("on_timer", result))
+        self.run(context, S::on_timer).map(|result| ServiceRefusal::logged("on_timer", result))
     }
 
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) -> io::Result<()> {
         self.run(context, |transaction, context| S::on_session_end(transaction, context, session))
-            .map(|result| Refusal::logged("on_session_end", result))
+            .map(|result| ServiceRefusal::logged("on_session_end", result))
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         self.run(context, S::on_leader_change)
-            .map(|result| Refusal::logged("on_leader_change", result))
+            .map(|result| ServiceRefusal::logged("on_leader_change", result))
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use fjall::Slice;
-use paxos_actors::{Encoding, Refusal};
+use paxos_actors::{Encoding, ServiceRefusal};
 use serde::Serialize;
 
 use crate::layers::Changes;
@@ -37,11 +37,17 @@ impl KvTransaction {
     ///
     /// # Errors
     /// If they exceed [`KEY_MAX`] or [`VALUE_MAX`].
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Refusal> {
+    pub fn put(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<(), ServiceRefusal> {
         let (key, value) = (key.as_ref(), value.as_ref());
         for (what, size, max) in [("key", key.len(), KEY_MAX), ("value", value.len(), VALUE_MAX)] {
             if size > max {
-                return Err(Refusal::new(format!("a {what} has {size} bytes, at most {max} fit")));
+                return Err(ServiceRefusal::new(format!(
+                    "a {what} has {size} bytes, at most {max} fit"
+                )));
             }
         }
         self.write(key, Some(value.into()));
@@ -53,7 +59,11 @@ impl KvTransaction {
     ///
     /// # Errors
     /// As for [`put`](Self::put), and if the value has no encoding.
-    pub fn put_as(&mut self, key: impl AsRef<[u8]>, value: &impl Serialize) -> Result<(), Refusal> {
+    pub fn put_as(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: &impl Serialize,
+    ) -> Result<(), ServiceRefusal> {
         self.put(key, Encoding::SelfDescribing.encode(value)?)
     }
 

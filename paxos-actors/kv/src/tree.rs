@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use fjall::{Readable, SeqNo};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use paxos_actors::database::Synced;
+use paxos_actors::database::SyncCallback;
 
-use crate::files::{Batch, TreeFiles, TreeShape};
+use crate::files::{ChangeBatch, TreeFiles, TreeShape};
 use crate::layers::{Layers, failed};
 use crate::stored_keys::MARK;
 use crate::system;
@@ -51,7 +51,7 @@ struct SharedTree {
 
 struct TreeWork {
     /// Oldest first, each with the callers that wait for it.
-    batches: VecDeque<(Batch, Vec<Synced>)>,
+    batches: VecDeque<(ChangeBatch, Vec<SyncCallback>)>,
     layers: Arc<Layers>,
     /// Earlier layers, whose files must stay while a reader has them.
     earlier: Vec<Weak<Layers>>,
@@ -97,7 +97,7 @@ impl Tree {
     }
 
     /// Adds a batch. It waits only if the disk cannot keep up.
-    pub(crate) fn add(&self, batch: Batch) -> io::Result<()> {
+    pub(crate) fn add(&self, batch: ChangeBatch) -> io::Result<()> {
         let mut work = self.shared.wait_for_batches(FROZEN_MAX - 1)?;
         work.batches.push_back((batch, Vec::new()));
         self.shared.publish(&mut work);
@@ -105,7 +105,7 @@ impl Tree {
     }
 
     /// Calls `done` once all batches so far are durable.
-    pub(crate) fn when_durable(&self, done: Synced) {
+    pub(crate) fn when_durable(&self, done: SyncCallback) {
         let mut work = self.shared.work.lock();
         let checked = work.check();
         match work.batches.back_mut() {

@@ -17,6 +17,7 @@ const PRAGMAS: [&str; 6] =
 pub(crate) struct StatementKind {
     pub(crate) changes_schema: bool,
     pub(crate) altered_table: Option<String>,
+    pub(crate) dropped_table: Option<String>,
 }
 
 impl StatementKind {
@@ -27,6 +28,7 @@ impl StatementKind {
                 self.changes_schema = true;
                 self.altered_table = action.second.as_deref().map(str::to_owned);
             }
+            sys::SQLITE_DROP_TABLE => self.dropped_table = Some(table.to_ascii_lowercase()),
             // All other changes of the schema do this. An update is no sign of one: a virtual
             // table compiles it when it is connected.
             sys::SQLITE_INSERT | sys::SQLITE_DELETE => {
@@ -62,7 +64,8 @@ pub(crate) fn check_action(
         | sys::SQLITE_CREATE_TEMP_TRIGGER
         | sys::SQLITE_CREATE_TEMP_VIEW => ("a temporary object", "a restart would lose it"),
         sys::SQLITE_PRAGMA if !allows_pragma(action, running) => {
-            ("this PRAGMA", "it concerns one node, and not the replicated data")
+            let name = action.first.as_deref().unwrap_or_default();
+            return Err(format!("{name}: this PRAGMA is not allowed, only those about the schema"));
         }
         _ => return Ok(()),
     };
@@ -73,8 +76,8 @@ fn allows_pragma(action: &SqlAction<'_>, running: Option<&StatementKind>) -> boo
     match action.first.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
         // FTS5 reads it, with the name of its database. `pragma_data_version` has no such name.
         "data_version" => running.is_some() && action.names_database,
-        // R*Trees read it.
-        "page_size" => action.second.is_none(),
+        // Virtual tables read them.
+        "page_size" | "encoding" => action.second.is_none(),
         // `ADD COLUMN` checks its constraints with it.
         "quick_check" => running.is_some_and(|kind| kind.altered_table.is_some()),
         name => PRAGMAS.contains(&name),

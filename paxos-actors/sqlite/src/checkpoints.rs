@@ -12,20 +12,20 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::database::Synced;
+use paxos_actors::database::SyncCallback;
 use rusqlite::{Connection, ErrorCode};
 
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
 
-/// The thread begins to copy after this many new pages of 4 KiB.
-const COPY_PAGES: u32 = 2 << 10;
+/// The log should begin anew at this size, which is 64 MiB, or at a 32nd of a small disk.
+const USUAL_PAGES: u64 = 16 << 10;
 
-/// The log should begin anew at this size, which is 64 MiB.
-const USUAL_PAGES: u32 = 16 << 10;
+/// The thread copies this many times until the log has its usual size.
+const COPIES: u32 = 8;
 
-/// At this size, which is 512 MiB, long queries end so that it can.
-const CROWDED_PAGES: u32 = 128 << 10;
+/// At this many times its usual size, long queries end so that the log can begin anew.
+const CROWDED_FACTOR: u32 = 8;
 
 /// How long the writer waits for readers, when it lets the log begin anew.
 const READER_WAIT: Duration = Duration::from_millis(10);
@@ -35,6 +35,7 @@ pub(crate) struct Checkpointer {
     /// The size of the log after the last commit, and at the last request for a copy.
     pages: Arc<AtomicU32>,
     requested: u32,
+    usual: u32,
     /// Whether long queries have to end.
     pub(crate) is_crowded: Arc<AtomicBool>,
     jobs: Option<mpsc::Sender<LogJob>>,
@@ -53,7 +54,7 @@ struct SharedLog {
 
 enum LogJob {
     Copy,
-    Sync(Synced),
+    Sync(SyncCallback),
 }
 
 impl Checkpointer {
@@ -66,7 +67,10 @@ impl Checkpointer {
             Ok(())
         };
         writer.wal_hook(Some(on_commit)).map_err(failed)?;
-        writer.pragma_update(None, "journal_size_limit", USUAL_PAGES << 12).map_err(failed)?;
+        let disk = rustix::fs::statvfs(file)?;
+        let usual =
+            (disk.f_blocks.saturating_mul(disk.f_frsize) >> 17).clamp(64, USUAL_PAGES) as u32;
+        writer.pragma_update(None, "journal_size_limit", usual << 12).map_err(failed)?;
         let connection = GuardedConnection::open(file)?;
         connection.raw.busy_timeout(READER_WAIT).map_err(failed)?;
         let (copied, is_copying, fault, is_crowded) = Default::default();
@@ -77,7 +81,15 @@ impl Checkpointer {
         let log = shared.clone();
         let work = move || queue.iter().for_each(|job| log.run(job));
         let thread = Some(thread::Builder::new().name("checkpoints".to_owned()).spawn(work)?);
-        Ok(Checkpointer { shared, pages, requested: 0, is_crowded, jobs: Some(jobs), thread })
+        Ok(Checkpointer {
+            shared,
+            pages,
+            requested: 0,
+            usual,
+            is_crowded,
+            jobs: Some(jobs),
+            thread,
+        })
     }
 
     /// Call it before the next transaction begins. An export holds the log as long as it runs.
@@ -87,13 +99,13 @@ impl Checkpointer {
             self.requested = 0;
             self.shared.copied.store(0, Ordering::Relaxed);
         }
-        let is_crowded = pages >= CROWDED_PAGES && !has_export;
+        let is_crowded = pages >= CROWDED_FACTOR * self.usual && !has_export;
         self.is_crowded.store(is_crowded, Ordering::Relaxed);
-        if pages >= self.requested + COPY_PAGES {
+        let step = self.usual / COPIES;
+        if pages >= self.requested + step {
             self.requested = pages;
-            let is_nearly_copied =
-                pages <= self.shared.copied.load(Ordering::Relaxed) + 3 * COPY_PAGES;
-            if is_crowded || (pages >= USUAL_PAGES && is_nearly_copied) {
+            let is_nearly_copied = pages <= self.shared.copied.load(Ordering::Relaxed) + 3 * step;
+            if is_crowded || (pages >= self.usual && is_nearly_copied) {
                 self.shared.copy("RESTART");
             } else if !self.shared.is_copying.swap(true, Ordering::Relaxed) {
                 self.send(LogJob::Copy);
@@ -113,7 +125,7 @@ impl Checkpointer {
         self.shared.sync()
     }
 
-    pub(crate) fn sync_later(&self, done: Synced) {
+    pub(crate) fn sync_later(&self, done: SyncCallback) {
         self.send(LogJob::Sync(done));
     }
 

@@ -15,7 +15,7 @@ use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, ToSq
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
 use crate::errors::{self, failed, violation};
-use crate::guard::{CallLimit, CallOutcome, Guard, Phase, SharedGuard};
+use crate::guard::{CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
 use crate::schema::{self, Schema};
 use crate::values::{hash_value, size_of_value, values_of};
 use crate::{ffi, functions, schema_rules};
@@ -84,7 +84,7 @@ impl GuardedConnection {
     }
 
     /// Runs a call of the service under a guard.
-    pub(crate) fn call<T>(&self, guard: Guard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
+    pub(crate) fn call<T>(&self, guard: CallGuard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
         *self.guard.lock() = guard;
         ffi::forget_last_insert(&self.raw);
         ffi::take_failed_write();
@@ -112,6 +112,24 @@ impl GuardedConnection {
             0 => Ok(script.changes),
             rest => Err(self.refuse(format!("{rest} of the parameters have no place in the text"))),
         }
+    }
+
+    /// Whether a row has lost its parent, because this call has dropped a table.
+    pub(crate) fn has_orphans(&self) -> Result<bool> {
+        let dropped = std::mem::take(&mut self.guard.lock().outcome.dropped_tables);
+        let schema = self.schema.borrow();
+        for table in schema.tables.values().filter(|_| !dropped.is_empty()) {
+            let parents = self.in_phase(CallPhase::Store, false, || table.parents(&self.raw))?;
+            if parents.iter().any(|parent| dropped.contains(&parent.to_ascii_lowercase())) {
+                let sql = format!("PRAGMA main.foreign_key_check({})", table.name);
+                let mut check =
+                    self.in_phase(CallPhase::Store, false, || self.raw.prepare(&sql))?;
+                if self.in_phase(CallPhase::Running, false, || check.exists([]))? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Runs a statement of the store, which must contain the reserved name.
@@ -210,7 +228,7 @@ impl GuardedConnection {
 
     fn compile<T>(&self, prepare: impl FnOnce() -> Result<T>) -> Result<(T, StatementKind)> {
         self.guard.lock().kind = StatementKind::default();
-        let compiled = self.in_phase(Phase::Compiling(0), false, prepare)?;
+        let compiled = self.in_phase(CallPhase::Compiling(0), false, prepare)?;
         Ok((compiled, self.guard.lock().kind.clone()))
     }
 
@@ -229,11 +247,16 @@ impl GuardedConnection {
         })?;
         script.parameters = rest;
         if kind.altered_table.is_some() {
-            self.in_phase(Phase::Store, false, || schema::drop_triggers(&self.raw))?;
+            self.in_phase(CallPhase::Store, false, || schema::drop_triggers(&self.raw))?;
+        }
+        // Otherwise SQLite would delete the rows that refer to a table which is only being rebuilt.
+        if let Some(table) = &kind.dropped_table {
+            self.guard.lock().outcome.dropped_tables.insert(table.clone());
+            self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
         }
         let before = self.raw.total_changes();
         script.sink.begin(statement);
-        let ran = self.in_phase(Phase::Running, kind.changes_schema, || {
+        let ran = self.in_phase(CallPhase::Running, kind.changes_schema, || {
             let mut rows = statement.query(parameters)?;
             while let Some(row) = rows.next()? {
                 self.check_size(row)?;
@@ -244,6 +267,9 @@ impl GuardedConnection {
             }
             Ok(())
         });
+        if kind.dropped_table.is_some() {
+            self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        }
         if writes && self.check().is_ok() {
             let has_changes = !kind.changes_schema && self.raw.total_changes() != before;
             let changes = if has_changes { self.raw.changes() } else { 0 };
@@ -251,7 +277,7 @@ impl GuardedConnection {
             if kind.changes_schema {
                 self.adopt_schema(kind, script.sql)?;
             }
-            self.in_phase(Phase::Store, false, || self.digest_rows(changes))?;
+            self.in_phase(CallPhase::Store, false, || self.digest_rows(changes))?;
         }
         ran.and_then(|()| self.check())
     }
@@ -324,7 +350,7 @@ impl GuardedConnection {
         // The work below grows with the schema.
         guard.spend(STEPS_PER_TICK * (1 + self.schema.borrow().tables.len() as u64));
         drop(guard);
-        let problem = self.in_phase(Phase::Store, true, || {
+        let problem = self.in_phase(CallPhase::Store, true, || {
             let earlier = self.schema.replace(Schema::load(&self.raw)?);
             let schema = self.schema.borrow();
             let altered = kind.altered_table.is_some().then_some(&earlier);
@@ -342,23 +368,23 @@ impl GuardedConnection {
         let counts: Vec<_> = table.generated.iter().map(|it| format!("count({it})")).collect();
         let sql = format!("SELECT {} FROM main.{}", counts.join(","), table.name);
         let (mut statement, _) = self.compile(|| self.raw.prepare(&sql))?;
-        self.in_phase(Phase::Running, false, || statement.exists([]).map(drop))
+        self.in_phase(CallPhase::Running, false, || statement.exists([]).map(drop))
             .map_err(|error| self.refuse(error.to_string()))
     }
 
-    /// Sets the clock and the limits for a part of the work. A row of one statement may run another.
+    /// Sets the clock and the limits for a part of the work. Such parts can be nested.
     fn in_phase<T>(
         &self,
-        phase: Phase,
+        phase: CallPhase,
         changes_schema: bool,
         work: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
         let mut guard = self.guard.lock();
         let outer = std::mem::replace(&mut guard.phase, phase);
         let limits_heap = match phase {
-            Phase::Store => false,
-            Phase::Compiling(_) => true,
-            Phase::Running => guard.is_query(),
+            CallPhase::Store => false,
+            CallPhase::Compiling(_) => true,
+            CallPhase::Running => guard.is_query(),
         };
         let _thread = ffi::ThreadSettings::enter(guard.clock(), limits_heap.then_some(HEAP_BYTES));
         self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;

@@ -6,12 +6,12 @@ use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT};
 use rusqlite::{Error, ErrorCode};
 
 use crate::ffi;
-use crate::guard::{Guard, Phase, TOO_COMPLEX};
+use crate::guard::{CallGuard, CallPhase, TOO_COMPLEX};
 
 /// Notes what an error of a statement means for its call. Returns the error for the service.
 pub(crate) fn classify(
     error: Error,
-    guard: &mut Guard,
+    guard: &mut CallGuard,
     changes_schema: bool,
     is_rolled_back: bool,
 ) -> Error {
@@ -21,7 +21,7 @@ pub(crate) fn classify(
     };
     let Some(cause) = error.sqlite_error() else { return error };
     let text = error.to_string();
-    let has_heap_limit = guard.is_query() || matches!(guard.phase, Phase::Compiling(_));
+    let has_heap_limit = guard.is_query() || matches!(guard.phase, CallPhase::Compiling(_));
     match cause.code {
         ErrorCode::OutOfMemory if has_heap_limit => guard.refuse_at_limit(TOO_COMPLEX.to_owned()),
         ErrorCode::TooBig if guard.budget().is_some() => guard.refuse_long_value(),

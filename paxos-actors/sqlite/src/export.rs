@@ -1,13 +1,13 @@
 //! Exports and imports. An export does not depend on the layout of the file.
 //!
 //! It has a header, the rows of `sqlite_master`, and the rows of each table in the order of their
-//! names. Each list ends with an empty row. A row is the number of its values, and then the values.
+//! names. Each list ends with an empty row.
 //!
 //! An import runs no statement of the schema. It creates empty trees at the same root pages, and
 //! writes `sqlite_master` itself. So all that SQL can see is restored: row ids, sequences, the
 //! order of indexes and triggers, and the inner tables of full-text indexes.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::authorizer::RESERVED;
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
 use crate::position::CommitPosition;
-use crate::schema::{Schema, Table, TableKey};
+use crate::rows::{next_row, read_row, write_row};
+use crate::schema::{Schema, StoredTable, TableKey};
 use crate::values::{StoredValue, size_of_value, values_of};
 
 const FORMAT: i64 = 1;
@@ -65,9 +66,8 @@ impl SqlView {
 
 /// Reads an export into a new database, and commits it. Returns the version and the engine.
 pub(crate) fn import(file: &Path, from: &mut dyn BufRead) -> io::Result<(u32, i32)> {
-    let [StoredValue::Integer(FORMAT), StoredValue::Integer(engine), StoredValue::Integer(version)] =
-        read_row(from)?[..]
-    else {
+    use StoredValue::Integer;
+    let [Integer(FORMAT), Integer(engine), Integer(version)] = read_row(from)?[..] else {
         return Err(io::Error::other("this is no export of SQLite that this program can read"));
     };
     let raw = &GuardedConnection::open(file)?.raw;
@@ -133,12 +133,12 @@ fn restore_schema(raw: &Connection, objects: &[Vec<StoredValue>]) -> rusqlite::R
 }
 
 /// `sqlite_sequence` comes last, because inserts change it.
-fn tables_of(schema: &Schema) -> impl Iterator<Item = &Table> {
+fn tables_of(schema: &Schema) -> impl Iterator<Item = &StoredTable> {
     let others = schema.tables.iter().filter(|(name, _)| *name != "sqlite_sequence");
     others.map(|(_, table)| table).chain(schema.tables.get("sqlite_sequence"))
 }
 
-fn columns_of(table: &Table) -> String {
+fn columns_of(table: &StoredTable) -> String {
     match table.key {
         TableKey::RowId(alias) => format!("{alias},{}", table.stored.join(",")),
         _ => table.stored.join(","),
@@ -160,67 +160,4 @@ fn each_row(
         write_row(to, &values)?;
     }
     write_row(to, &[])
-}
-
-/// A value is its type and a number: itself, or the length of the bytes that follow.
-fn write_row(to: &mut dyn Write, values: &[ValueRef<'_>]) -> io::Result<()> {
-    to.write_all(&(values.len() as u16).to_le_bytes())?;
-    values.iter().try_for_each(|value| {
-        let (kind, number, bytes): (u8, i64, &[u8]) = match *value {
-            ValueRef::Null => return to.write_all(&[0]),
-            ValueRef::Integer(number) => (1, number, &[]),
-            ValueRef::Real(number) => {
-                return to.write_all(&[[2].as_slice(), &number.to_le_bytes()].concat());
-            }
-            ValueRef::Text(bytes) => (3, bytes.len() as i64, bytes),
-            ValueRef::Blob(bytes) => (4, bytes.len() as i64, bytes),
-        };
-        write_number(to, kind, number)?;
-        to.write_all(bytes)
-    })
-}
-
-/// One byte has the type and the number of bytes that follow. So an export is rarely larger than
-/// its database.
-fn write_number(to: &mut dyn Write, kind: u8, number: i64) -> io::Result<()> {
-    let folded = ((number << 1) ^ (number >> 63)) as u64;
-    let length = 8 - folded.leading_zeros() as usize / 8;
-    to.write_all(&[kind | (length as u8) << 4])?;
-    to.write_all(&folded.to_le_bytes()[..length])
-}
-
-/// `None` at the end of a list.
-fn next_row(from: &mut dyn BufRead) -> io::Result<Option<Vec<StoredValue>>> {
-    Ok(Some(read_row(from)?).filter(|row| !row.is_empty()))
-}
-
-fn read_row(from: &mut dyn BufRead) -> io::Result<Vec<StoredValue>> {
-    (0..u16::from_le_bytes(read_array(from)?)).map(|_| read_value(from)).collect()
-}
-
-fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
-    let ([head], mut folded) = (read_array(from)?, [0; 8]);
-    from.read_exact(&mut folded[..usize::from(head >> 4).min(8)])?;
-    let folded = u64::from_le_bytes(folded);
-    let number = (folded >> 1) ^ (folded & 1).wrapping_neg();
-    let mut read_bytes = || {
-        let mut bytes = Vec::new();
-        match Read::take(&mut *from, number).read_to_end(&mut bytes)? as u64 == number {
-            true => Ok(bytes),
-            false => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
-        }
-    };
-    match head & 0xf {
-        0 => Ok(StoredValue::Null),
-        1 => Ok(StoredValue::Integer(number as i64)),
-        2 => read_array(from).map(|bytes| StoredValue::Real(f64::from_le_bytes(bytes))),
-        3 => read_bytes().map(StoredValue::Text),
-        4 => read_bytes().map(StoredValue::Blob),
-        _ => Err(io::Error::other("the export has a value of an unknown type")),
-    }
-}
-
-fn read_array<const N: usize>(from: &mut dyn BufRead) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    from.read_exact(&mut bytes).map(|()| bytes)
 }

@@ -1,7 +1,7 @@
 //! The functions of SQLite that rusqlite does not wrap. No other module has unsafe code.
 //!
-//! SQLite asks the whole process for the date, the time zone, memory and writes. The callbacks here look at
-//! the current thread, and behave as SQLite's own do unless it runs a statement of a service.
+//! SQLite asks the whole process for the date, the time zone, memory and writes. The callbacks here
+//! look at the current thread, and behave as SQLite's own do unless it runs a service's statement.
 
 use std::borrow::Cow;
 use std::cell::Cell;

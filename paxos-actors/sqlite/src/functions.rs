@@ -40,8 +40,8 @@ const QUADRATIC: [(&str, i32); 6] =
 /// The same. SQLite uses no index for a replaced one, so queries keep the original.
 const PATTERNS: [(&str, i32); 3] = [("like", 2), ("like", 3), ("glob", 2)];
 
-/// `randomblob` counts one step for this many bytes.
-const RANDOM_BYTES_PER_STEP: u64 = 16;
+/// A byte of `randomblob` counts as much as a comparison of this many pairs of bytes.
+const RANDOM_BYTE_PAIRS: u64 = 64;
 
 pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()> {
     ffi::drop_other_modules(connection);
@@ -103,9 +103,11 @@ fn count_pairs(
 
 fn blob(guard: &SharedGuard, call: &Context<'_>) -> Result<Vec<u8>> {
     let (length, mut guard) = (call.get::<f64>(0).unwrap_or(1.0).max(1.0) as u64, guard.lock());
-    if length > guard.length_max() as u64 || !guard.spend(length / RANDOM_BYTES_PER_STEP) {
-        let error = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_TOOBIG);
-        return Err(Error::SqliteFailure(error, Some("string or blob too big".to_owned())));
+    if length > guard.length_max() as u64 {
+        guard.refuse_long_value();
+    }
+    if guard.outcome.violation.is_some() || !guard.spend_pairs(length * RANDOM_BYTE_PAIRS) {
+        return Err(failed("string or blob too big".to_owned()));
     }
     let words = std::iter::repeat_with(|| draw(&mut guard.random).to_le_bytes());
     Ok(words.flatten().take(length as usize).collect())

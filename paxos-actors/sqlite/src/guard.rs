@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::Refusal;
+use paxos_actors::ServiceRefusal;
 use paxos_actors::database::QueryContext;
 
 use crate::authorizer::{self, StatementKind};
@@ -25,18 +25,18 @@ const QUERY_PAIRS_MAX: u64 = 1 << 30;
 
 pub(crate) const TOO_COMPLEX: &str = "the statement is too complex, or needs too much memory";
 
-pub(crate) type SharedGuard = Arc<Mutex<Guard>>;
+pub(crate) type SharedGuard = Arc<Mutex<CallGuard>>;
 
 /// The state of one call of a service.
 #[derive(Default)]
-pub(crate) struct Guard {
+pub(crate) struct CallGuard {
     pub(crate) limit: CallLimit,
     /// The last migration that has ended.
     pub(crate) version: u32,
     pub(crate) date: Option<Duration>,
     /// The state of `random()`.
     pub(crate) random: u64,
-    pub(crate) phase: Phase,
+    pub(crate) phase: CallPhase,
     /// Of the statement that was compiled last.
     pub(crate) kind: StatementKind,
     /// The row ids that the present statement has written, by table.
@@ -55,7 +55,7 @@ pub(crate) enum CallLimit {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum CallPhase {
     /// A statement of the store itself runs, or none.
     #[default]
     Store,
@@ -77,6 +77,8 @@ pub(crate) struct CallOutcome {
     pub(crate) fault: Option<io::Error>,
     pub(crate) has_written: bool,
     pub(crate) has_changed_schema: bool,
+    /// In lower case.
+    pub(crate) dropped_tables: BTreeSet<String>,
     pub(crate) ticks: u64,
     /// The sum of the hashes of its changes.
     pub(crate) digest: u64,
@@ -86,14 +88,15 @@ impl CallOutcome {
     /// What becomes of the result of the service.
     pub(crate) fn verdict<T>(
         &mut self,
-        result: Result<T, Refusal>,
-    ) -> io::Result<Result<T, Refusal>> {
-        let result = self.violation.as_ref().map_or(result, |reason| Err(Refusal::new(reason)));
+        result: Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
+        let result =
+            self.violation.as_ref().map_or(result, |reason| Err(ServiceRefusal::new(reason)));
         self.fault.take().map_or(Ok(result), Err)
     }
 }
 
-impl Guard {
+impl CallGuard {
     pub(crate) fn budget(&self) -> Option<&StepBudget> {
         match &self.limit {
             CallLimit::Steps(budget) => Some(budget),
@@ -112,8 +115,10 @@ impl Guard {
     /// The most bytes of a value at the moment.
     pub(crate) fn length_max(&self) -> i32 {
         match &self.limit {
-            CallLimit::Steps(budget) if self.phase == Phase::Running => budget.length_max() as i32,
-            CallLimit::Time(..) if self.phase == Phase::Running => 8 * VALUE_MAX as i32,
+            CallLimit::Steps(budget) if self.phase == CallPhase::Running => {
+                budget.length_max() as i32
+            }
+            CallLimit::Time(..) if self.phase == CallPhase::Running => 8 * VALUE_MAX as i32,
             _ => i32::MAX,
         }
     }
@@ -150,17 +155,17 @@ impl Guard {
     /// Whether SQLite may continue.
     pub(crate) fn on_progress(&mut self) -> bool {
         match self.phase {
-            Phase::Store => true,
-            Phase::Compiling(ticks) if ticks < StepBudget::compile_ticks_max(self.budget()) => {
-                self.phase = Phase::Compiling(ticks + 1);
+            CallPhase::Store => true,
+            CallPhase::Compiling(ticks) if ticks < StepBudget::compile_ticks_max(self.budget()) => {
+                self.phase = CallPhase::Compiling(ticks + 1);
                 true
             }
-            Phase::Compiling(_) if matches!(self.limit, CallLimit::Unlimited) => true,
-            Phase::Compiling(_) => {
+            CallPhase::Compiling(_) if matches!(self.limit, CallLimit::Unlimited) => true,
+            CallPhase::Compiling(_) => {
                 self.refuse_at_limit(TOO_COMPLEX.to_owned());
                 false
             }
-            Phase::Running => {
+            CallPhase::Running => {
                 self.outcome.ticks += 1;
                 self.spend(STEPS_PER_TICK)
             }
@@ -169,27 +174,27 @@ impl Guard {
 
     pub(crate) fn allows(&mut self, action: &SqlAction<'_>) -> bool {
         match self.phase {
-            Phase::Store => return true,
-            Phase::Compiling(_) => self.kind.note(action),
+            CallPhase::Store => return true,
+            CallPhase::Compiling(_) => self.kind.note(action),
             // No limit of memory applies to what a virtual table compiles.
-            Phase::Running if action.is_in_view_or_trigger && self.budget().is_some() => {
+            CallPhase::Running if action.is_in_view_or_trigger && self.budget().is_some() => {
                 let reason = "a virtual table may not use a view or a trigger in a command";
                 self.refuse_at_limit(reason.to_owned());
                 return false;
             }
-            Phase::Running => {}
+            CallPhase::Running => {}
         }
-        let running = Some(&self.kind).filter(|_| self.phase == Phase::Running);
+        let running = Some(&self.kind).filter(|_| self.phase == CallPhase::Running);
         authorizer::check_action(action, running).map_err(|reason| self.refuse(reason)).is_ok()
     }
 
     /// Whether a function may compare this many pairs of bytes. Nothing can interrupt it.
     pub(crate) fn spend_pairs(&mut self, pairs: u64) -> bool {
         match (&self.limit, self.phase) {
-            (CallLimit::Steps(budget), Phase::Running) => {
+            (CallLimit::Steps(budget), CallPhase::Running) => {
                 self.spend(pairs.saturating_mul(4) / budget.length_max() as u64)
             }
-            (CallLimit::Time(..), Phase::Running) if pairs > QUERY_PAIRS_MAX => {
+            (CallLimit::Time(..), CallPhase::Running) if pairs > QUERY_PAIRS_MAX => {
                 self.refuse("the arguments of a text function are too long".to_owned());
                 false
             }
@@ -198,7 +203,7 @@ impl Guard {
     }
 
     pub(crate) fn on_row_change(&mut self, table: &str, row: i64) {
-        if self.phase != Phase::Running {
+        if self.phase != CallPhase::Running {
             return;
         }
         if row == i64::MAX {

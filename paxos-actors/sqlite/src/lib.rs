@@ -4,7 +4,7 @@
 //!
 //! ```
 //! use paxos_actors::Context;
-//! use paxos_sqlite::{QueryContext, Refusal, SqlReader, SqlService, SqlTransaction, params};
+//! use paxos_sqlite::{QueryContext, ServiceRefusal, SqlReader, SqlService, SqlTransaction, params};
 //!
 //! struct Guests;
 //!
@@ -15,17 +15,21 @@
 //!     type Query = ();
 //!     type Answer = u32;
 //!
-//!     fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), Refusal> {
+//!     fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), ServiceRefusal> {
 //!         database.execute("CREATE TABLE guests (name TEXT UNIQUE)", params![])?;
 //!         Ok(())
 //!     }
 //!
-//!     fn apply(database: &SqlTransaction, _: &mut Context, name: String) -> Result<(), Refusal> {
+//!     fn apply(
+//!         database: &SqlTransaction,
+//!         _: &mut Context,
+//!         name: String,
+//!     ) -> Result<(), ServiceRefusal> {
 //!         database.execute("INSERT INTO guests VALUES (?)", params![name])?;
 //!         Ok(())
 //!     }
 //!
-//!     fn query(database: &SqlReader, _: &QueryContext, (): ()) -> Result<u32, Refusal> {
+//!     fn query(database: &SqlReader, _: &QueryContext, (): ()) -> Result<u32, ServiceRefusal> {
 //!         Ok(database.query_row("SELECT count(*) FROM guests", params![], |row| row.get(0))?)
 //!     }
 //! }
@@ -46,6 +50,7 @@ mod guard;
 mod page;
 mod position;
 mod readers;
+mod rows;
 mod schema;
 mod schema_rules;
 mod service;
@@ -54,7 +59,7 @@ mod store;
 mod values;
 mod writer;
 
-pub use paxos_actors::Refusal;
+pub use paxos_actors::ServiceRefusal;
 pub use paxos_actors::database::{QueryContext, QueryLimits};
 pub use rusqlite::{self, Row, ToSql, params};
 
@@ -62,6 +67,8 @@ pub use self::budget::VALUE_MAX;
 pub use self::export::SqlView;
 pub use self::ffi::initialize;
 pub use self::page::{PAGE_BYTES, PageToken, SqlPage};
+#[doc(hidden)]
+pub use self::rows::recode_rows;
 pub use self::service::SqlService;
 pub use self::sql::{SqlReader, SqlTransaction};
 pub use self::store::{SqlConfig, SqlStore};

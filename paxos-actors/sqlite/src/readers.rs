@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use paxos_actors::Refusal;
+use paxos_actors::ServiceRefusal;
 use paxos_actors::database::QueryContext;
 
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
-use crate::guard::{CallLimit, Guard};
+use crate::guard::{CallGuard, CallLimit};
 use crate::position::CommitPosition;
 use crate::sql::SqlReader;
 
@@ -31,17 +31,17 @@ impl Readers {
     }
 
     /// The guard of a query.
-    pub(crate) fn guard(&self, context: &QueryContext) -> Guard {
+    pub(crate) fn guard(&self, context: &QueryContext) -> CallGuard {
         let limit = CallLimit::Time(context.clone(), self.is_crowded.clone());
         let random = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
-        Guard { limit, random: random.rotate_left(32), ..Guard::default() }
+        CallGuard { limit, random: random.rotate_left(32), ..CallGuard::default() }
     }
 
     /// Runs a query on the last commit.
     pub(crate) fn answer<T>(
         &self,
         context: &mut QueryContext,
-        query: impl FnOnce(&SqlReader<'_>, &QueryContext) -> Result<T, Refusal>,
+        query: impl FnOnce(&SqlReader<'_>, &QueryContext) -> Result<T, ServiceRefusal>,
     ) -> io::Result<T> {
         let idle = self.idle.lock().pop();
         let (connection, schema) = idle.map_or_else(|| self.open().map(|it| (it, 0)), Ok)?;
@@ -54,7 +54,7 @@ impl Readers {
             connection.forget_statements();
         }
         context.next = context.next.max(position.next);
-        let guard = Guard { version: position.version, ..self.guard(context) };
+        let guard = CallGuard { version: position.version, ..self.guard(context) };
         let (result, mut outcome) =
             connection.call(guard, || query(&SqlReader::new(&connection), context));
         let result = outcome.verdict(result)?;

@@ -18,7 +18,7 @@ const STORED: u8 = 3;
 #[derive(Default)]
 pub(crate) struct Schema {
     /// The tables with rows of their own, by name.
-    pub(crate) tables: BTreeMap<String, Table>,
+    pub(crate) tables: BTreeMap<String, StoredTable>,
     /// In lower case.
     pub(crate) virtual_tables: Vec<String>,
     /// The length of the longest definition.
@@ -27,7 +27,7 @@ pub(crate) struct Schema {
     pub(crate) defers_keys: bool,
 }
 
-pub(crate) struct Table {
+pub(crate) struct StoredTable {
     /// All names are quoted.
     pub(crate) name: String,
     pub(crate) key: TableKey,
@@ -59,7 +59,7 @@ impl Schema {
             if is_table && root == 0 {
                 schema.virtual_tables.push(name.to_ascii_lowercase());
             } else if is_table && !name.starts_with(RESERVED) {
-                let table = Table::load(connection, &name)?;
+                let table = StoredTable::load(connection, &name)?;
                 schema.tables.insert(name, table);
             }
         }
@@ -99,7 +99,13 @@ impl Schema {
     }
 }
 
-impl Table {
+impl StoredTable {
+    /// The tables that its foreign keys refer to.
+    pub(crate) fn parents(&self, connection: &Connection) -> Result<Vec<String>> {
+        let keys = format!("PRAGMA main.foreign_key_list({})", self.name);
+        all(connection, &keys, |row| row.get("table"))
+    }
+
     fn load(connection: &Connection, name: &str) -> Result<Self> {
         let name = quoted(name);
         let column =
@@ -124,7 +130,7 @@ impl Table {
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
         let in_file = those(&[PLAIN, STORED]).join(",");
         let lookup = format!("SELECT {in_file} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}");
-        Ok(Table { name, key, stored, generated, lookup })
+        Ok(StoredTable { name, key, stored, generated, lookup })
     }
 }
 

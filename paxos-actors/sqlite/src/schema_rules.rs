@@ -1,9 +1,9 @@
 //! The schemas that SQLite allows, but that nodes could not export, import or keep equal.
 
-use rusqlite::{Connection, Result, Row};
+use rusqlite::{Connection, Result};
 
 use crate::authorizer::{RESERVED, check_column_name};
-use crate::schema::{Schema, Table, TableKey, all};
+use crate::schema::{Schema, StoredTable, TableKey, all};
 
 /// A result has at most 2,000 columns, and an export also reads the row id.
 const COLUMNS_MAX: usize = 1999;
@@ -58,7 +58,7 @@ pub(crate) fn problem(
 fn problem_of_table(
     connection: &Connection,
     schema: &Schema,
-    table: &Table,
+    table: &StoredTable,
 ) -> Result<Option<String>> {
     if table.key == TableKey::Hidden {
         return Ok(Some("a table may not have the columns rowid, _rowid_ and oid".to_owned()));
@@ -66,8 +66,7 @@ fn problem_of_table(
     if names_of(table).count() > COLUMNS_MAX {
         return Ok(Some(format!("a table may have at most {COLUMNS_MAX} columns")));
     }
-    let keys = format!("PRAGMA main.foreign_key_list({})", table.name);
-    let parents = all(connection, &keys, |row: &Row<'_>| row.get::<_, String>("table"))?;
+    let parents = table.parents(connection)?;
     let is_inner = |name: &&String| {
         schema.belongs_to_virtual_table(name) || name.to_ascii_lowercase().starts_with("sqlite_")
     };
@@ -77,7 +76,7 @@ fn problem_of_table(
     Ok(names_of(table).try_for_each(check_column_name).err())
 }
 
-fn names_of(table: &Table) -> impl Iterator<Item = &str> {
+fn names_of(table: &StoredTable) -> impl Iterator<Item = &str> {
     table.stored.iter().chain(&table.generated).map(|name| name.trim_matches('"'))
 }
 

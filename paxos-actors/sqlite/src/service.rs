@@ -2,7 +2,7 @@
 
 use paxos_actors::database::QueryContext;
 use paxos_actors::service::SessionId;
-use paxos_actors::{Context, Encoding, Refusal, Time};
+use paxos_actors::{Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -43,7 +43,7 @@ pub trait SqlService: 'static {
         transaction: &SqlTransaction<'_>,
         context: &mut Context<'_>,
         command: Self::Command,
-    ) -> Result<Self::Reply, Refusal>;
+    ) -> Result<Self::Reply, ServiceRefusal>;
 
     /// Answers a query, on another thread than the commands. It reads one unchanging state.
     ///
@@ -53,7 +53,7 @@ pub trait SqlService: 'static {
         reader: &SqlReader<'_>,
         context: &QueryContext,
         query: Self::Query,
-    ) -> Result<Self::Answer, Refusal>;
+    ) -> Result<Self::Answer, ServiceRefusal>;
 
     /// Changes the schema and the data from version `to - 1` to `to`. A new cluster calls it for
     /// every version from 1 on, and an upgrade for each new one. No limit of steps applies.
@@ -61,7 +61,7 @@ pub trait SqlService: 'static {
     ///
     /// # Errors
     /// A refusal, which stops every node until the program is corrected.
-    fn migrate(transaction: &SqlTransaction<'_>, to: u32) -> Result<(), Refusal> {
+    fn migrate(transaction: &SqlTransaction<'_>, to: u32) -> Result<(), ServiceRefusal> {
         let _ = (transaction, to);
         Ok(())
     }
@@ -91,7 +91,7 @@ pub trait SqlService: 'static {
     ///
     /// # Errors
     /// A refusal, which counts as "never".
-    fn next_deadline(reader: &SqlReader<'_>) -> Result<Option<Time>, Refusal> {
+    fn next_deadline(reader: &SqlReader<'_>) -> Result<Option<Time>, ServiceRefusal> {
         let _ = reader;
         Ok(None)
     }
@@ -103,7 +103,7 @@ pub trait SqlService: 'static {
     fn on_timer(
         transaction: &SqlTransaction<'_>,
         context: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context);
         Ok(())
     }
@@ -116,7 +116,7 @@ pub trait SqlService: 'static {
         transaction: &SqlTransaction<'_>,
         context: &mut Context<'_>,
         session: SessionId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context, session);
         Ok(())
     }
@@ -128,7 +128,7 @@ pub trait SqlService: 'static {
     fn on_leader_change(
         transaction: &SqlTransaction<'_>,
         context: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, context);
         Ok(())
     }
@@ -138,7 +138,10 @@ pub trait SqlService: 'static {
     ///
     /// # Errors
     /// A refusal, which keeps the node from starting.
-    fn on_restore(transaction: &SqlTransaction<'_>, first_number: u64) -> Result<(), Refusal> {
+    fn on_restore(
+        transaction: &SqlTransaction<'_>,
+        first_number: u64,
+    ) -> Result<(), ServiceRefusal> {
         let _ = (transaction, first_number);
         Ok(())
     }

@@ -6,13 +6,13 @@ use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, Synced};
+use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
 use paxos_actors::service::{SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, Encoding, Refusal, Time};
+use paxos_actors::{Context, DiskStateMachine, Encoding, ServiceRefusal, Time};
 
 use crate::checkpoints::Checkpointer;
 use crate::export::{self, SqlView};
-use crate::guard::Guard;
+use crate::guard::CallGuard;
 use crate::readers::Readers;
 use crate::service::SqlService;
 use crate::sql::{SqlReader, SqlTransaction};
@@ -57,9 +57,9 @@ impl<S: SqlService> SqlStore<S> {
     /// If the disk fails, or the function refuses.
     pub fn read<T>(
         &self,
-        read: impl FnOnce(&SqlReader<'_>) -> Result<T, Refusal>,
+        read: impl FnOnce(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<T> {
-        Ok(self.writer.borrow_mut().read(Guard::default(), read)??)
+        Ok(self.writer.borrow_mut().read(CallGuard::default(), read)??)
     }
 
     fn version(&self) -> u32 {
@@ -81,8 +81,10 @@ impl<S: SqlService> SqlStore<S> {
     fn run<T>(
         &mut self,
         context: &mut Context<'_>,
-        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal> + Send + 'static,
-    ) -> io::Result<Result<T, Refusal>> {
+        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>
+        + Send
+        + 'static,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
         self.migrate(context)?;
         self.writer.get_mut().run(context, Some(S::steps_max(context.version)), call)
     }
@@ -158,7 +160,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         self.checkpointer.on_commit(Arc::strong_count(&self.views) > 1)
     }
 
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         self.checkpointer.sync_later(done);
     }
 
@@ -205,24 +207,24 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         if self.version() == 0 {
             return Ok(Some(Time(0)));
         }
-        let deadline = self.writer.borrow_mut().read(Guard::default(), S::next_deadline)?;
-        Ok(Refusal::logged("next_deadline", deadline))
+        let deadline = self.writer.borrow_mut().read(CallGuard::default(), S::next_deadline)?;
+        Ok(ServiceRefusal::logged("next_deadline", deadline))
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        self.run(context, S::on_timer).map(|result| Refusal::logged("on_timer", result))
+        self.run(context, S::on_timer).map(|result| ServiceRefusal::logged("on_timer", result))
     }
 
     fn on_session_end(&mut self, context: &mut Context<'_>, session: SessionId) -> io::Result<()> {
         self.run(context, move |transaction, context| {
             S::on_session_end(transaction, context, session)
         })
-        .map(|result| Refusal::logged("on_session_end", result))
+        .map(|result| ServiceRefusal::logged("on_session_end", result))
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         self.run(context, S::on_leader_change)
-            .map(|result| Refusal::logged("on_leader_change", result))
+            .map(|result| ServiceRefusal::logged("on_leader_change", result))
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, _to: u32) -> io::Result<()> {

@@ -7,14 +7,14 @@
 use std::io;
 use std::path::Path;
 
-use paxos_actors::{Context, Refusal};
+use paxos_actors::{Context, ServiceRefusal};
 use paxos_core::SavedContext;
 use twox_hash::XxHash3_64;
 
 use crate::budget::StepBudget;
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
-use crate::guard::{CallLimit, CallOutcome, Guard};
+use crate::guard::{CallGuard, CallLimit, CallOutcome};
 use crate::position::{self, CommitPosition};
 use crate::sql::{SqlReader, SqlTransaction};
 use crate::{ffi, functions};
@@ -22,7 +22,8 @@ use crate::{ffi, functions};
 /// A commit is due when a repeat of the calls would take this many ticks.
 const REPEAT_TICKS_MAX: u64 = 10_000;
 
-type Repeat = Box<dyn Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<(), Refusal> + Send>;
+type Repeat =
+    Box<dyn Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<(), ServiceRefusal> + Send>;
 
 pub(crate) struct Writer {
     pub(crate) connection: GuardedConnection,
@@ -89,8 +90,10 @@ impl Writer {
         &mut self,
         context: &mut Context<'_>,
         steps_max: Option<u64>,
-        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal> + Send + 'static,
-    ) -> io::Result<Result<T, Refusal>> {
+        call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>
+        + Send
+        + 'static,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
         self.begin()?;
         self.refresh_caches()?;
         let schema = self.connection.schema.borrow();
@@ -135,14 +138,14 @@ impl Writer {
     /// Reads the state with all calls so far.
     pub(crate) fn read<T>(
         &mut self,
-        guard: Guard,
-        read: impl FnOnce(&SqlReader<'_>) -> Result<T, Refusal>,
-    ) -> io::Result<Result<T, Refusal>> {
+        guard: CallGuard,
+        read: impl FnOnce(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
         if self.has_uncommitted() {
             self.begin()?;
         }
         let (connection, guard) =
-            (&self.connection, Guard { version: self.position.version, ..guard });
+            (&self.connection, CallGuard { version: self.position.version, ..guard });
         let (result, mut outcome) = connection.call(guard, || read(&SqlReader::new(connection)));
         outcome.verdict(result)
     }
@@ -211,18 +214,18 @@ impl Writer {
         &mut self,
         context: &mut Context<'_>,
         budget: Option<StepBudget>,
-        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, Refusal>,
-    ) -> io::Result<(Result<T, Refusal>, CallOutcome)> {
+        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome)> {
         self.refresh_caches()?;
         let (connection, events) = (&self.connection, context.savepoint());
         connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
         let limit = budget.map_or(CallLimit::Unlimited, CallLimit::Steps);
-        let guard = Guard {
+        let guard = CallGuard {
             limit,
             version: self.position.version,
             date: context.date(),
             random: seed(context),
-            ..Guard::default()
+            ..CallGuard::default()
         };
         let (result, mut outcome) = connection.call(guard, || {
             let result = call(&SqlTransaction::new(connection), context)?;
@@ -247,13 +250,18 @@ impl Writer {
 }
 
 /// Does now what SQLite would leave to the commit, where an error would belong to no command.
-fn complete(connection: &GuardedConnection) -> Result<(), Refusal> {
+fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
+    if connection.has_orphans()? {
+        return Err(ServiceRefusal::new(
+            "FOREIGN KEY constraint failed: rows refer to a dropped table; delete them first",
+        ));
+    }
     if ffi::violates_deferred_key(&connection.raw) {
-        return Err(Refusal::new("FOREIGN KEY constraint failed"));
+        return Err(ServiceRefusal::new("FOREIGN KEY constraint failed"));
     }
     if connection.schema.borrow().defers_keys {
         // A parent for rows that had none makes the count of violations negative. That would hide
-        // a later one, and fail the commit. Compiling this resets it; a run would expire all others.
+        // a later one, and fail the commit. Compiling this resets it, without a run.
         let reset = connection.raw.prepare("PRAGMA defer_foreign_keys = OFF");
         reset.map_err(|error| connection.classify(error, false))?;
     }

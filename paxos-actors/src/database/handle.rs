@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::reader::DatabaseReader;
-use super::refusal::Refusal;
-use super::state_machine::{DiskStateMachine, Synced};
+use super::refusal::ServiceRefusal;
+use super::state_machine::{DiskStateMachine, SyncCallback};
 
 /// Distinguishes [`StoredState`] from the snapshot of a service in memory.
 const MAGIC: &[u8] = b"on disk\x01";
@@ -49,7 +49,7 @@ pub struct Database {
     place: DatabasePlace,
     error: Option<io::Error>,
     has_failed: bool,
-    refusal: Option<Refusal>,
+    refusal: Option<ServiceRefusal>,
     typed: TypedCalls,
 }
 
@@ -84,7 +84,7 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
     fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
     fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()>;
-    fn sync(&mut self, done: Synced);
+    fn sync(&mut self, done: SyncCallback);
     fn wants_commit(&self) -> bool;
     fn reclaim(&mut self) -> io::Result<()>;
     fn bytes(&self) -> Option<u64>;
@@ -206,7 +206,7 @@ impl Database {
         self.error = self.error.take().map(located);
     }
 
-    pub(super) fn take_refusal(&mut self) -> Option<Refusal> {
+    pub(super) fn take_refusal(&mut self) -> Option<ServiceRefusal> {
         self.refusal.take()
     }
 
@@ -247,7 +247,7 @@ impl Database {
         call: impl FnOnce(&mut D) -> io::Result<T>,
     ) -> Option<T> {
         let result = self.typed().and_then(call);
-        self.refusal = result.as_ref().err().and_then(Refusal::within).cloned();
+        self.refusal = result.as_ref().err().and_then(ServiceRefusal::within).cloned();
         match result {
             Err(_) if self.refusal.is_some() => None,
             result => result.map_err(|error| self.fail(error)).ok(),
@@ -344,7 +344,7 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         DiskStateMachine::commit_unsynced(self, next, mark)
     }
 
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         DiskStateMachine::sync(self, done);
     }
 

@@ -20,6 +20,6 @@ pub(crate) use self::handle::{AnyReader, Opened, Opener, View};
 pub(crate) use self::mark::{head_of, mark_of};
 pub use self::on_disk::OnDisk;
 pub use self::reader::{DatabaseReader, QueryContext, QueryLimits};
-pub use self::refusal::Refusal;
+pub use self::refusal::ServiceRefusal;
 pub(crate) use self::retention::Retention;
-pub use self::state_machine::{DiskStateMachine, Synced};
+pub use self::state_machine::{DiskStateMachine, SyncCallback};

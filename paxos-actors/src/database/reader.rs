@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use paxos_core::{Slot, Time};
 
-use super::refusal::Refusal;
+use super::refusal::ServiceRefusal;
 
 type Answering<Q, A> = dyn Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sync;
 
@@ -48,8 +48,8 @@ impl Default for QueryLimits {
 }
 
 impl<Q, A> DatabaseReader<Q, A> {
-    /// A reader that calls this function for each query. A [`Refusal`] goes to the client, and
-    /// [`io::ErrorKind::WouldBlock`] lets it try again. Any other error stops the node.
+    /// A reader that calls this function for each query. A [`ServiceRefusal`] goes to the client,
+    /// and [`io::ErrorKind::WouldBlock`] lets it try again. Any other error stops the node.
     pub fn new(
         limits: QueryLimits,
         answer: impl Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sync + 'static,
@@ -85,12 +85,12 @@ impl QueryContext {
     ///
     /// # Errors
     /// After the time limit, or if the node closes its database.
-    pub fn check_time(&self) -> Result<(), Refusal> {
+    pub fn check_time(&self) -> Result<(), ServiceRefusal> {
         if self.elapsed() < self.time_limit && !self.is_cancelled.load(Ordering::Relaxed) {
             return Ok(());
         }
         let seconds = self.time_limit.as_secs_f64();
-        Err(Refusal::new(format_args!(
+        Err(ServiceRefusal::new(format_args!(
             "the query has reached its time limit of {seconds:.1} s: ask for less, or allow more \
              time"
         )))

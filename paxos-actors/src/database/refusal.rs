@@ -11,17 +11,17 @@ use paxos_core::encoding::marks;
 ///
 /// Every node must refuse the same commands with the same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal(String);
+pub struct ServiceRefusal(String);
 
-/// A refusal within an [`io::Error`]. `Refusal` cannot be an [`Error`] and also convert from all.
+/// A refusal within an [`io::Error`]. One type cannot be an [`Error`] and also convert from all.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct WrappedRefusal(Refusal);
+struct WrappedRefusal(ServiceRefusal);
 
-impl Refusal {
+impl ServiceRefusal {
     /// A refusal with this text, shortened to 1,000 characters.
     pub fn new(reason: impl fmt::Display) -> Self {
-        Refusal(marks::printable(reason))
+        ServiceRefusal(marks::printable(reason))
     }
 
     /// The error that stops a node, because it could not convert its data to version `to`.
@@ -43,20 +43,20 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ServiceRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl<E: Error> From<E> for Refusal {
+impl<E: Error> From<E> for ServiceRefusal {
     fn from(error: E) -> Self {
-        Refusal::new(error)
+        ServiceRefusal::new(error)
     }
 }
 
-impl From<Refusal> for io::Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<ServiceRefusal> for io::Error {
+    fn from(refusal: ServiceRefusal) -> Self {
         io::Error::other(WrappedRefusal(refusal))
     }
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::reader::DatabaseReader;
 
 /// Receives the result of [`DiskStateMachine::sync`], on any thread.
-pub type Synced = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A replicated service with its state in any database. The crates `paxos-kv` and `paxos-sqlite`
 /// implement it for two databases. Use it as
@@ -24,7 +24,8 @@ pub type Synced = Box<dyn FnOnce(io::Result<()>) + Send>;
 ///
 /// An `Err` stops this node, and no client sees it. Return one only for a fault of this machine. A
 /// result that every node would get, such as a violated constraint, is a reply. `apply` and `query`
-/// may also return a [`Refusal`](super::Refusal) as their error, if they have changed nothing.
+/// may also return a [`ServiceRefusal`](super::ServiceRefusal) as their error, if they have changed
+/// nothing.
 pub trait DiskStateMachine: Send + Sized + 'static {
     /// The name of the service.
     const NAME: &'static str;
@@ -134,7 +135,7 @@ pub trait DiskStateMachine: Send + Sized + 'static {
 
     /// Makes all commits so far durable, and then calls `done`. It is called directly after a
     /// commit, and should not wait for the disk. Default: calls `done` at once.
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         done(Ok(()));
     }
 

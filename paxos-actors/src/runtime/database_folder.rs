@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use bytes::Bytes;
-use paxos_core::{ClusterId, Configurations, RestoreError, Slot};
+use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
@@ -91,6 +91,9 @@ impl DatabaseFolder {
             }
             return Err(DatabaseError::Behind { path, next: replica.next(), trimmed }.into());
         }
+        // A crash may have come between the switch and the new format of the directory.
+        let has_switched = has_switched || replica.framework_version() >= FrameworkVersion::V3;
+        self.stays_outdated.store(!has_switched, Ordering::Relaxed);
         if has_switched && database_of(&mut *replica).usable().is_ok_and(|it| it.is_outdated()) {
             let converted = service.recover(Some(&replica.snapshot()), genesis)?;
             self.convert(&mut replica, converted)?;

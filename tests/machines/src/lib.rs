@@ -37,7 +37,7 @@ mod trace;
 use actix_rt::System;
 use tokio::runtime::Builder;
 
-pub use cluster::{ClusterSpec, Listener, Monitor, VirtualCluster, node_address};
+pub use cluster::{ClusterSpec, Listener, Monitor, NoCheckers, VirtualCluster, node_address};
 pub use credentials::{CLIENTS_MAX, NODES_MAX};
 pub use fault_kind::{FAULT_KINDS, FaultKind};
 pub use fault_plan::{FaultCounts, FaultPlan};

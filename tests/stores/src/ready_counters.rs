@@ -2,7 +2,7 @@
 
 use counter::machine::PAGE_MAX;
 use counter::{Answer, Command, CounterError, Counters, Query};
-use paxos_actors::{Context, Encoding, Refusal, StateMachine};
+use paxos_actors::{Context, Encoding, ServiceRefusal, StateMachine};
 use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext};
 use paxos_sqlite::rusqlite::OptionalExtension;
 use paxos_sqlite::{Row, SqlReader, SqlService, SqlTransaction, params};
@@ -24,18 +24,18 @@ impl KvService for ReadyCounters {
         keys: &mut KvTransaction,
         _: &mut Context,
         command: Command,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ServiceRefusal> {
         let (name, reply) = changed(command, |name| keys.get_as(name))?;
         reply.iter().try_for_each(|value| keys.put_as(&name, value))?;
         Ok(reply)
     }
 
-    fn query(keys: &KvReader, _: &QueryContext, query: Query) -> Result<Answer, Refusal> {
+    fn query(keys: &KvReader, _: &QueryContext, query: Query) -> Result<Answer, ServiceRefusal> {
         let first = match query {
             Query::Get { name } => return Ok(Answer::Value(keys.get_as(name)?.unwrap_or(0))),
             Query::List { after } => after.map(|name| name + "\0").unwrap_or_default(),
         };
-        let counter = |(name, value): (_, Vec<u8>)| -> Result<_, Refusal> {
+        let counter = |(name, value): (_, Vec<u8>)| -> Result<_, ServiceRefusal> {
             Ok((String::from_utf8(name)?, KvReader::decode(&value)?))
         };
         let page = keys.page(first.., PAGE_MAX)?.entries;
@@ -51,7 +51,7 @@ impl SqlService for ReadyCounters {
     type Query = Query;
     type Answer = Answer;
 
-    fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), Refusal> {
+    fn migrate(database: &SqlTransaction, _to: u32) -> Result<(), ServiceRefusal> {
         database.execute("CREATE TABLE counters (name TEXT PRIMARY KEY, value)", params![])?;
         Ok(())
     }
@@ -60,7 +60,7 @@ impl SqlService for ReadyCounters {
         database: &SqlTransaction,
         _: &mut Context,
         command: Command,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ServiceRefusal> {
         let (name, reply) = changed(command, |name| value_in(database, name))?;
         if let Ok(value) = reply {
             database.execute("REPLACE INTO counters VALUES (?, ?)", params![name, value as i64])?;
@@ -68,7 +68,11 @@ impl SqlService for ReadyCounters {
         Ok(reply)
     }
 
-    fn query(database: &SqlReader, _: &QueryContext, query: Query) -> Result<Answer, Refusal> {
+    fn query(
+        database: &SqlReader,
+        _: &QueryContext,
+        query: Query,
+    ) -> Result<Answer, ServiceRefusal> {
         let after = match query {
             Query::Get { name } => {
                 return Ok(Answer::Value(value_in(database, &name)?.unwrap_or(0)));
@@ -84,8 +88,8 @@ impl SqlService for ReadyCounters {
 /// The counter of a command, and its new value.
 fn changed(
     command: Command,
-    value_of: impl Fn(&str) -> Result<Option<u64>, Refusal>,
-) -> Result<(String, Reply), Refusal> {
+    value_of: impl Fn(&str) -> Result<Option<u64>, ServiceRefusal>,
+) -> Result<(String, Reply), ServiceRefusal> {
     let (Command::Incr { name, .. } | Command::Set { name, .. }) = &command;
     let present = value_of(name)?.unwrap_or(0);
     let reply = match command {
@@ -98,7 +102,7 @@ fn changed(
     Ok((name.clone(), reply))
 }
 
-fn value_in(database: &SqlReader, name: &str) -> Result<Option<u64>, Refusal> {
+fn value_in(database: &SqlReader, name: &str) -> Result<Option<u64>, ServiceRefusal> {
     let select = "SELECT value FROM counters WHERE name = ?";
     let value = database.query_row(select, params![name], |row| row.get::<_, i64>(0));
     Ok(value.optional()?.map(|value| value as u64))

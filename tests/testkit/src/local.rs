@@ -79,7 +79,7 @@ impl<S: StateMachine> Local<S> {
     /// Like [`execute`](Self::execute), for a command that the service may refuse.
     ///
     /// # Errors
-    /// The reason of a [`Refusal`](paxos_actors::Refusal).
+    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal).
     #[track_caller]
     pub fn try_execute(&mut self, command: S::Command) -> Result<S::Reply, String> {
         expect(self.run_batch(&[(CLIENT, command)])).remove(0).into_result()
@@ -100,7 +100,7 @@ impl<S: StateMachine> Local<S> {
     /// Like [`query`](Self::query), for a query that the service may refuse.
     ///
     /// # Errors
-    /// The reason of a [`Refusal`](paxos_actors::Refusal).
+    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal).
     #[track_caller]
     pub fn try_query(&self, query: S::Query) -> Result<S::Answer, String> {
         let query = expect(values::request::<S, _>("query", &query));

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use paxos_actors::NodeStep;
 use paxos_actors::log::Snapshots;
-use paxos_core::{Ballot, MemberRole, Membership, NodeId, ReadLevel, Replica, Time};
+use paxos_core::{MemberRole, Membership, NodeId, ReadLevel, Replica};
 use paxos_machines::{
-    ClusterSpec, LinkProfile, Monitor, Printed, Trace, VirtualCluster, in_virtual_time,
+    ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
     node_address,
 };
 use paxos_simulator::simulation::{Counts, LateFaults, Plan, Situation, Sum, run_with};
@@ -16,21 +15,6 @@ const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// The checkers of agreement would rightly fail.
-struct NoCheckers;
-
-impl Monitor for NoCheckers {
-    fn observe(&mut self, _: Time, _: NodeId, _: &NodeStep<'_>) {}
-
-    fn leader(&self) -> Option<Ballot> {
-        None
-    }
-
-    fn violation(&self) -> Option<&str> {
-        None
-    }
-}
-
 fn cluster(seed: u64, third: MemberRole, round_trip: Duration) -> VirtualCluster {
     let voters = [ONE, TWO, THREE].map(|node| (node, node_address(node)));
     let mut members = Membership::of_voters(voters).unwrap();
@@ -38,6 +22,7 @@ fn cluster(seed: u64, third: MemberRole, round_trip: Duration) -> VirtualCluster
     let mut spec = ClusterSpec::of::<Sum>(members);
     spec.file.snapshots.every_bytes = 500;
     let trace = Trace::new(Printed::Nothing);
+    // The checkers of agreement would rightly fail.
     let (cluster, _) = VirtualCluster::new(spec, seed, trace, |_| NoCheckers).unwrap();
     cluster.set_links(LinkProfile::of(round_trip));
     cluster

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use paxos_actors::service::{Event, SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, Refusal, Time};
+use paxos_actors::{Context, DiskStateMachine, ServiceRefusal, Time};
 use paxos_sqlite::SqlStore;
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 use tempfile::TempDir;
@@ -153,5 +153,7 @@ pub fn shown(rows: &[Vec<sql::SqlValue>]) -> String {
 }
 
 pub fn refusal(error: io::Error) -> String {
-    Refusal::within(&error).unwrap_or_else(|| panic!("a node would stop: {error}")).to_string()
+    ServiceRefusal::within(&error)
+        .unwrap_or_else(|| panic!("a node would stop: {error}"))
+        .to_string()
 }

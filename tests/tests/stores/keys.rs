@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
 use disk_kv::{Entries, Store, StoreCommand, StoreQuery};
-use paxos_actors::{Context, DiskStateMachine, OnDisk, Refusal};
+use paxos_actors::{Context, DiskStateMachine, OnDisk, ServiceRefusal};
 use paxos_core::Random;
 use paxos_kv::{KEY_MAX, KvReader, KvService, KvStore, KvTransaction, QueryContext};
 use paxos_testkit::{check, cluster};
@@ -29,7 +29,7 @@ impl KvService for Writes {
         keys: &mut KvTransaction,
         context: &mut Context,
         (writes, refuses): Self::Command,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServiceRefusal> {
         context.publish("writes", &writes.len());
         for (key, value) in writes {
             match &value {
@@ -38,14 +38,14 @@ impl KvService for Writes {
             }
             assert_eq!(keys.get(key)?, value);
         }
-        if refuses { Err(Refusal::new("no")) } else { Ok(()) }
+        if refuses { Err(ServiceRefusal::new("no")) } else { Ok(()) }
     }
 
     fn query(
         keys: &KvReader,
         _: &QueryContext,
         range: Self::Query,
-    ) -> Result<Self::Answer, Refusal> {
+    ) -> Result<Self::Answer, ServiceRefusal> {
         keys.range(range).collect()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use counter::{Answer, Command, Query};
 use parking_lot::Mutex;
-use paxos_actors::database::{DatabaseReader, QueryLimits, Synced};
+use paxos_actors::database::{DatabaseReader, QueryLimits, SyncCallback};
 use paxos_actors::service::Slot;
 use paxos_actors::{Client, Context, DiskStateMachine, Node, NodeHandle, NodeId, OnDisk};
 use paxos_core::ReadLevel;
@@ -35,7 +35,7 @@ struct Probe {
     releases_queries: AtomicBool,
     has_short_limit: bool,
     /// While it is `Some`, no sync ends.
-    held_syncs: Mutex<Option<Vec<Synced>>>,
+    held_syncs: Mutex<Option<Vec<SyncCallback>>>,
 }
 
 impl DiskStateMachine for Probed {
@@ -87,7 +87,7 @@ impl DiskStateMachine for Probed {
         self.0.commit_unsynced(next, mark)
     }
 
-    fn sync(&mut self, done: Synced) {
+    fn sync(&mut self, done: SyncCallback) {
         match &mut *self.1.held_syncs.lock() {
             Some(held) => held.push(done),
             None => self.0.sync(done),

@@ -21,11 +21,14 @@ type Outcome = Result<(u64, String), String>;
 
 const SCHEMA: &str = "
     CREATE TABLE parents (id INTEGER PRIMARY KEY AUTOINCREMENT, name UNIQUE CHECK (name != 'w7'));
-    CREATE TABLE children (n UNIQUE ON CONFLICT ROLLBACK, parent REFERENCES parents DEFERRABLE INITIALLY DEFERRED);
-    CREATE TABLE tags (parent REFERENCES parents ON DELETE CASCADE, tag, PRIMARY KEY (tag, parent)) WITHOUT ROWID;
+    CREATE TABLE children (n UNIQUE ON CONFLICT ROLLBACK, parent REFERENCES parents
+        DEFERRABLE INITIALLY DEFERRED);
+    CREATE TABLE tags (parent REFERENCES parents ON DELETE CASCADE, tag,
+        PRIMARY KEY (tag, parent)) WITHOUT ROWID;
     CREATE TABLE log (what);
     CREATE VIRTUAL TABLE words USING fts5(text);
-    CREATE TRIGGER indexed AFTER INSERT ON parents BEGIN INSERT INTO words VALUES (new.name || ' all'); END";
+    CREATE TRIGGER indexed AFTER INSERT ON parents BEGIN INSERT INTO words
+        VALUES (new.name || ' all'); END";
 
 const CONTENTS: [&str; 7] = [
     "SELECT name, sql FROM sqlite_master WHERE name NOT LIKE 'paxos%'",

@@ -11,7 +11,8 @@ use crate::bare_store::{BareSql, query, shown};
 fn a_rollback_of_the_whole_transaction_keeps_earlier_commands() {
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (x UNIQUE, y DEFAULT (random()));
-              CREATE TRIGGER no AFTER INSERT ON t WHEN new.x < 0 BEGIN SELECT RAISE(ROLLBACK, 'negative'); END");
+              CREATE TRIGGER no AFTER INSERT ON t WHEN new.x < 0 BEGIN
+                  SELECT RAISE(ROLLBACK, 'negative'); END");
     (0..10).for_each(|x| drop(store.ok(&format!("INSERT INTO t (x) VALUES ({x})"))));
     let rows = store.ok("SELECT * FROM t");
     store.refuses(
@@ -39,26 +40,45 @@ fn a_deferred_key_is_checked_at_the_end_of_its_command() {
 }
 
 #[test]
-fn a_parent_for_orphans_neither_fails_the_commit_nor_hides_a_violation() {
+fn a_rebuilt_table_keeps_the_rows_that_refer_to_it() {
+    for action in ["ON DELETE CASCADE", "ON DELETE SET NULL", "DEFERRABLE INITIALLY DEFERRED"] {
+        let mut store = BareSql::new();
+        store.ok(&format!(
+            "CREATE TABLE p (id); CREATE UNIQUE INDEX u ON p (id); INSERT INTO p VALUES (1);
+             CREATE TABLE c (p REFERENCES P (id) {action}); INSERT INTO c VALUES (1), (1)"
+        ));
+        store.refuses("DROP TABLE p", "rows refer to a dropped table");
+        store.refuses("DROP INDEX u; DROP TABLE p; CREATE TABLE p (id UNIQUE)", "FOREIGN KEY");
+        store.ok("CREATE TABLE new (id PRIMARY KEY); INSERT INTO new SELECT * FROM p;
+                  DROP TABLE p; ALTER TABLE new RENAME TO p");
+        store.refuses("INSERT INTO c VALUES (2)", "FOREIGN KEY constraint failed");
+        store.restart();
+        assert_eq!(store.ok("SELECT * FROM c"), "1, 1");
+        store.ok("DELETE FROM c; DROP TABLE p");
+    }
+}
+
+#[test]
+fn the_vocabulary_of_a_full_text_table_can_be_read() {
     let mut store = BareSql::new();
-    store.ok("CREATE TABLE p (id); CREATE UNIQUE INDEX u ON p (id); INSERT INTO p VALUES (1);
-              CREATE TABLE c (p REFERENCES p (id) DEFERRABLE INITIALLY DEFERRED);
-              INSERT INTO c VALUES (1), (1)");
-    store.ok("DROP INDEX u; DROP TABLE p; CREATE TABLE p (id PRIMARY KEY)");
-    store.ok("INSERT INTO c VALUES (1); INSERT INTO p VALUES (1)");
-    store.refuses("INSERT INTO c VALUES (2)", "FOREIGN KEY constraint failed");
-    store.restart();
-    assert_eq!(store.ok("SELECT count(*) FROM c"), "3");
+    store.ok("CREATE VIRTUAL TABLE f USING fts5(x); INSERT INTO f VALUES ('red hen')");
+    store.ok("CREATE VIRTUAL TABLE v USING fts5vocab(f, row)");
+    assert_eq!(store.imported().ok("SELECT term FROM v"), "hen, red");
 }
 
 #[test]
 fn replaced_text_functions_give_the_results_of_the_originals() {
     let mut store = BareSql::new();
-    let select = r"SELECT instr('héllo', 'l'), instr(x'0102', x'02'), replace(12, 2, NULL), trim('xax', 'x'),
-                   hex(rtrim(CAST(x'ff61' AS TEXT), 'a')), 'a%' LIKE 'A\%' ESCAPE '\', 'ab' GLOB 'A*'";
+    let select = r"SELECT instr('héllo', 'l'), instr(x'0102', x'02'), replace(12, 2, NULL),
+                   trim('xax', 'x'),
+                   hex(rtrim(CAST(x'ff61' AS TEXT), 'a')), 'a%' LIKE 'A\%' ESCAPE '\',
+                       'ab' GLOB 'A*'";
     assert_eq!(store.ok(select), "3 2 NULL a FF 1 0");
+    let long = "SELECT length(randomblob(1000000)), length(replace(hex(zeroblob(999)), 0, 12345))";
+    assert_eq!(store.ok(long), "1000000 9990");
     store.refuses("SELECT 'a' LIKE 'a' ESCAPE 'long'", "single character");
-    store.ok("CREATE TABLE t (x); CREATE INDEX i ON t (instr(x, '@')) WHERE x LIKE 'a%'; INSERT INTO t VALUES ('a@')");
+    store.ok("CREATE TABLE t (x); CREATE INDEX i ON t (instr(x, '@')) WHERE x LIKE 'a%';
+        INSERT INTO t VALUES ('a@')");
     assert_eq!(store.imported().ok("DELETE FROM t RETURNING x"), "a@");
 }
 
@@ -128,13 +148,14 @@ fn statements_that_escape_the_store_or_differ_between_nodes_are_refused() {
             "database or disk is full",
         ),
         (
-            "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, x UNIQUE); INSERT OR IGNORE INTO u \
+            "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, x UNIQUE);
+                INSERT OR IGNORE INTO u \
              VALUES (1, 1), (9223372036854775807, 1), (NULL, 2)",
             "database or disk is full",
         ),
         (r#"CREATE INDEX u ON t (x) WHERE "y" IS NULL"#, "no such column"),
         (r#"ALTER TABLE t ADD COLUMN "false""#, "may not add or remove"),
-        ("ALTER TABLE t RENAME x TO oid", "may not add or remove"),
+        (r#"ALTER TABLE t RENAME x TO "true""#, "may not add or remove"),
         ("CREATE INDEX u ON t (x) WHERE json_quote(x) LIKE 'a%'", "json_quote() is not allowed"),
         ("ALTER TABLE t ADD COLUMN y AS (JSONB_ARRAY(x))", "jsonb_array() is not allowed"),
         (
@@ -178,17 +199,21 @@ fn no_command_sees_the_last_insert_of_another_one() {
 fn an_import_has_all_that_sql_can_see() {
     let mut store = BareSql::new();
     store.ok(r#"
-        CREATE TABLE gone (x UNIQUE); CREATE TABLE "odd ""name" (rowid, x, twice AS (x * 2), y AS (x) STORED);
+        CREATE TABLE gone (x UNIQUE); CREATE TABLE "odd ""name" (rowid, x,
+            twice AS (x * 2), y AS (x) STORED);
         CREATE TABLE s (id INTEGER PRIMARY KEY AUTOINCREMENT, text UNIQUE CHECK (text != 'bad'));
         CREATE TABLE w (a, b, PRIMARY KEY (b DESC, a)) WITHOUT ROWID; CREATE TABLE log (what);
         CREATE INDEX part ON w (a + 1) WHERE b > 0; CREATE VIEW broken AS SELECT * FROM gone;
         CREATE VIRTUAL TABLE words USING fts5(text, content = s, content_rowid = id);
         CREATE VIRTUAL TABLE boxes USING rtree(id, low, high); INSERT INTO boxes VALUES (1, 2, 3);
-        CREATE TRIGGER one AFTER INSERT ON s BEGIN INSERT INTO words (rowid, text) VALUES (new.id, new.text); INSERT INTO log VALUES (1); END;
+        CREATE TRIGGER one AFTER INSERT ON s BEGIN INSERT INTO words (rowid, text)
+            VALUES (new.id, new.text); INSERT INTO log VALUES (1); END;
         CREATE TRIGGER two AFTER INSERT ON s BEGIN INSERT INTO log VALUES (2); END;
         INSERT INTO s (text) VALUES ('red fox'), ('red hen'), (''); DELETE FROM s WHERE id = 3;
-        INSERT INTO "odd ""name" (oid, rowid, x) VALUES (70, CAST(x'ff00' AS TEXT), -0.0), (-9223372036854775808, x'', 9e999);
-        INSERT INTO w VALUES (1, 1), (2, 2); ALTER TABLE w ADD COLUMN c DEFAULT 5; DROP TABLE gone"#);
+        INSERT INTO "odd ""name" (oid, rowid, x)
+            VALUES (70, CAST(x'ff00' AS TEXT), -0.0), (-9223372036854775808, x'', 9e999);
+        INSERT INTO w VALUES (1, 1), (2, 2); ALTER TABLE w ADD COLUMN c DEFAULT 5;
+            DROP TABLE gone"#);
     let mut copy = store.imported();
     for sql in [
         "SELECT rowid, * FROM sqlite_master",

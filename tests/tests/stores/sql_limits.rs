@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_actors::database::QueryContext;
-use paxos_actors::{Context, DiskStateMachine, Refusal, Time};
+use paxos_actors::{Context, DiskStateMachine, ServiceRefusal, Time};
 use paxos_sqlite::{SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 
@@ -23,7 +23,7 @@ impl SqlService for Limited {
     type Query = SqlQuery;
     type Answer = <SqlText as SqlService>::Answer;
 
-    fn migrate(database: &SqlTransaction, _: u32) -> Result<(), Refusal> {
+    fn migrate(database: &SqlTransaction, _: u32) -> Result<(), ServiceRefusal> {
         let numbers = format!("CREATE TABLE numbers AS {ENDLESS} SELECT x FROM n LIMIT 10000");
         database.execute(&numbers, params![])?;
         Ok(())
@@ -37,7 +37,7 @@ impl SqlService for Limited {
         database: &SqlTransaction,
         context: &mut Context,
         command: SqlCommand,
-    ) -> Result<SqlReply, Refusal> {
+    ) -> Result<SqlReply, ServiceRefusal> {
         context.publish("commands", &());
         SqlText::apply(database, context, command)
     }
@@ -46,7 +46,7 @@ impl SqlService for Limited {
         database: &SqlReader,
         context: &QueryContext,
         query: SqlQuery,
-    ) -> Result<Self::Answer, Refusal> {
+    ) -> Result<Self::Answer, ServiceRefusal> {
         SqlText::query(database, context, query)
     }
 }
@@ -71,8 +71,8 @@ fn endless_and_growing_statements_are_refused() {
             "with rows of up to",
         ),
         (format!("{doubling} SELECT max(length(x)) FROM n"), "with rows of up to"),
-        ("INSERT INTO t VALUES (zeroblob(2000000000))".to_owned(), "too big"),
-        ("INSERT INTO t VALUES (randomblob(1e18))".to_owned(), "too big"),
+        ("INSERT INTO t VALUES (zeroblob(2000000000))".to_owned(), "2097152 bytes"),
+        ("INSERT INTO t VALUES (randomblob(1e18))".to_owned(), "2097152 bytes"),
         (
             format!("SELECT count(*) FROM numbers WHERE rowid < 9 AND ltrim({a} || x, {b})"),
             "20000 steps",
@@ -115,7 +115,7 @@ fn statements_that_explode_in_the_compiler_are_refused() {
         "too many",
     );
     store.refuses(&format!("SELECT {}", ["1"; 100_000].join("+")), "too large");
-    store.refuses(&format!("SELECT {}", ["zeroblob(1000000)"; 2000].join(",")), "a row may have");
+    store.refuses(&format!("SELECT {}", ["zeroblob(1000000)"; 100].join(",")), "a row may have");
     // A thread of a test has 2 MiB of stack.
     let deep =
         nested(100, &|inner| format!("SELECT a FROM ({inner}){}", " UNION SELECT 1".repeat(98)));
@@ -157,14 +157,17 @@ fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
         "SELECT count(*) FROM (SELECT 1 FROM numbers, words('red') LIMIT ?)".to_owned(),
         "INSERT INTO inbox SELECT x FROM numbers LIMIT ?".to_owned(),
         format!(
-            "SELECT max(CASE WHEN rowid = ?1 THEN length(x || '{long}') END) FROM numbers WHERE rowid <= ?1"
+            "SELECT max(CASE WHEN rowid = ?1 THEN length(x || '{long}') END) FROM numbers
+                WHERE rowid <= ?1"
         ),
     ];
     let mut warm = BareLimited::new();
-    warm.ok("CREATE VIRTUAL TABLE words USING fts5(text); CREATE VIRTUAL TABLE boxes USING rtree(id, a, b);
+    warm.ok("CREATE VIRTUAL TABLE words USING fts5(text);
+        CREATE VIRTUAL TABLE boxes USING rtree(id, a, b);
              CREATE VIEW inbox AS SELECT 1 AS x; INSERT INTO words VALUES ('red'), ('red red');
              CREATE TRIGGER copy INSTEAD OF INSERT ON inbox BEGIN
-                 INSERT INTO words VALUES (new.x); INSERT INTO boxes VALUES (NULL, new.x, new.x); END");
+                 INSERT INTO words VALUES (new.x); INSERT INTO boxes
+                     VALUES (NULL, new.x, new.x); END");
     for sql in statements {
         let command =
             |count| SqlCommand { sql: sql.clone(), params: vec![sql::SqlValue::Integer(count)] };

@@ -20,7 +20,8 @@ fn statements_run_from_the_command_line_and_over_http() {
 
     let post =
         |path: &str, key, body: Value| send(cluster.http_address(2), path, key, &body.to_string());
-    let body = json!({"sql": "INSERT INTO t VALUES (?, ?) RETURNING *", "params": [1.5, {"blob": "AP8="}]});
+    let body = json!({"sql": "INSERT INTO t
+        VALUES (?, ?) RETURNING *", "params": [1.5, {"blob": "AP8="}]});
     assert_eq!(
         post("POST /v1/command", "1", body.clone()).body["reply"]["rows"],
         json!([body["params"]])

@@ -3,7 +3,13 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use paxos_actors::{Context, DiskStateMachine, OnDisk, Refusal, Time};
+use paxos_actors::{Context, DiskStateMachine, OnDisk, ServiceRefusal, Time};
+use paxos_core::{Membership, NodeId, ReadLevel};
+use paxos_machines::{
+    ClusterSpec, LinkProfile, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time,
+    node_address,
+};
+use paxos_net::ClientError;
 use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use paxos_testkit::Local;
 
@@ -22,7 +28,7 @@ impl<const VERSION: u32> SqlService for Notes<VERSION> {
     type Query = String;
     type Answer = Vec<String>;
 
-    fn migrate(database: &SqlTransaction, to: u32) -> Result<(), Refusal> {
+    fn migrate(database: &SqlTransaction, to: u32) -> Result<(), ServiceRefusal> {
         assert_eq!(database.version(), to - 1);
         let sql = match to {
             1 => "CREATE TABLE notes (text UNIQUE, until)",
@@ -37,7 +43,7 @@ impl<const VERSION: u32> SqlService for Notes<VERSION> {
         database: &SqlTransaction,
         context: &mut Context,
         texts: Vec<String>,
-    ) -> Result<Vec<bool>, Refusal> {
+    ) -> Result<Vec<bool>, ServiceRefusal> {
         let until = context.time.after(Duration::from_secs(60)).0 as i64;
         let run = |text: &String| match text.as_str() {
             "outside" => {
@@ -54,23 +60,23 @@ impl<const VERSION: u32> SqlService for Notes<VERSION> {
         database: &SqlReader,
         _: &QueryContext,
         column: String,
-    ) -> Result<Vec<String>, Refusal> {
+    ) -> Result<Vec<String>, ServiceRefusal> {
         Ok(database.query(&format!("SELECT {column} FROM notes"), params![], |row| row.get(0))?)
     }
 
-    fn next_deadline(database: &SqlReader) -> Result<Option<Time>, Refusal> {
+    fn next_deadline(database: &SqlReader) -> Result<Option<Time>, ServiceRefusal> {
         let first = database.query_row("SELECT min(until) FROM notes", params![], |row| {
             row.get::<_, Option<i64>>(0)
         })?;
         Ok(first.map(|time| Time(time as u64)))
     }
 
-    fn on_timer(database: &SqlTransaction, context: &mut Context) -> Result<(), Refusal> {
+    fn on_timer(database: &SqlTransaction, context: &mut Context) -> Result<(), ServiceRefusal> {
         database.execute("DELETE FROM notes WHERE until <= ?", params![context.time.0 as i64])?;
         Ok(())
     }
 
-    fn on_restore(database: &SqlTransaction, first_number: u64) -> Result<(), Refusal> {
+    fn on_restore(database: &SqlTransaction, first_number: u64) -> Result<(), ServiceRefusal> {
         database.execute("UPDATE notes SET text = text || ?", params![first_number as i64])?;
         Ok(())
     }
@@ -99,6 +105,41 @@ fn migrations_run_once_before_any_query_sees_their_version() {
 }
 
 #[test]
+fn on_slow_links_no_query_precedes_a_migration_and_a_lagging_node_imports_it() {
+    type Service = OnDisk<SqlStore<Notes<2>>>;
+    in_virtual_time(async {
+        let nodes = [1, 2, 3].map(NodeId);
+        let members = Membership::of_voters(nodes.map(|node| (node, node_address(node)))).unwrap();
+        let mut spec = ClusterSpec::of::<Service>(members);
+        spec.file.snapshots.every_bytes = 500;
+        spec.settings.catch_up_bytes = Some(500);
+        let trace = Trace::new(Printed::Nothing);
+        let (mut cluster, _) = VirtualCluster::new(spec, 1, trace, |_| NoCheckers).unwrap();
+        cluster.set_links(LinkProfile::of(Duration::from_millis(200)));
+        nodes[..2].iter().for_each(|node| cluster.start(*node).unwrap());
+        let mut via = |node| {
+            cluster.client_with_timeout(node, Some(NodeId(node)), Duration::from_secs(60)).unwrap()
+        };
+        let (second, third) = (via(2), via(3));
+        let loud = "ifnull(loud, text)".to_owned();
+        assert!(
+            second.query_as::<Service>(&loud, ReadLevel::Stale).await.unwrap().answer.is_empty()
+        );
+        for count in 1..=20 {
+            second.execute_as::<Service>(&vec![count.to_string()]).await.unwrap();
+            let refused =
+                second.execute_as::<Service>(&texts(&["lost", "COMMIT TRANSACTION"])).await;
+            assert!(matches!(refused, Err(ClientError::RefusedByService(_))), "{refused:?}");
+            let read = second.query_as::<Service>(&loud, ReadLevel::Linearizable).await.unwrap();
+            assert_eq!(read.answer.len(), count);
+        }
+        cluster.start(nodes[2]).unwrap();
+        let read = third.query_as::<Service>(&loud, ReadLevel::Linearizable).await.unwrap();
+        assert_eq!(read.answer.len(), 20);
+    });
+}
+
+#[test]
 fn a_crash_between_a_migration_and_its_commit_repeats_it() {
     let mut notes = BareStore::<SqlStore<Notes<3>>>::new();
     notes.apply(texts(&["a"])).unwrap();
@@ -113,7 +154,8 @@ fn a_crash_between_a_migration_and_its_commit_repeats_it() {
     notes.version = 3;
     let error = notes.call(|store, context| store.on_upgrade(context, 3)).unwrap_err();
     assert!(
-        Refusal::within(&error).is_none() && error.to_string().contains("version 3: no such table")
+        ServiceRefusal::within(&error).is_none()
+            && error.to_string().contains("version 3: no such table")
     );
 }
 

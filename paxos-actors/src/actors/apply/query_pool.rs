@@ -14,7 +14,7 @@ use paxos_core::encoding::marks;
 use paxos_core::{AcceptedEncodings, Slot, Time};
 use paxos_net::protocol::Refused;
 
-use crate::database::{AnyReader, QueryContext, Refusal};
+use crate::database::{AnyReader, QueryContext, ServiceRefusal};
 use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::messages::{PooledAnswer, PooledAnswers, QueryRequest};
 use crate::runtime::router::SharedRouter;
@@ -165,7 +165,7 @@ impl SharedQueries {
         let limit = reader.limits.time.min(rest - ANSWER_TIME.min(rest / 4));
         let mut context = QueryContext::cancelled_by(self.is_closing.clone(), *now, limit);
         let answer = self.answer(job, &mut context).unwrap_or_else(|error| {
-            match Refusal::within(&error) {
+            match ServiceRefusal::within(&error) {
                 _ if self.is_closing() || error.kind() == ErrorKind::WouldBlock => {}
                 Some(refusal) => return Ok(marks::refusal(refusal).into()),
                 None => self.router.fail(self.folder.failed_in("a query", &error).into()),

@@ -47,10 +47,11 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 12] = [
+pub const TARGETS: [(&str, Target); 13] = [
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
+    ("exports", exports),
     ("heartbeat_trace", heartbeat_trace),
     ("hellos", hellos),
     ("log", log),
@@ -61,6 +62,14 @@ pub const TARGETS: [(&str, Target); 12] = [
     ("snapshot_file", snapshot_file),
     ("state", state),
 ];
+
+/// The exports of the ready stores. Rows that were decoded keep their values.
+pub fn exports(input: &[u8]) -> bool {
+    let rows = paxos_sqlite::recode_rows(input).inspect(|rows| {
+        assert_eq!(paxos_sqlite::recode_rows(rows).ok().as_ref(), Some(rows));
+    });
+    rows.is_ok() | paxos_kv::count_entries(input).is_ok()
+}
 
 /// Frames between a client and a node.
 pub fn client_frames(input: &[u8]) -> bool {

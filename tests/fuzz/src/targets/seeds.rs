@@ -48,6 +48,10 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "client_frames" => client_frames(),
         "cluster_file" => vec![cluster_file()],
         "commands" => [select_services(batches()), extended_entries()].concat(),
+        "exports" => {
+            let row = b"\x05\0\0\x11\x03\x02\0\0\0\0\0\0\xf8\x3f\x13\x04ab\x14\x02\xff\0\0";
+            vec![b"\x01\0\0\0k\x02\0\0\0va".into(), row.into()]
+        }
         "heartbeat_trace" => HEARTBEAT_TRACES.map(Vec::from).into(),
         "hellos" => hellos(),
         "log" => vec![log()],

@@ -29,7 +29,7 @@ use paxos_net::{Client, Entropy, Network};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
 
-pub use self::monitor::Monitor;
+pub use self::monitor::{Monitor, NoCheckers};
 pub use self::spec::{ClusterSpec, node_address};
 use crate::credentials::{self, CLUSTER};
 use crate::fault_kind::FaultKind;

@@ -29,3 +29,19 @@ pub trait Monitor: Send {
     /// The first violation, if there is one. It ends the run.
     fn violation(&self) -> Option<&str>;
 }
+
+/// The monitor of a test that checks its cluster from outside.
+#[derive(Debug)]
+pub struct NoCheckers;
+
+impl Monitor for NoCheckers {
+    fn observe(&mut self, _: Time, _: NodeId, _: &NodeStep<'_>) {}
+
+    fn leader(&self) -> Option<Ballot> {
+        None
+    }
+
+    fn violation(&self) -> Option<&str> {
+        None
+    }
+}

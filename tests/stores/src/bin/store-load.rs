@@ -59,7 +59,7 @@ struct SharedLoad {
     options: LoadOptions,
     calls: Cell<u64>,
     began: Instant,
-    /// The microseconds until each reply. The first includes the wait for earlier calls of a client.
+    /// The microseconds until each reply. The first includes the wait for earlier calls.
     since_due: RefCell<Histogram<u64>>,
     since_sent: RefCell<Histogram<u64>>,
 }
