@@ -1,4 +1,4 @@
-"""Upgrades a cluster of disk_kv node by node. A node stays on redb for as long as it can go back."""
+"""Upgrades a cluster of disk_kv node by node. A node stays on redb while it can go back."""
 
 import json
 from pathlib import Path
