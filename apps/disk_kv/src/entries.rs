@@ -7,6 +7,7 @@ use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext, ServiceRefusal}
 
 use crate::messages::{ENTRY_MAX, StoreCommand, StoreQuery, StoreReply};
 
+#[non_exhaustive]
 pub struct Entries;
 
 impl KvService for Entries {

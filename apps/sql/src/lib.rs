@@ -12,10 +12,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::value::SqlValue;
 
+#[non_exhaustive]
 pub struct SqlText;
 
 /// One or more statements, which run as one transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SqlCommand {
     pub sql: String,
     #[serde(default)]
@@ -23,6 +25,7 @@ pub struct SqlCommand {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SqlReply {
     pub changes: u64,
     pub last_insert_rowid: i64,
@@ -32,6 +35,7 @@ pub struct SqlReply {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SqlQuery {
     pub sql: String,
     #[serde(default)]
@@ -39,6 +43,18 @@ pub struct SqlQuery {
     /// The field `next` of the previous page.
     #[serde(default)]
     pub after: Option<PageToken>,
+}
+
+impl SqlCommand {
+    pub fn new(sql: impl Into<String>, params: Vec<SqlValue>) -> Self {
+        SqlCommand { sql: sql.into(), params }
+    }
+}
+
+impl SqlQuery {
+    pub fn new(sql: impl Into<String>, params: Vec<SqlValue>, after: Option<PageToken>) -> Self {
+        SqlQuery { sql: sql.into(), params, after }
+    }
 }
 
 impl SqlService for SqlText {

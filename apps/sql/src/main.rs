@@ -72,7 +72,7 @@ impl StatementArguments {
     }
 
     fn exec(&self, output: &Output) -> anyhow::Result<Exit> {
-        let command = SqlCommand { sql: self.sql()?, params: self.params.clone() };
+        let command = SqlCommand::new(self.sql()?, self.params.clone());
         let execute = async |client: &paxos_actors::Client| {
             Ok(client.execute_as::<Service>(&command).await?)
         };
@@ -87,7 +87,7 @@ impl StatementArguments {
 
     /// Prints nothing before the last page, because a page is refused if earlier rows have changed.
     fn select(&self, level: ReadOption, output: &Output) -> anyhow::Result<Exit> {
-        let mut query = SqlQuery { sql: self.sql()?, params: self.params.clone(), after: None };
+        let mut query = SqlQuery::new(self.sql()?, self.params.clone(), None);
         let read = self.common.with_client(async |client| {
             let (level, mut rows) = (level.apply_to(client)?, Vec::new());
             loop {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, expecting = r#"null, a number, a text, true, false or {"blob": "BASE64"}"#)]
+#[non_exhaustive]
 pub enum SqlValue {
     Null,
     /// Only a parameter. SQLite stores 0 or 1.

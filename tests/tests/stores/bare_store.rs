@@ -139,11 +139,11 @@ where
 }
 
 pub fn command(sql: &str) -> SqlCommand {
-    SqlCommand { sql: sql.to_owned(), params: Vec::new() }
+    SqlCommand::new(sql, Vec::new())
 }
 
 pub fn query(sql: &str) -> SqlQuery {
-    SqlQuery { sql: sql.to_owned(), params: Vec::new(), after: None }
+    SqlQuery::new(sql, Vec::new(), None)
 }
 
 /// Rows in the form `1 a, 2 b`.

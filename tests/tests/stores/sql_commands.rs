@@ -289,7 +289,7 @@ fn each_statement_takes_its_parameters() {
     let mut store = BareSql::new();
     let mut run = |sql: &str, params: &[i64]| {
         let params = params.iter().copied().map(SqlValue::Integer).collect();
-        store.apply(SqlCommand { sql: sql.into(), params }).map(|reply| shown(&reply.rows))
+        store.apply(SqlCommand::new(sql, params)).map(|reply| shown(&reply.rows))
     };
     assert_eq!(
         run("CREATE TABLE t (x); INSERT INTO t VALUES (?); SELECT x, ? FROM t;", &[1, 2]).unwrap(),
@@ -309,7 +309,7 @@ fn pages_add_up_to_one_state_or_are_refused() {
         drop(store.ok(&format!("INSERT INTO t VALUES (zeroblob({}))", PAGE_BYTES / 3)))
     });
     let page = |store: &mut BareSql, after| {
-        store.query(SqlQuery { after, ..query("SELECT rowid, text FROM t") })
+        store.query(SqlQuery::new("SELECT rowid, text FROM t", Vec::new(), after))
     };
     let first = page(&mut store, None).unwrap();
     store.ok("DELETE FROM t WHERE rowid = 3");

@@ -169,8 +169,7 @@ fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
                  INSERT INTO words VALUES (new.x); INSERT INTO boxes
                      VALUES (NULL, new.x, new.x); END");
     for sql in statements {
-        let command =
-            |count| SqlCommand { sql: sql.clone(), params: vec![sql::SqlValue::Integer(count)] };
+        let command = |count| SqlCommand::new(&sql, vec![sql::SqlValue::Integer(count)]);
         let counts: Vec<i64> = (1..10_000).collect();
         let edge =
             counts.partition_point(|count| warm.imported().apply(command(*count)).is_ok()) as i64;

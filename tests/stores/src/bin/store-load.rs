@@ -134,8 +134,8 @@ async fn call(client: &Client, options: &LoadOptions, key: String, random: &mut 
     }
     let value = random_text(random, options.value_bytes);
     if options.inserts {
-        let sql = "INSERT INTO items (value) VALUES (?)".to_owned();
-        let command = SqlCommand { sql, params: vec![SqlValue::Text(value)] };
+        let sql = "INSERT INTO items (value) VALUES (?)";
+        let command = SqlCommand::new(sql, vec![SqlValue::Text(value)]);
         let reply = client.execute_as::<OnDisk<SqlStore<SqlText>>>(&command).await;
         return assert_eq!(reply.expect("the cluster answers").changes, 1);
     }
