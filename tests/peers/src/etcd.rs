@@ -32,6 +32,9 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// Delay after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
+/// Puts into a filled store choose among this many keys, as those of `store-load` do.
+const PUT_KEYS: u64 = 1 << 22;
+
 /// A write, with the fields of `etcdserverpb.PutRequest` that are needed here.
 #[derive(Clone, PartialEq, Message)]
 struct Put {
@@ -135,8 +138,8 @@ pub async fn store(
             let measured = load::measure(workload, duration, async move |client| {
                 let connection = &connections[client % connections.len()];
                 if work == "puts" {
-                    let key = format!("{:016x}", fastrand::u64(..)).into_bytes();
-                    return put(connection, key, 256).await;
+                    let key = u64::MAX / PUT_KEYS * fastrand::u64(..PUT_KEYS) + 1;
+                    return put(connection, format!("{key:016x}").into_bytes(), 256).await;
                 }
                 let range = Range { key: filled(fastrand::u64(..keys)) };
                 let Empty {} = call(connection.clone(), "/etcdserverpb.KV/Range", range).await?;

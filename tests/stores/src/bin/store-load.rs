@@ -21,6 +21,9 @@ use tokio::task::{JoinSet, LocalSet};
 /// This many clients share a connection.
 const CLIENTS_PER_CONNECTION: u64 = 64;
 
+/// Puts choose among this many keys, so that a long run adds at most 1.2 GB to a node.
+const PUT_KEYS: u64 = 1 << 22;
+
 static IS_STOPPED: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
@@ -112,7 +115,7 @@ async fn call_often(client: Client, load: Rc<SharedLoad>, number: u64) {
             (Some(fill), _) if index >= fill => break,
             (Some(fill), _) => u64::MAX / fill * index,
             (None, Some(filled)) => u64::MAX / filled * random.below(filled),
-            (None, None) => random.draw(),
+            (None, None) => u64::MAX / PUT_KEYS * random.below(PUT_KEYS) + 1,
         };
         let due = rate.map(|rate| load.began + Duration::from_secs_f64(index as f64 / rate as f64));
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
