@@ -104,7 +104,7 @@ impl DiskStateMachine for EitherStore {
         either!(self, store => store.commit(mark))
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         either!(self, store => store.commit_unsynced(next, mark))
     }
 

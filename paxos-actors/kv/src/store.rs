@@ -215,9 +215,10 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         self.tree.await_durable()
     }
 
-    fn commit_unsynced(&mut self, _: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, _: Slot, mark: &[u8]) -> io::Result<bool> {
         self.mark = Some(mark.into());
-        if self.wants_commit() { self.freeze() } else { self.tree.check() }
+        let committed = if self.wants_commit() { self.freeze() } else { self.tree.check() };
+        committed.map(|()| true)
     }
 
     fn sync(&mut self, done: SyncCallback) {

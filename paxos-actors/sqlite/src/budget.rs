@@ -22,6 +22,9 @@ pub(crate) const VALUE_MIN: usize = 4096;
 /// With longer values, the steps times their length may reach this many times the limit of steps.
 const BYTES_PER_STEP: u64 = 1024;
 
+/// The rows that a command writes may have this many times its limit of steps, in bytes.
+const WRITTEN_PER_STEP: u64 = 16;
+
 /// More than the steps with which a virtual table reads its settings at its first use.
 const CONNECT_STEPS: u64 = 1000;
 
@@ -34,6 +37,8 @@ pub(crate) struct StepBudget {
     /// With short values.
     steps_max: u64,
     steps: u64,
+    /// The bytes of the rows that were written.
+    written: u64,
     length_max: usize,
     is_trial: bool,
 }
@@ -42,7 +47,8 @@ impl StepBudget {
     /// For a first run with empty caches. SQLite checks the length of a literal only when its
     /// statement runs for the first time, so those of the schema must fit from the start.
     pub(crate) fn deciding(steps_max: u64, longest_definition: usize) -> Self {
-        let first = StepBudget { steps_max, steps: 0, length_max: VALUE_MIN, is_trial: false };
+        let first =
+            StepBudget { steps_max, steps: 0, written: 0, length_max: VALUE_MIN, is_trial: false };
         let all = std::iter::successors(Some(first), StepBudget::with_longer_values);
         all.reduce(|it, next| if it.length_max < longest_definition { next } else { it })
             .unwrap_or(first)
@@ -89,6 +95,16 @@ impl StepBudget {
             "the command needs more than {allowed} steps of SQLite{}: split it, or add an index",
             values.unwrap_or_default()
         ))
+    }
+
+    /// Counts written rows. Fails with the text of the refusal.
+    pub(crate) fn write(&mut self, bytes: u64) -> Result<(), String> {
+        self.written += bytes;
+        let allowed = self.steps_max.saturating_mul(WRITTEN_PER_STEP);
+        match self.written <= allowed {
+            true => Ok(()),
+            false => Err(format!("the command writes more than {allowed} bytes of rows: split it")),
+        }
     }
 
     pub(crate) fn compile_ticks_max(budget: Option<&Self>) -> u64 {

@@ -30,6 +30,10 @@ const CROWDED_FACTOR: u32 = 8;
 /// How long the writer waits for readers, when it lets the log begin anew.
 const READER_WAIT: Duration = Duration::from_millis(10);
 
+/// The log has a header, and then each page with a header of its own.
+const HEADER_BYTES: u64 = 32;
+const FRAME_BYTES: u64 = 24 + 4096;
+
 pub(crate) struct Checkpointer {
     shared: Arc<SharedLog>,
     /// The size of the log after the last commit, and at the last request for a copy.
@@ -74,7 +78,7 @@ impl Checkpointer {
         let connection = GuardedConnection::open(file)?;
         connection.raw.busy_timeout(READER_WAIT).map_err(failed)?;
         let (copied, is_copying, fault, is_crowded) = Default::default();
-        let path = file.with_extension("sqlite-wal");
+        let path = log_of(file);
         let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
         shared.sync()?;
         let (shared, (jobs, queue)) = (Arc::new(shared), mpsc::channel());
@@ -132,6 +136,21 @@ impl Checkpointer {
     fn send(&self, job: LogJob) {
         self.jobs.as_ref().and_then(|jobs| jobs.send(job).ok());
     }
+}
+
+/// Frees the end of the write-ahead log, where a transaction has written before its rollback.
+/// SQLite would do that only after a checkpoint, which may need the space itself.
+///
+/// Call it with the only connection that writes, outside of a transaction.
+pub(crate) fn remove_uncommitted(writer: &Connection, file: &Path) -> io::Result<()> {
+    let pages = writer.query_row("PRAGMA wal_checkpoint(NOOP)", [], |row| row.get::<_, i64>(1));
+    let Ok(pages) = u64::try_from(pages.map_err(failed)?) else { return Ok(()) };
+    let log = File::options().write(true).open(log_of(file))?;
+    log.set_len(log.metadata()?.len().min(HEADER_BYTES + pages * FRAME_BYTES))
+}
+
+fn log_of(file: &Path) -> PathBuf {
+    file.with_extension("sqlite-wal")
 }
 
 impl Drop for Checkpointer {

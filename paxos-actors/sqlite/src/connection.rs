@@ -15,7 +15,7 @@ use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, ToSq
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
 use crate::errors::{self, failed, violation};
-use crate::guard::{CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
+use crate::guard::{CHANGED_ROWS_MAX, CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
 use crate::schema::{self, Schema};
 use crate::values::{hash_value, size_of_value, values_of};
 use crate::{ffi, functions, schema_rules};
@@ -323,10 +323,10 @@ impl GuardedConnection {
         rest.map(drop).ok_or_else(|| self.refuse(format!("a row may have at most {max} bytes")))
     }
 
-    /// Adds the rows that a statement has written to the digest.
+    /// Adds the rows that a statement has written to the digest, and counts their bytes.
     fn digest_rows(&self, changes: u64) -> Result<()> {
         let changed = std::mem::take(&mut self.guard.lock().changed);
-        let (schema, mut sum) = (self.schema.borrow(), changes);
+        let (schema, mut sum, mut bytes) = (self.schema.borrow(), changes, 0);
         for (name, ids) in changed {
             let Some(table) = schema.tables.get(&name) else { continue };
             let mut lookup = self.raw.prepare_cached(&table.lookup)?;
@@ -335,11 +335,27 @@ impl GuardedConnection {
                 let mut hash = hash_value(start, ValueRef::Integer(id));
                 if let Some(row) = lookup.query([id])?.next()? {
                     hash = values_of(row).fold(hash, hash_value);
+                    bytes += values_of(row).map(size_of_value).sum::<usize>();
                 }
                 sum = sum.wrapping_add(hash);
             }
         }
-        self.guard.lock().add_to_digest(sum);
+        let mut guard = self.guard.lock();
+        guard.add_to_digest(sum);
+        guard.on_written(bytes);
+        Ok(())
+    }
+
+    /// SQLite's hook misses the rows of `CREATE TABLE AS`. Their ids begin with 1.
+    fn note_rows_of_new_tables(&self, schema: &Schema, earlier: &Schema) -> Result<()> {
+        for (name, table) in &schema.tables {
+            if !earlier.tables.contains_key(name) && !schema.belongs_to_virtual_table(name) {
+                let count = format!("SELECT count(*) FROM main.{}", table.name);
+                let count: i64 = self.raw.query_row(&count, [], |row| row.get(0))?;
+                let ids = (1..=count).take(CHANGED_ROWS_MAX);
+                self.guard.lock().changed.entry(name.clone()).or_default().extend(ids);
+            }
+        }
         Ok(())
     }
 
@@ -355,6 +371,9 @@ impl GuardedConnection {
             let schema = self.schema.borrow();
             let altered = kind.altered_table.is_some().then_some(&earlier);
             let problem = schema_rules::problem(&self.raw, &schema, altered)?;
+            if altered.is_none() && problem.is_none() {
+                self.note_rows_of_new_tables(&schema, &earlier)?;
+            }
             schema.create_triggers(&self.raw).map(|()| problem)
         });
         self.forget_statements();

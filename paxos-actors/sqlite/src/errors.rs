@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT};
+use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT, SQLITE_IOERR_SHMSIZE};
 use rusqlite::{Error, ErrorCode};
 
 use crate::ffi;
@@ -37,7 +37,7 @@ pub(crate) fn classify(
             guard.refuse_at_limit(text.clone());
         }
         _ if is_of_machine(cause) => {
-            guard.outcome.fault.get_or_insert_with(|| io::Error::other(text.clone()));
+            guard.outcome.fault.get_or_insert_with(|| io::Error::new(kind_of(cause), text.clone()));
         }
         _ => {}
     }
@@ -49,15 +49,20 @@ pub(crate) fn classify(
 
 /// An error of the store's own statements.
 pub(crate) fn failed(error: Error) -> io::Error {
-    match error.sqlite_error_code() {
-        Some(ErrorCode::DiskFull) => io::Error::new(io::ErrorKind::StorageFull, error),
-        _ => io::Error::other(error),
-    }
+    io::Error::new(error.sqlite_error().map_or(io::ErrorKind::Other, kind_of), error)
 }
 
 /// The error that a service gets once its call must be refused.
 pub(crate) fn violation(reason: &str) -> Error {
     Error::SqliteFailure(rusqlite::ffi::Error::new(SQLITE_AUTH), Some(reason.to_owned()))
+}
+
+/// The index of the write-ahead log has an error of its own if it cannot grow.
+fn kind_of(error: &rusqlite::ffi::Error) -> io::ErrorKind {
+    match error.code == ErrorCode::DiskFull || error.extended_code.get() == SQLITE_IOERR_SHMSIZE {
+        true => io::ErrorKind::StorageFull,
+        false => io::ErrorKind::Other,
+    }
 }
 
 /// If one node alone gets another error, the nodes raise the alarm for different replies.

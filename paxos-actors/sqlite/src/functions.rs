@@ -15,7 +15,7 @@ use crate::ffi;
 use crate::guard::SharedGuard;
 use crate::values::{StoredValue, hash_value, size_of_value};
 
-/// Adds its arguments to the digest.
+/// Adds its arguments to the digest: the number of a table, the event, and values of a row.
 pub(crate) const ADD_TO_DIGEST: &str = "paxos_store_changed";
 
 /// They show the history of a connection, the build of SQLite, or addresses in memory.
@@ -61,8 +61,13 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
     connection.create_scalar_function("randomblob", 1, flags, move |call| blob(&shared, call))?;
     let shared = guard.clone();
     connection.create_scalar_function(ADD_TO_DIGEST, -1, flags, move |call| {
-        shared.lock().add_to_digest((0..call.len()).map(|it| call.get_raw(it)).fold(0, hash_value));
-        Ok(Null)
+        let (arguments, mut guard) = (|| (0..call.len()).map(|it| call.get_raw(it)), shared.lock());
+        guard.add_to_digest(arguments().fold(0, hash_value));
+        let is_deleted = arguments().nth(1) == Some("DELETE".into());
+        match is_deleted || guard.on_written(arguments().skip(2).map(size_of_value).sum()) {
+            true => Ok(Null),
+            false => Err(failed("the command writes too much".to_owned())),
+        }
     })
 }
 

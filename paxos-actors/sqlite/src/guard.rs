@@ -15,7 +15,7 @@ use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
 use crate::ffi::{SqlAction, SqlClock};
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
-const CHANGED_ROWS_MAX: usize = 1 << 20;
+pub(crate) const CHANGED_ROWS_MAX: usize = 1 << 20;
 
 /// A query that has run this long ends if it keeps the write-ahead log from shrinking.
 const LONG_QUERY: Duration = Duration::from_millis(200);
@@ -214,6 +214,12 @@ impl CallGuard {
             Some(_) => {}
             None => drop(self.changed.insert(table.to_owned(), [row].into())),
         }
+    }
+
+    /// Whether the call may continue after it has written rows of this size.
+    pub(crate) fn on_written(&mut self, bytes: usize) -> bool {
+        let CallLimit::Steps(budget) = &mut self.limit else { return true };
+        budget.write(bytes as u64).map_err(|reason| self.refuse_at_limit(reason)).is_ok()
     }
 
     pub(crate) fn add_to_digest(&mut self, hash: u64) {

@@ -66,8 +66,9 @@ pub trait SqlService: 'static {
         Ok(())
     }
 
-    /// How many instructions of SQLite one call may run in this version of the service. The result
-    /// for a version must never change. Default: 5,000,000.
+    /// How many instructions of SQLite one call may run in this version of the service. It may
+    /// write 16 times as many bytes of rows. The result for a version must never change.
+    /// Default: 5,000,000.
     fn steps_max(version: u32) -> u64 {
         let _ = version;
         5_000_000

@@ -148,16 +148,20 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        self.commit_unsynced(Slot(0), mark)?;
-        self.checkpointer.sync()
+        match self.commit_unsynced(Slot(0), mark)? {
+            true => self.checkpointer.sync(),
+            false => Err(io::ErrorKind::StorageFull.into()),
+        }
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         let writer = self.writer.get_mut();
         writer.position.next = next;
-        writer.commit(mark)?;
+        if !writer.commit(mark)? {
+            return Ok(false);
+        }
         self.committed_version = writer.position.version;
-        self.checkpointer.on_commit(Arc::strong_count(&self.views) > 1)
+        self.checkpointer.on_commit(Arc::strong_count(&self.views) > 1).map(|()| true)
     }
 
     fn sync(&mut self, done: SyncCallback) {

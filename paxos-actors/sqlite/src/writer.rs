@@ -3,9 +3,12 @@
 //! One transaction has all calls since the last commit, each within a savepoint. `OR ROLLBACK`,
 //! `RAISE(ROLLBACK)` and an interrupt end the whole transaction. The writer therefore remembers the
 //! calls that have succeeded, and runs them again.
+//!
+//! The result of a call must not depend on the free space of a node. So if a transaction fills the
+//! disk, it runs again in memory.
 
-use std::io;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 
 use paxos_actors::{Context, ServiceRefusal};
 use paxos_core::SavedContext;
@@ -17,7 +20,7 @@ use crate::errors::failed;
 use crate::guard::{CallGuard, CallLimit, CallOutcome};
 use crate::position::{self, CommitPosition};
 use crate::sql::{SqlReader, SqlTransaction};
-use crate::{ffi, functions};
+use crate::{checkpoints, ffi, functions};
 
 /// A commit is due when a repeat of the calls would take this many ticks.
 const REPEAT_TICKS_MAX: u64 = 10_000;
@@ -36,6 +39,9 @@ pub(crate) struct Writer {
     has_changed_schema: bool,
     /// Whether the caches may differ from those after a restart in more than speed.
     must_empty_caches: bool,
+    /// Whether calls write no file until the next commit.
+    is_in_memory: bool,
+    file: PathBuf,
 }
 
 struct UncommittedCall {
@@ -72,6 +78,8 @@ impl Writer {
             has_repeated: false,
             has_changed_schema: false,
             must_empty_caches: false,
+            is_in_memory: false,
+            file: file.to_owned(),
         };
         writer.load_schema()?;
         Ok((writer, mark))
@@ -94,23 +102,16 @@ impl Writer {
         + Send
         + 'static,
     ) -> io::Result<Result<T, ServiceRefusal>> {
-        self.begin()?;
-        self.refresh_caches()?;
-        let schema = self.connection.schema.borrow();
-        let deciding = steps_max.map(|steps| StepBudget::deciding(steps, schema.longest_text));
-        let mut budget = deciding.map(|budget| budget.as_trial(schema.virtual_tables.len()));
-        drop(schema);
-        let (result, outcome) = loop {
-            let is_deciding = budget.is_some_and(|budget| !budget.is_trial());
-            self.must_empty_caches |= is_deciding;
-            let (result, outcome) = self.attempt(context, budget, &call)?;
-            self.must_empty_caches |= is_deciding;
-            budget = match budget.and_then(|budget| budget.with_longer_values()) {
-                Some(longer) if outcome.has_long_value => Some(longer),
-                _ if outcome.is_at_limit && budget.is_some() && !is_deciding => deciding,
-                _ => break (result, outcome),
-            };
-            self.begin()?;
+        let events = context.savepoint();
+        let (result, outcome, budget) = match self.decide(context, steps_max, &call) {
+            // A migration may be larger than the memory.
+            Err(error) if error.kind() == ErrorKind::StorageFull && steps_max.is_some() => {
+                tracing::warn!("a command has filled the disk, and runs again in memory");
+                context.roll_back(events);
+                self.move_to_memory()?;
+                self.decide(context, steps_max, &call)?
+            }
+            decided => decided?,
         };
         self.must_empty_caches |= steps_max.is_none();
         if result.is_ok() && outcome.has_written {
@@ -142,7 +143,12 @@ impl Writer {
         read: impl FnOnce(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<Result<T, ServiceRefusal>> {
         if self.has_uncommitted() {
-            self.begin()?;
+            match self.begin() {
+                Err(error) if error.kind() == ErrorKind::StorageFull => {
+                    self.move_to_memory().and_then(|()| self.begin())?;
+                }
+                begun => begun?,
+            }
         }
         let (connection, guard) =
             (&self.connection, CallGuard { version: self.position.version, ..guard });
@@ -161,19 +167,79 @@ impl Writer {
     }
 
     pub(crate) fn wants_commit(&self) -> bool {
-        self.has_repeated || self.ticks > REPEAT_TICKS_MAX
+        self.has_repeated || self.is_in_memory || self.ticks > REPEAT_TICKS_MAX
     }
 
-    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+    /// Returns false if the disk has no room. All calls then stay uncommitted.
+    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<bool> {
         self.position.check_engine()?;
+        match self.write_commit(mark) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => {
+                return self.move_to_memory().map(|()| false);
+            }
+            written => written?,
+        }
+        self.uncommitted.clear();
+        (self.ticks, self.has_repeated, self.has_changed_schema) = (0, false, false);
+        if self.is_in_memory {
+            self.set_in_memory(false)?;
+        }
+        Ok(true)
+    }
+
+    fn write_commit(&mut self, mark: &[u8]) -> io::Result<()> {
         self.begin()?;
         self.position.engine = rusqlite::version_number();
-        self.position.schema_changes += i64::from(std::mem::take(&mut self.has_changed_schema));
+        self.position.schema_changes += i64::from(self.has_changed_schema);
         self.position.write(&self.connection.raw, mark).map_err(failed)?;
-        self.connection.run_own("COMMIT -- paxos_store").map_err(failed)?;
-        self.uncommitted.clear();
-        (self.ticks, self.has_repeated) = (0, false);
-        Ok(())
+        self.connection.run_own("COMMIT -- paxos_store").map_err(failed)
+    }
+
+    /// Ends a transaction that has filled the disk, and frees its space.
+    fn move_to_memory(&mut self) -> io::Result<()> {
+        if !self.connection.raw.is_autocommit() {
+            self.connection.run_own("ROLLBACK -- paxos_store").map_err(failed)?;
+        }
+        checkpoints::remove_uncommitted(&self.connection.raw, &self.file)?;
+        self.set_in_memory(true)
+    }
+
+    /// Call it outside of a transaction. SQLite drops its temporary triggers here.
+    fn set_in_memory(&mut self, is_in_memory: bool) -> io::Result<()> {
+        let settings = match is_in_memory {
+            true => "PRAGMA cache_spill = OFF; PRAGMA temp_store = MEMORY",
+            false => "PRAGMA cache_spill = ON; PRAGMA temp_store = DEFAULT",
+        };
+        self.connection.raw.execute_batch(settings).map_err(failed)?;
+        self.is_in_memory = is_in_memory;
+        self.load_schema()
+    }
+
+    /// Runs a call until its result depends on no cache. Also returns the budget of that run.
+    fn decide<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        steps_max: Option<u64>,
+        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome, Option<StepBudget>)> {
+        self.begin()?;
+        self.refresh_caches()?;
+        let schema = self.connection.schema.borrow();
+        let deciding = steps_max.map(|steps| StepBudget::deciding(steps, schema.longest_text));
+        let mut budget = deciding.map(|budget| budget.as_trial(schema.virtual_tables.len()));
+        drop(schema);
+        loop {
+            let is_deciding = budget.is_some_and(|budget| !budget.is_trial());
+            self.must_empty_caches |= is_deciding;
+            let (result, outcome) = self.attempt(context, budget, call)?;
+            self.must_empty_caches |= is_deciding;
+            budget = match budget.and_then(|budget| budget.with_longer_values()) {
+                Some(longer) if outcome.has_long_value => Some(longer),
+                _ if outcome.is_at_limit && budget.is_some() && !is_deciding => deciding,
+                _ => return Ok((result, outcome, budget)),
+            };
+            self.begin()?;
+        }
     }
 
     /// Opens the transaction if there is none, with all uncommitted calls.
@@ -186,20 +252,23 @@ impl Writer {
         self.has_repeated |= !calls.is_empty();
         self.must_empty_caches |= !calls.is_empty();
         let present_version = self.position.version;
-        for UncommittedCall { context, version, budget, repeat, digest } in &calls {
-            self.position.version = *version;
-            let (result, outcome) =
-                context.repeat(|context| self.attempt(context, *budget, repeat))?;
-            if result.is_err() || outcome.digest != *digest {
-                return Err(io::Error::other(
-                    "an earlier call has another effect when it is repeated after a rollback: the \
-                     service is not deterministic",
-                ));
-            }
-        }
+        let repeated = calls.iter().try_for_each(|call| self.repeat(call));
         self.must_empty_caches |= !calls.is_empty();
         (self.uncommitted, self.position.version) = (calls, present_version);
-        Ok(())
+        repeated
+    }
+
+    fn repeat(&mut self, call: &UncommittedCall) -> io::Result<()> {
+        let UncommittedCall { context, version, budget, repeat, digest } = call;
+        self.position.version = *version;
+        let (result, outcome) = context.repeat(|context| self.attempt(context, *budget, repeat))?;
+        match result.is_ok() && outcome.digest == *digest {
+            true => Ok(()),
+            false => Err(io::Error::other(
+                "an earlier call has another effect when it is repeated after a rollback: the \
+                 service is not deterministic",
+            )),
+        }
     }
 
     fn refresh_caches(&mut self) -> io::Result<()> {

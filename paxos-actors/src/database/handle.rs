@@ -83,7 +83,7 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn view(&self, version: u32) -> io::Result<View>;
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
     fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()>;
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool>;
     fn sync(&mut self, done: SyncCallback);
     fn wants_commit(&self) -> bool;
     fn reclaim(&mut self) -> io::Result<()>;
@@ -340,7 +340,7 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         DiskStateMachine::on_restore(self, first_number)
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         DiskStateMachine::commit_unsynced(self, next, mark)
     }
 

@@ -124,13 +124,14 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// calls `commit`.
     ///
     /// If you implement it, the commit that [`open`](Self::open) finds must be durable when `open`
-    /// returns.
+    /// returns. Return false if the disk has no room for the commit and the open transaction is
+    /// whole. The node then waits for more space, and calls it again.
     ///
     /// # Errors
     /// If the database fails.
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         let _ = next;
-        self.commit(mark)
+        self.commit(mark).map(|()| true)
     }
 
     /// Makes all commits so far durable, and then calls `done`. It is called directly after a

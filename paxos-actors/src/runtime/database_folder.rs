@@ -106,15 +106,19 @@ impl DatabaseFolder {
         database_of(replica).take_error().map_or(Ok(()), |error| Err(self.failed(error)))
     }
 
-    /// Commits all applied slots, without a sync. Returns the head of the replica.
-    pub(crate) fn commit(&self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
+    /// Commits all applied slots, without a sync. Returns the head of the replica, or `None` if the
+    /// disk has no room for the commit.
+    pub(crate) fn commit(
+        &self,
+        replica: &mut dyn AnyReplica,
+    ) -> Result<Option<Bytes>, DatabaseError> {
         self.check(replica)?;
         let (head, next) = (replica.snapshot(), replica.next());
         let mark = mark_of(self.cluster, &head);
         let committed =
             database_of(replica).usable().and_then(|it| it.commit_unsynced(next, &mark));
         let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
-        committed.map(|()| head).map_err(failed)
+        committed.map(|has_room| has_room.then_some(head)).map_err(failed)
     }
 
     /// The data of the commit that was just made.
@@ -183,6 +187,16 @@ impl DatabaseFolder {
             Some(FreeSpace { free, reserve }) if free < reserve + needed => DiskSpace::Short,
             _ => DiskSpace::Enough,
         }
+    }
+
+    /// The free bytes at which to repeat a commit that has just found no room.
+    pub(crate) fn free_bytes_for_retry(&self) -> u64 {
+        self.free_space().map_or(0, |FreeSpace { free, reserve }| free + reserve / 2)
+    }
+
+    /// Whether the disk has at least this many free bytes.
+    pub(crate) fn has_free_bytes(&self, bytes: u64) -> bool {
+        self.free_space().is_none_or(|space| space.free >= bytes)
     }
 
     /// The size of the files of the live database.

@@ -64,7 +64,7 @@ impl<D: DiskStateMachine> BareStore<D> {
 
     pub fn commit(&mut self) {
         let slot = self.slot;
-        self.store().commit_unsynced(Slot(slot + 1), &slot.to_le_bytes()).unwrap();
+        assert!(self.store().commit_unsynced(Slot(slot + 1), &slot.to_le_bytes()).unwrap());
     }
 
     pub fn sync(&mut self) {

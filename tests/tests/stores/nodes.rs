@@ -83,7 +83,7 @@ impl DiskStateMachine for Probed {
         self.0.commit(mark)
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<()> {
+    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         self.0.commit_unsynced(next, mark)
     }
 

@@ -279,6 +279,13 @@ fn the_digest_shows_the_changed_rows() {
         };
         assert!(digest(1) == digest(1) && digest(1) != digest(2), "{table}");
     }
+    let digest_of_copy = |y: i64| {
+        let mut store = BareSql::new();
+        store.ok(&format!("CREATE TABLE t (y); INSERT INTO t VALUES ({y})"));
+        store.ok("CREATE TABLE copy AS SELECT * FROM t");
+        store.digest
+    };
+    assert!(digest_of_copy(1) != digest_of_copy(2));
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (x PRIMARY KEY, y) WITHOUT ROWID; ALTER TABLE t DROP COLUMN y");
     store.ok("ALTER TABLE t RENAME TO u; INSERT INTO u VALUES (1); DROP TABLE u");

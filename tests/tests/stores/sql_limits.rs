@@ -100,6 +100,23 @@ fn endless_and_growing_statements_are_refused() {
 }
 
 #[test]
+fn a_command_writes_a_limited_number_of_bytes() {
+    let mut store = BareLimited::new();
+    store.ok("CREATE TABLE t (x, y); CREATE TABLE w (x PRIMARY KEY, y) WITHOUT ROWID");
+    // Each value counts 16 bytes besides its length, so 100 of these rows are exactly the limit.
+    let rows = |count| format!("SELECT x, zeroblob(3168) FROM numbers LIMIT {count}");
+    for write in ["INSERT INTO t", "INSERT INTO w", "CREATE TABLE c AS"] {
+        let mut imported = store.imported();
+        for store in [&mut store, &mut imported] {
+            store.refuses(&format!("{write} {}", rows(101)), "more than 320000 bytes");
+            store.ok(&format!("{write} {}", rows(100)));
+        }
+    }
+    store.refuses("UPDATE t SET x = -x; UPDATE c SET x = -x", "more than 320000 bytes");
+    store.ok("DELETE FROM t; DELETE FROM w; DELETE FROM c; INSERT INTO t VALUES (1, 1)");
+}
+
+#[test]
 fn statements_that_explode_in_the_compiler_are_refused() {
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (a)");

@@ -46,6 +46,8 @@ pub(crate) struct Committer {
     committed_next: Slot,
     /// The earliest time for the next commit for queries.
     query_commit_at: Time,
+    /// After a commit has found no room, the disk counts as full until it has this many free bytes.
+    awaited_bytes: Option<u64>,
     /// In virtual time, nothing may depend on the speed of the database's own threads.
     pub(crate) has_threads: bool,
 }
@@ -70,6 +72,7 @@ impl Committer {
             seen,
             committed_next: Slot(0),
             query_commit_at: Time(0),
+            awaited_bytes: None,
             has_threads: true,
         }
     }
@@ -117,7 +120,17 @@ impl Committer {
         if !allows_trim && !is_full && view_use.is_none() {
             return Ok(());
         }
-        let head = self.commit(replica)?;
+        let Some(head) = self.commit(replica, router)? else {
+            if allows_trim {
+                // The next interval makes up for this trim.
+                schedule.on_stored(self.head_bytes);
+            }
+            if view_use.is_some() {
+                let mut exports = router.exports().lock();
+                (exports.running, exports.failed_at) = (None, Some(router.clock.now()));
+            }
+            return Ok(());
+        };
         if view_use.is_some() {
             let view = self.folder.view(replica)?;
             router.exports().lock().view = Some((next, head, view));
@@ -152,10 +165,10 @@ impl Committer {
         if began < self.query_commit_at {
             return Ok(Some(self.query_commit_at));
         }
-        self.commit(replica)?;
+        let is_committed = self.commit(replica, router)?.is_some();
         let now = router.clock.now();
         self.query_commit_at = now.after(now.since(began) * QUERY_COMMIT_PAUSE);
-        Ok(None)
+        Ok((!is_committed).then_some(now))
     }
 
     /// Call it once a second. On a disk that is nearly full, deletions should take effect soon.
@@ -165,8 +178,8 @@ impl Committer {
         router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
         if self.measure_space(replica, router) == DiskSpace::Short {
-            if replica.next() != self.committed_next {
-                self.commit(replica)?;
+            if replica.next() != self.committed_next && self.commit(replica, router)?.is_none() {
+                return Ok(());
             }
             let reclaimed = database_of(replica).usable().and_then(|database| database.reclaim());
             reclaimed.map_err(|error| self.folder.failed(error))?;
@@ -186,7 +199,10 @@ impl Committer {
             let written = self.folder.export_bytes().saturating_sub(stored);
             ((1 + copies) * bytes).saturating_sub(files + stored.min(bytes) + written.min(bytes))
         });
-        let space = self.folder.space(needed.unwrap_or(0));
+        let space = match self.awaited_bytes {
+            Some(bytes) if !self.folder.has_free_bytes(bytes) => DiskSpace::Full,
+            _ => self.folder.space(needed.unwrap_or(0)),
+        };
         if router.load.database_space.swap(space as u8, Ordering::Relaxed) != space as u8 {
             match space {
                 DiskSpace::Enough => tracing::info!("the database has enough disk space again"),
@@ -200,11 +216,20 @@ impl Committer {
         space
     }
 
-    fn commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Bytes, DatabaseError> {
-        let head = self.folder.commit(replica)?;
-        self.committed_next = replica.next();
+    /// Returns the head of the replica, or `None` if the disk has no room for the commit.
+    fn commit(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        router: &Router,
+    ) -> Result<Option<Bytes>, DatabaseError> {
+        let Some(head) = self.folder.commit(replica)? else {
+            self.awaited_bytes = Some(self.folder.free_bytes_for_retry());
+            self.measure_space(replica, router);
+            return Ok(None);
+        };
+        (self.committed_next, self.awaited_bytes) = (replica.next(), None);
         (self.committed, self.head_bytes) = (replica.log_bytes().unwrap_or(0), head.len() as u64);
-        Ok(head)
+        Ok(Some(head))
     }
 
     /// Invariant: `then` runs only when the last commit is durable. A trim relies on that.
