@@ -9,9 +9,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from nodes import Cluster, free_addresses, require_command, until
-from web import call, openssl, trusting
+from web import call, openssl, serve_https, trusting
 
 REPOSITORY = Path(__file__).resolve().parents[2]
+PAGE = (REPOSITORY / "docs/operate/proxies.md").read_text()
 ALLOWED_ORIGIN = "https://app.example.org"
 
 NGINX_FRAME = """
@@ -26,11 +27,16 @@ http {{
 """
 
 
+def blocks(language):
+    """The code blocks of the page about proxies."""
+    return "".join(re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S))
+
+
 class Site:
     """The public side of a cluster."""
 
-    def __init__(self, cluster, first_node):
-        self.cluster, folder = cluster, cluster.folder
+    def __init__(self, cluster, first_node, has_tls):
+        self.cluster, self.has_tls, folder = cluster, has_tls, cluster.folder
         self.address, self.token = free_addresses(1)[0], secrets.token_hex(32)
         self.upstreams = cluster.http | ({1: first_node} if first_node else {})
         self.origin = f"https://{self.address}"
@@ -40,13 +46,16 @@ class Site:
         (folder / "site.pem").write_text("".join((folder / it).read_text()
                                                  for it in ("cert", "key")))
         self.context = trusting(folder / "cert")
-        page = (REPOSITORY / "docs/operate/proxies.md").read_text()
-        settings = "".join(re.findall(r"^```toml\n(.*?)^```", page, re.M | re.S))
+        settings = blocks("toml")
         for home in cluster.node_folders.values():
             (home / "settings.toml").write_text(settings.replace("https://example.org",
                                                                  self.origin))
             (home / "http-token").touch(0o600)
             (home / "http-token").write_text(self.token)
+        if has_tls:
+            serve_https(cluster)
+            cluster.run(*re.search(r"^counter (certs .*)", blocks("text"), re.M)[1].split())
+            (folder / "trusted.pem").write_text((folder / "ca/ca.pem").read_text())
 
     def call(self, request, body=None, **headers):
         """Sends a request below the path of the recipes, with the token."""
@@ -55,6 +64,10 @@ class Site:
 
     def recipe(self, name):
         text = (REPOSITORY / "apps/packaging" / name).read_text()
+        if self.has_tls:
+            text = re.sub(r"proxy_pass .*\n", blocks("nginx"), text)
+            text = re.sub(r"default-server .*\n", lambda it: it[0] + blocks("haproxy"), text)
+            text = text.replace("/etc/counter/ca.pem", f"{self.cluster.folder}/trusted.pem")
         text = text.replace("/etc/ssl/private/example.org.pem", f"{self.cluster.folder}/site.pem")
         text = re.sub(r":?\b443\b", self.address, text)
         for node, address in self.upstreams.items():
@@ -79,12 +92,15 @@ class Site:
 
 
 @contextmanager
-def site_of(binary, folder, proxy, first_node=None):
-    """With `first_node`, the proxy calls that address in place of node 1."""
+def site_of(binary, folder, proxy, first_node=None, has_tls=False, prepare=None):
+    """With `first_node`, the proxy calls that address in place of node 1. With `has_tls`, it calls
+    the nodes with TLS. `prepare` gets the cluster before it starts."""
     require_command("openssl", "openssl")
     require_command(proxy, proxy)
     folder.mkdir()
-    site = Site(Cluster(binary, folder, http=True), first_node)
+    site = Site(Cluster(binary, folder, http=True), first_node, has_tls)
+    if prepare:
+        prepare(site.cluster)
     with open(folder / "proxy.log", "wb") as log:
         try:
             site.cluster.start(*site.cluster.nodes)

@@ -13,6 +13,11 @@ def openssl(folder, words):
     subprocess.run(["openssl", *words.split()], cwd=folder, check=True, capture_output=True)
 
 
+def serve_https(cluster):
+    """HTTPS needs an address other than loopback."""
+    cluster.http = {node: it.replace("127.0.0.1", "0.0.0.0") for node, it in cluster.http.items()}
+
+
 def connect(address, context=None):
     if context is None:
         return http.client.HTTPConnection(address, timeout=30)

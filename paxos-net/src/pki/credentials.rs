@@ -16,8 +16,9 @@ use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyD
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
+use crate::pki::chain::Certificate;
 use crate::pki::host_name::HostName;
 use crate::pki::identity::{Identity, IdentityError};
 use crate::pki::leaf::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, Leaf};
@@ -52,7 +53,8 @@ pub struct NotASerial;
 pub struct CertificateReport {
     /// Its serial number.
     pub serial: Serial,
-    /// When it expires, in seconds since 1970.
+    /// When the first certificate of its chain expires, in seconds since 1970. The chain includes
+    /// its authorities in `ca.pem`.
     pub expires_s: u64,
     /// The hash of the authorities and the revoked serial numbers in `ca.pem`. Different values
     /// reveal an old copy of the file.
@@ -268,9 +270,25 @@ impl Credentials {
         HostName::all_in(&self.chain[0])
     }
 
-    /// The serial number and the end of the certificate.
+    /// The serial number of the certificate, and the end of its chain.
     pub fn report(&self) -> CertificateReport {
-        CertificateReport { trust: self.trust(), ..report(&self.chain[0]) }
+        let expires_s = self.expiry().map_or(0, |(expires_s, _)| expires_s);
+        CertificateReport { serial: serial(&self.chain[0]), expires_s, trust: self.trust() }
+    }
+
+    /// The name of the authority that ends the chain, if it expires before the certificate itself.
+    /// A renewal by that authority does not extend the chain.
+    pub fn limiting_authority(&self) -> Option<String> {
+        self.expiry()?.1
+    }
+
+    /// When the chain ends, and the name of the authority that ends it.
+    fn expiry(&self) -> Option<(u64, Option<String>)> {
+        let leaf = Certificate::parse(&self.chain[0])?;
+        let intermediates = Certificate::parse_all(&self.chain[1..]);
+        let trusted = Certificate::parse_all(&self.authorities);
+        let first = leaf.first_to_expire(&intermediates, &trusted);
+        Some((first.expires_s, (first.expires_s < leaf.expires_s).then(|| first.name.clone())))
     }
 
     /// See [`CertificateReport::trust`]. Each copy of a revocation list has another signature, so
@@ -309,13 +327,9 @@ impl Credentials {
     }
 }
 
-/// The serial number and the end of a certificate that was parsed before, to read its identity.
-pub(crate) fn report(certificate: &[u8]) -> CertificateReport {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
-        return CertificateReport::default();
-    };
-    let expires_s = parsed.validity().not_after.timestamp().max(0) as u64;
-    CertificateReport { serial: Serial::of(parsed.raw_serial()), expires_s, trust: String::new() }
+/// The serial number of a certificate; empty if it cannot be parsed.
+pub(crate) fn serial(certificate: &[u8]) -> Serial {
+    Certificate::parse(certificate).map(|it| Serial(it.serial)).unwrap_or_default()
 }
 
 /// The serial numbers in a revocation list.

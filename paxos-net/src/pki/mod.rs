@@ -3,9 +3,11 @@
 
 pub mod authority;
 pub mod certs;
+pub(crate) mod chain;
 pub mod credentials;
 pub(crate) mod host_name;
 pub mod identity;
 mod leaf;
+pub(crate) mod revocations;
 
 pub use host_name::{HostName, InvalidHostName};

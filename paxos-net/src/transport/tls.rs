@@ -1,11 +1,13 @@
 //! The TLS configuration: version 1.3, certificates on both sides, no resumed sessions.
 
+mod verifier;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -15,8 +17,10 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::pki::credentials::{self, Credentials};
+use crate::pki::chain::Certificate;
+use crate::pki::credentials::Credentials;
 use crate::pki::identity::{Identity, IdentityRole};
+use crate::transport::tls::verifier::ChainVerifier;
 use crate::wire::codec::{ALPNS, Protocol};
 
 /// Why credentials cannot be used for TLS.
@@ -52,12 +56,17 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn roots(credentials: &Credentials) -> Result<Arc<RootCertStore>, rustls::Error> {
+fn chain_verifier(credentials: &Credentials) -> Result<Arc<ChainVerifier>, TlsError> {
+    // rustls refuses invalid authorities, and the lists that would be misread: those with only the
+    // changes to another list, and those with entries of other issuers.
     let mut roots = RootCertStore::empty();
     for authority in credentials.authorities() {
         roots.add(authority.clone())?;
     }
-    Ok(Arc::new(roots))
+    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
+        .with_crls(credentials.revocations().to_vec())
+        .build()?;
+    Ok(Arc::new(ChainVerifier::new(credentials, provider())?))
 }
 
 /// Verifies the certificates of other nodes and of clients.
@@ -65,11 +74,8 @@ pub(crate) type Verifier = Arc<dyn ClientCertVerifier>;
 
 /// The verifier for the authorities and revocations in these credentials.
 pub(crate) fn verifier(credentials: &Credentials) -> Result<Verifier, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(credentials)?, provider())
-        .with_crls(credentials.revocations().to_vec())
-        .only_check_end_entity_revocation()
-        .allow_unknown_revocation_status();
-    Ok(verifier.build()?)
+    let verifier: Verifier = chain_verifier(credentials)?;
+    Ok(verifier)
 }
 
 /// Returns when the certificate of an open connection is not trusted any more. `verifiers` must be
@@ -87,14 +93,16 @@ pub(crate) async fn distrusted(
     pending().await
 }
 
-/// A connection may outlive the end of its certificate, so the certificate is verified as of its
-/// last second.
+/// A connection may outlive the end of its chain, so an expired chain is verified as of its last
+/// second.
 fn is_trusted(verifier: &Verifier, connection: &quinn::Connection) -> bool {
     let Some(chain) = chain_of(connection) else { return false };
     let Some((certificate, rest)) = chain.split_first() else { return false };
-    let end =
-        UnixTime::since_unix_epoch(Duration::from_secs(credentials::report(certificate).expires_s));
-    verifier.verify_client_cert(certificate, rest, end.min(UnixTime::now())).is_ok()
+    let is_valid_at = |time| verifier.verify_client_cert(certificate, rest, time).is_ok();
+    let end_s = Certificate::parse_all(&chain).iter().map(|it| it.expires_s).min();
+    let end = UnixTime::since_unix_epoch(Duration::from_secs(end_s.unwrap_or_default()));
+    let now = UnixTime::now();
+    is_valid_at(now) || (end < now && is_valid_at(end))
 }
 
 fn server_config(credentials: &Credentials) -> Result<ServerConfig, TlsError> {
@@ -117,13 +125,10 @@ pub(crate) fn client_config(
     credentials: &Credentials,
     alpn: &str,
 ) -> Result<ClientConfig, TlsError> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots(credentials)?, provider())
-        .with_crls(credentials.revocations().to_vec())
-        .only_check_end_entity_revocation()
-        .allow_unknown_revocation_status();
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
-        .with_webpki_verifier(verifier.build()?)
+        .dangerous()
+        .with_custom_certificate_verifier(chain_verifier(credentials)?)
         .with_client_auth_cert(credentials.chain().to_vec(), credentials.key().clone_key())?;
     config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
     config.enable_early_data = false;

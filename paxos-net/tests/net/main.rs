@@ -1,6 +1,7 @@
 //! Tests of the network layer through its public API. They share one program, which is linked once.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod chains;
 mod clients;
 mod codec;
 mod links;

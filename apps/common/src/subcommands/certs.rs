@@ -422,7 +422,16 @@ fn print(output: &Output, folder: &Path) -> anyhow::Result<()> {
     let identity = credentials.identity().name();
     let report = credentials.report();
     let place = folder.display().to_string();
-    print_line(output, &place, Some(folder), identity, &report, &credentials.host_names())
+    print_line(output, &place, Some(folder), identity, &report, &credentials.host_names())?;
+    if let Some(warning) = report.warning(SystemTime::now())
+        && let Some(authority) = credentials.limiting_authority()
+    {
+        output.message(format_args!(
+            "{place}: its authority {authority} {warning}: replace the authority, because a \
+             renewal does not extend it"
+        ));
+    }
+    Ok(())
 }
 
 fn print_line(

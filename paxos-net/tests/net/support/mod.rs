@@ -1,5 +1,6 @@
 //! Endpoints with a stub instead of a node.
 
+pub mod company;
 pub mod raw;
 #[path = "../../../../paxos-core/tests/support/sum.rs"]
 mod sum;

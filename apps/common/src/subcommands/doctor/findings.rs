@@ -199,7 +199,8 @@ fn problems_of_node(report: &NodeReport, membership: Option<&Membership>) -> Vec
     let mut problems = Vec::new();
     let mut add = |check, text| problems.push(Problem::new(check, Some(report.node), text));
     if let Some(warning) = report.certificate.warning(SystemTime::now()) {
-        add(Check::Certificate, format!("its certificate {warning}: run `certs renew`"));
+        let advice = "run `certs renew`, or replace its authority if `certs show` names that";
+        add(Check::Certificate, format!("its certificate {warning}: {advice}"));
     }
     if report.write_us > WRITE_US_MAX {
         let ms = report.write_us / 1000;
