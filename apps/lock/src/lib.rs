@@ -18,6 +18,7 @@ pub mod client_info;
 mod compat;
 pub mod error;
 pub mod event;
+mod expiry;
 mod ids;
 mod last_start;
 mod limits;

@@ -1,7 +1,7 @@
 //! The lock service as a deterministic state machine.
 //!
 //! The state machine reads no clock. A session expires when replicated time reaches its deadline.
-//! Its locks become free in the same step on every node.
+//! Its locks become free in the same step on every node. `expiry.rs` has the rules for deadlines.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use crate::client_info::ClientInfo;
 use crate::compat::migration;
 use crate::error::LockServiceError;
 use crate::event::{LockEvent, lock_topic, session_topic};
+use crate::expiry::{BOUNDED_SINCE, Expiry};
 use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, Lock, LockMode, LockState, LockTable, Waiter, is_name};
 use crate::session_times::SessionTimes;
@@ -192,7 +193,7 @@ pub struct WaiterView {
     pub waited_ms: u64,
 }
 
-/// The lock service.
+/// The lock service, from version 2 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LockServiceV2(pub(crate) LockService);
@@ -206,13 +207,14 @@ pub struct LockService {
     pub(crate) sessions: SessionTable,
     locks: LockTable,
     starts: StartTable,
-    /// Replicated time of the last change. A query without a time computes durations from it.
+    /// Replicated time of the last command or timer. A query without a time computes durations
+    /// from it.
     now: Time,
 }
 
 impl StateMachine for LockServiceV2 {
     const NAME: &'static str = "lock";
-    const VERSION: u32 = 2;
+    const VERSION: u32 = 3;
     type Command = LockCommand;
     type Reply = Result<Done, LockServiceError>;
     type Query = Query;
@@ -224,21 +226,23 @@ impl StateMachine for LockServiceV2 {
 
     fn apply(&mut self, context: &mut Context<'_>, command: LockCommand) -> Self::Reply {
         let state = &mut self.0;
+        let expiry = state.expiry(context);
         if let LockCommand::Amend { session, ttl, command } = &command {
-            state.sessions.amend(*session, context.identity, *ttl, command.clone())?;
+            state.sessions.amend(expiry, *session, context.identity, *ttl, command.clone())?;
         }
         state.now = context.time;
         match command {
             LockCommand::Open { times, client } => {
-                state.sessions.open(context, times, client).map(Done::Opened)
+                state.sessions.open(context, expiry, times, client).map(Done::Opened)
             }
             LockCommand::Acquire { session, name, mode, if_held, start } => {
                 state.acquire(context, session, &name, (mode, if_held), start).map(Done::State)
             }
-            LockCommand::Renew { session } | LockCommand::Amend { session, .. } => {
-                state.sessions.renew(context.time, session, context.identity)?;
+            LockCommand::Renew { session } => {
+                state.sessions.renew(expiry, session, context.identity)?;
                 Ok(Done::Renewed)
             }
+            LockCommand::Amend { .. } => Ok(Done::Renewed),
             LockCommand::Release { session, name, token } => {
                 state.release(context, session, name, token)
             }
@@ -279,17 +283,34 @@ impl StateMachine for LockServiceV2 {
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
         self.0.now = context.time;
-        let ended = self.0.sessions.expire(context.time);
+        let ended = self.0.sessions.expire(self.0.expiry(context));
         self.0.end_sessions(context, ended, true);
     }
 
-    /// Renews every session. The deadlines were computed from the time of the previous leader. That
-    /// time may lag the new leader's time by the length of the leaderless period.
+    /// Extends every session. The deadlines were computed from the time of the previous leader.
+    /// That time may lag the new leader's time by the length of the leaderless period.
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        self.0.sessions.renew_all(context.time);
+        let state = &mut self.0;
+        let uncounted = context.time.since(state.last_step());
         if migration::records_leader_change(context) {
-            self.0.starts.on_leader_change(context.time);
+            state.starts.on_leader_change(context.time);
         }
+        let expiry = state.expiry(context);
+        match expiry.is_bounded {
+            true => state.sessions.postpone_all(expiry, uncounted),
+            false => state.sessions.renew_all(expiry),
+        }
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        if to == BOUNDED_SINCE {
+            self.0.now = context.time;
+            self.0.sessions.schedule_tick(self.0.expiry(context));
+        }
+    }
+
+    fn on_restore(&mut self, _: u64) {
+        self.0.renew_after_restore();
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -329,6 +350,23 @@ impl LockService {
         }
     }
 
+    /// Renews every session, because the old cluster may have renewed it after the backup. The
+    /// first leader of the new cluster applies the rules of its version.
+    pub(crate) fn renew_after_restore(&mut self) {
+        let (now, leader_since) = (self.last_step(), self.starts.leader_since());
+        self.sessions.renew_all(Expiry { now, leader_since, is_bounded: false });
+    }
+
+    fn expiry(&self, context: &Context<'_>) -> Expiry {
+        let is_bounded = context.version >= BOUNDED_SINCE;
+        Expiry { now: context.time, leader_since: self.starts.leader_since(), is_bounded }
+    }
+
+    /// The last replicated time that the service has seen.
+    fn last_step(&self) -> Time {
+        self.now.max(self.starts.leader_since())
+    }
+
     fn acquire(
         &mut self,
         context: &mut Context<'_>,
@@ -340,7 +378,7 @@ impl LockService {
         if !is_name(name) {
             return Err(LockServiceError::BadName);
         }
-        let session = self.sessions.renew(context.time, id, context.identity)?;
+        let session = self.sessions.renew(self.expiry(context), id, context.identity)?;
         if session.names.len() >= NAMES_MAX && !session.names.contains(name) {
             return Err(LockServiceError::TooManyNames);
         }
@@ -413,7 +451,7 @@ impl LockService {
         if lock.is_none_or(|lock| !lock.holders.contains_key(&id)) {
             return Err(LockServiceError::NotHolder { name, token });
         }
-        let session = self.sessions.renew(context.time, id, context.identity)?;
+        let session = self.sessions.renew(self.expiry(context), id, context.identity)?;
         session.names.remove(&name);
         self.starts.end(&name, token);
         self.end_grant(context, &name, id, false);
@@ -423,7 +461,8 @@ impl LockService {
 
     /// Closes sessions. Returns how many were open.
     fn close_sessions(&mut self, context: &mut Context<'_>, ids: &[LockSession]) -> usize {
-        let close = |id: &LockSession| Some((*id, self.sessions.remove(*id)?));
+        let expiry = self.expiry(context);
+        let close = |id: &LockSession| Some((*id, self.sessions.remove(expiry, *id)?));
         let closed: Vec<_> = ids.iter().filter_map(close).collect();
         let count = closed.len();
         self.end_sessions(context, closed, false);
@@ -494,8 +533,9 @@ impl LockService {
     }
 
     fn view(&self, now: Time, name: &str, lock: Option<&Lock>, holders_max: usize) -> LockView {
+        let leader_since = self.starts.leader_since();
         let holder = |(session, since): (&LockSession, &Time)| {
-            let expires = self.sessions.get(*session).map(|session| session.expires);
+            let expires = self.sessions.get(*session).map(|session| session.deadline(leader_since));
             HolderView {
                 session: *session,
                 identity: self.identity(*session),
@@ -525,7 +565,7 @@ fn millis(time: Duration) -> u64 {
 #[cfg(test)]
 impl LockService {
     pub(crate) fn check(&self, first_token: u64) {
-        self.sessions.len();
+        self.sessions.check_deadlines(self.starts.leader_since());
         self.locks.check(first_token, |name, session| {
             self.sessions.get(session).is_some_and(|session| session.names.contains(name))
         });
@@ -550,17 +590,20 @@ mod tests {
         let opened = service.execute(LockCommand::Open { times, client: ClientInfo::default() });
         let Ok(Done::Opened(session)) = opened else { panic!("{opened:?}") };
         let amend = |ttl| LockCommand::Amend { session, ttl: Some(seconds(ttl)), command: None };
-        let first = service.state().next_deadline().unwrap();
+        let expires = |service: &Local<LockServiceV2>| {
+            service.state().0.sessions.get(session).unwrap().expires
+        };
+        let first = expires(&service);
 
         assert_eq!(service.execute(amend(0)), Err(LockServiceError::BadTimes));
         let foreign = service.execute_as("client/eve", amend(120));
         assert_eq!(foreign, Err(LockServiceError::NotYours { session }));
-        assert_eq!(service.state().next_deadline(), Some(first));
+        assert_eq!(expires(&service), first);
 
         assert_eq!(service.execute(amend(120)), Ok(Done::Renewed));
-        let extended = service.state().next_deadline().unwrap();
+        let extended = expires(&service);
         assert_eq!(extended.since(first).as_secs(), 105);
         assert_eq!(service.execute(amend(1)), Ok(Done::Renewed));
-        assert_eq!(service.state().next_deadline(), Some(extended));
+        assert_eq!(expires(&service), extended);
     }
 }

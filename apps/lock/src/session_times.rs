@@ -41,6 +41,7 @@ impl SessionTimes {
 
     /// How long the service waits for a renewal before it grants the session's locks again. This is
     /// longer than the ttl on the holder's clock, for any two clocks within the drift bound.
+    /// From version 3 on, the service waits at most 1.75 times the ttl.
     pub fn span(self) -> Duration {
         self.ttl.saturating_add(self.ttl * DRIFT_PERCENT / 100).saturating_add(self.grace)
     }

@@ -9,10 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
+use crate::expiry::{self, Expiry};
 use crate::ids::LockSession;
 use crate::session_times::SessionTimes;
 
 pub use crate::limits::{NAMES_MAX, SESSIONS_MAX};
+
+/// Marks the next tick among the deadlines. No session has this number.
+const TICK: LockSession = LockSession(0);
 
 /// The open sessions.
 ///
@@ -24,7 +28,7 @@ pub(crate) struct SessionTable {
     /// The number of the last session.
     opened: u64,
     open: BTreeMap<LockSession, SessionEntry>,
-    /// The deadline of each session.
+    /// The [deadline](SessionEntry::deadline) of each session, and at most one [`TICK`].
     deadlines: BTreeSet<(Time, LockSession)>,
 }
 
@@ -36,16 +40,24 @@ pub(crate) struct SessionEntry {
     /// The client's description of itself.
     pub(crate) client: ClientInfo,
     pub(crate) times: SessionTimes,
-    /// In replicated time.
+    /// The end of the time that its renewals have granted, in replicated time.
     pub(crate) expires: Time,
     /// The locks that the session holds or waits for.
     pub(crate) names: BTreeSet<String>,
+}
+
+impl SessionEntry {
+    /// When the session expires. The last change of leader may have extended it.
+    pub(crate) fn deadline(&self, leader_since: Time) -> Time {
+        expiry::deadline(self.times, self.expires, leader_since)
+    }
 }
 
 impl SessionTable {
     pub(crate) fn open(
         &mut self,
         context: &Context<'_>,
+        expiry: Expiry,
         times: SessionTimes,
         client: ClientInfo,
     ) -> Result<LockSession, LockServiceError> {
@@ -55,12 +67,13 @@ impl SessionTable {
         }
         self.opened = (self.opened + 1).max(context.first_number());
         let id = LockSession(self.opened);
-        let expires = context.time.after(times.span());
+        let expires = expiry.end_of_renewal(times);
         let identity = context.identity.to_owned();
         let names = BTreeSet::new();
         let client = client.sanitized();
         self.open.insert(id, SessionEntry { identity, client, times, expires, names });
         self.deadlines.insert((expires, id));
+        self.request_tick(expiry, times.ttl);
         Ok(id)
     }
 
@@ -72,40 +85,57 @@ impl SessionTable {
     /// Renews the session that a command names.
     pub(crate) fn renew(
         &mut self,
-        now: Time,
+        expiry: Expiry,
         id: LockSession,
         identity: &str,
     ) -> Result<&mut SessionEntry, LockServiceError> {
-        self.check(id, identity)?;
-        self.extend(now, id);
+        let times = self.owned(id, identity)?.times;
+        self.extend(expiry, id, times);
         self.open.get_mut(&id).ok_or(LockServiceError::SessionExpired { session: id })
     }
 
-    /// Changes the ttl of later renewals, and the command that describes a session.
+    /// Renews a session with another ttl, and changes the command that describes it.
     pub(crate) fn amend(
         &mut self,
+        expiry: Expiry,
         id: LockSession,
         identity: &str,
         ttl: Option<Duration>,
         command: Option<String>,
     ) -> Result<(), LockServiceError> {
-        self.check(id, identity)?;
-        let session =
-            self.open.get_mut(&id).ok_or(LockServiceError::SessionExpired { session: id })?;
-        if let Some(ttl) = ttl {
-            session.times = SessionTimes { ttl, ..session.times }.checked()?;
-        }
+        let session = self.owned(id, identity)?;
+        let times = match ttl {
+            Some(ttl) => SessionTimes { ttl, ..session.times }.checked()?,
+            None => session.times,
+        };
         if let Some(command) = command {
             session.client = ClientInfo { command, ..session.client.clone() }.sanitized();
         }
+        self.extend(expiry, id, times);
+        self.request_tick(expiry, times.ttl);
         Ok(())
     }
 
     /// Renews every session.
-    pub(crate) fn renew_all(&mut self, now: Time) {
-        let all: Vec<_> = self.open.keys().copied().collect();
-        for id in all {
-            self.extend(now, id);
+    pub(crate) fn renew_all(&mut self, expiry: Expiry) {
+        for session in self.open.values_mut() {
+            session.expires = session.expires.max(expiry.end_of_renewal(session.times));
+        }
+        self.reset_deadlines(expiry);
+    }
+
+    /// Gives every session this time back, which must not count towards its age.
+    pub(crate) fn postpone_all(&mut self, expiry: Expiry, by: Duration) {
+        for session in self.open.values_mut() {
+            session.expires = session.expires.after(by);
+        }
+        self.reset_deadlines(expiry);
+    }
+
+    /// Ensures that the next tick is early enough for all sessions.
+    pub(crate) fn schedule_tick(&mut self, expiry: Expiry) {
+        if let Some(ttl) = self.open.values().map(|session| session.times.ttl).min() {
+            self.request_tick(expiry, ttl);
         }
     }
 
@@ -129,45 +159,85 @@ impl SessionTable {
     }
 
     /// Removes a session.
-    pub(crate) fn remove(&mut self, id: LockSession) -> Option<SessionEntry> {
+    pub(crate) fn remove(&mut self, expiry: Expiry, id: LockSession) -> Option<SessionEntry> {
         let session = self.open.remove(&id)?;
-        self.deadlines.remove(&(session.expires, id));
+        self.deadlines.remove(&(session.deadline(expiry.leader_since), id));
+        if self.open.is_empty() {
+            // An idle service needs no tick.
+            self.deadlines.clear();
+        }
         Some(session)
     }
 
-    /// The earliest deadline.
+    /// The earliest deadline, or the next tick.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(time, _)| *time)
     }
 
-    /// Removes and returns the expired sessions, in order of their deadlines.
-    pub(crate) fn expire(&mut self, now: Time) -> Vec<(LockSession, SessionEntry)> {
-        let due = self.deadlines.iter().take_while(|(time, _)| *time <= now);
-        let due: Vec<_> = due.map(|(_, id)| *id).collect();
-        due.into_iter().filter_map(|id| Some((id, self.remove(id)?))).collect()
+    /// Removes and returns the expired sessions, in order of their deadlines. Replaces a tick that
+    /// is due by the next one.
+    pub(crate) fn expire(&mut self, expiry: Expiry) -> Vec<(LockSession, SessionEntry)> {
+        let mut due = Vec::new();
+        while self.next_deadline().is_some_and(|time| time <= expiry.now) {
+            due.extend(self.deadlines.pop_first().map(|(_, id)| id));
+        }
+        let ended = due.iter().filter_map(|id| Some((*id, self.remove(expiry, *id)?))).collect();
+        if due.contains(&TICK) {
+            self.schedule_tick(expiry);
+        }
+        ended
     }
 
     #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        assert_eq!(self.open.len(), self.deadlines.len());
-        self.open.len()
+    pub(crate) fn check_deadlines(&self, leader_since: Time) {
+        let (ticks, stored): (BTreeSet<_>, BTreeSet<_>) =
+            self.deadlines.iter().copied().partition(|(_, id)| *id == TICK);
+        assert_eq!(stored, self.deadlines_of_sessions(leader_since));
+        assert!(ticks.len() <= self.open.len().min(1), "{ticks:?}");
     }
 
-    fn check(&self, id: LockSession, identity: &str) -> Result<(), LockServiceError> {
-        match self.open.get(&id) {
+    /// The session, if it is open and belongs to this identity.
+    fn owned(
+        &mut self,
+        id: LockSession,
+        identity: &str,
+    ) -> Result<&mut SessionEntry, LockServiceError> {
+        match self.open.get_mut(&id) {
             None => Err(LockServiceError::SessionExpired { session: id }),
             Some(session) if session.identity != identity => {
                 Err(LockServiceError::NotYours { session: id })
             }
-            Some(_) => Ok(()),
+            Some(session) => Ok(session),
         }
     }
 
-    fn extend(&mut self, now: Time, id: LockSession) {
+    /// Renews a session, which has these times from now on.
+    fn extend(&mut self, expiry: Expiry, id: LockSession, times: SessionTimes) {
         let Some(session) = self.open.get_mut(&id) else { return };
-        self.deadlines.remove(&(session.expires, id));
+        self.deadlines.remove(&(session.deadline(expiry.leader_since), id));
+        session.times = times;
         // A late request with a shorter ttl must not end a session on which its client relies.
-        session.expires = session.expires.max(now.after(session.times.span()));
-        self.deadlines.insert((session.expires, id));
+        session.expires = session.expires.max(expiry.end_of_renewal(times));
+        self.deadlines.insert((session.deadline(expiry.leader_since), id));
+    }
+
+    fn reset_deadlines(&mut self, expiry: Expiry) {
+        self.deadlines = self.deadlines_of_sessions(expiry.leader_since);
+        self.schedule_tick(expiry);
+    }
+
+    fn deadlines_of_sessions(&self, leader_since: Time) -> BTreeSet<(Time, LockSession)> {
+        self.open.iter().map(|(id, session)| (session.deadline(leader_since), *id)).collect()
+    }
+
+    /// Ensures that the next tick is early enough for a session with this ttl.
+    fn request_tick(&mut self, expiry: Expiry, ttl: Duration) {
+        let Some(mut at) = expiry.next_tick(ttl) else { return };
+        // The search passes only the sessions that expire before the tick.
+        if let Some(tick) = self.deadlines.iter().copied().find(|(_, id)| *id == TICK) {
+            self.deadlines.remove(&tick);
+            at = at.min(tick.0);
+        }
+        self.deadlines.insert((at, TICK));
     }
 }

@@ -159,6 +159,11 @@ impl StartTable {
         self.leader_since = now;
     }
 
+    /// The last change of leader, in replicated time. The deadlines of sessions depend on it too.
+    pub(crate) fn leader_since(&self) -> Time {
+        self.leader_since
+    }
+
     fn first_end(&self) -> Time {
         self.ends.first().map_or(Time::default(), |(end, _)| *end)
     }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Operation, Outcome, Rejection, SessionId, Time};
+use paxos_core::{Operation, Outcome, Rejection, Replica, SessionId, StateMachine, Time};
 use paxos_testkit::Driver;
 
-use crate::machine::{Command, Done, LockService, Query};
+use crate::machine::{Command, Done, LockServiceV2, Query};
 use crate::{
     Answer, ClientInfo, IfHeld, LockMode, LockServiceError, LockSession, LockState, SessionTimes,
     Token,
@@ -14,6 +14,7 @@ use crate::{
 
 mod clients;
 mod faults;
+mod leader_changes;
 mod restores;
 mod shared;
 mod streams;
@@ -35,7 +36,7 @@ const ADMIN: usize = 2;
 
 /// A replica of the lock service, and three cluster clients with a session each.
 struct Scenario {
-    driver: Driver<LockService>,
+    driver: Driver<LockServiceV2>,
     /// The published events with their topics.
     events: Vec<(String, crate::event::LockEvent)>,
     sequences: [u64; 3],
@@ -45,7 +46,14 @@ struct Scenario {
 
 impl Scenario {
     fn new() -> Scenario {
+        Scenario::in_version(LockServiceV2::VERSION)
+    }
+
+    /// No leader has announced itself, so a late batch still advances replicated time.
+    fn in_version(version: u32) -> Scenario {
+        let genesis = Driver::<LockServiceV2>::in_version(version).replica.configurations().clone();
         let mut driver = Driver::empty();
+        driver.replica = Replica::new(genesis);
         (driver.stamp, driver.leader.round) = (Time(1), 1);
         let mut scenario =
             Scenario { driver, events: Vec::new(), sequences: [0; 3], first_number: 1 };
@@ -60,7 +68,7 @@ impl Scenario {
         for event in self.driver.events.drain(..) {
             self.events.push((event.topic, postcard::from_bytes(&event.bytes).unwrap()));
         }
-        self.driver.replica.machine().check(self.first_number);
+        self.driver.replica.machine().0.check(self.first_number);
         outcomes
     }
 
@@ -138,19 +146,14 @@ impl Scenario {
     }
 
     fn holder(&self, name: &str) -> Option<(LockSession, Token)> {
-        match self.driver.replica.machine().query_of(Query::Show { name: name.to_owned() }) {
+        match self.driver.replica.machine().query(Query::Show { name: name.to_owned() }) {
             Answer::Lock(lock) => lock.holders.first().map(|holder| (holder.session, lock.last)),
             other => panic!("{other:?}"),
         }
     }
 
     fn queue(&self, name: &str) -> Vec<LockSession> {
-        match self
-            .driver
-            .replica
-            .machine()
-            .query_of(Query::Queue { name: name.to_owned(), skip: 0 })
-        {
+        match self.driver.replica.machine().query(Query::Queue { name: name.to_owned(), skip: 0 }) {
             Answer::Queue(queue) => queue.into_iter().map(|waiter| waiter.session).collect(),
             other => panic!("{other:?}"),
         }
@@ -163,12 +166,6 @@ impl Scenario {
                 && matches!(event, crate::event::LockEvent::Granted { .. })
         });
         granted.map(|(topic, _)| topic.as_str()).collect()
-    }
-}
-
-impl LockService {
-    fn query_of(&self, query: Query) -> Answer {
-        paxos_core::StateMachine::query(self, query)
     }
 }
 

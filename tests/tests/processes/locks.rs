@@ -389,6 +389,20 @@ fn cli2_a_killed_client_loses_its_lock_and_its_command_ends() {
 }
 
 #[test]
+fn the_lock_of_a_dead_holder_expires_although_the_leader_keeps_changing() {
+    let cluster = Cluster::started_app(LOCK);
+    let run = |line: &[&str]| cluster.run(&[line, &LONG_TIMEOUT].concat());
+    run(&["acquire", "x", "--ttl", "3s"]).assert_ok();
+    run(&["acquire", "y", "--ttl", "1h"]).assert_ok();
+    // No command advances replicated time.
+    until("the lock is free", || {
+        cluster.transfer_leadership(cluster.layout().successor(cluster.leader()));
+        run(&["show", "x"]).stdout.contains("x is free").then_some(())
+    });
+    run(&["fence", "check", "y", "1"]).assert_ok();
+}
+
+#[test]
 fn f2_f7_the_lock_of_a_killed_holder_goes_to_the_next_live_session() {
     let cluster = Cluster::started_app(LOCK);
     let mut holder = lock_run(&cluster, &["x", "--ttl", "8s"], "echo held; read line");

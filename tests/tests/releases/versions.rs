@@ -17,7 +17,10 @@ const VERSIONS: &str = "program 0.3.0, protocol 15, data format 10, service vers
 fn every_app_prints_its_versions() {
     for app in APPS {
         let output = SampleCluster::empty(app).run("--version");
-        let service = if app == "chat" { "service version 3" } else { "service version 2" };
+        let service = match app {
+            "chat" | "lock" => "service version 3",
+            _ => "service version 2",
+        };
         let versions = VERSIONS.replace("service version 2", service);
         assert_eq!(output.assert_ok().trim(), format!("{app} 0.3.0 ({versions})"));
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::client::{AcquireError, LockClient};
 use crate::client_info::ClientInfo;
 use crate::error::LockServiceError;
+use crate::expiry::BOUNDED_SINCE;
 use crate::ids::{LockSession, Token};
 use crate::locks::{IfHeld, LockMode};
 use crate::machine::{Answer, Done, LockCommand, LockService, LockServiceV2, Query};
@@ -70,7 +71,7 @@ pub enum Command {
 }
 
 impl Command {
-    fn into_newest(self) -> LockCommand {
+    pub(crate) fn into_newest(self) -> LockCommand {
         match self {
             Command::Open { times, client } => LockCommand::Open { times, client },
             Command::Acquire { session, name, mode, if_held, start } => {
@@ -108,7 +109,7 @@ impl StateMachine for LockService {
         context: &mut Context<'_>,
         command: Command,
     ) -> Result<Done, LockServiceError> {
-        as_newest(self, |service| service.apply(context, command.into_newest()))
+        as_newest(self, context, |service, context| service.apply(context, command.into_newest()))
     }
 
     fn query(&self, query: Query) -> Answer {
@@ -124,11 +125,15 @@ impl StateMachine for LockService {
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>) {
-        as_newest(self, |service| service.on_timer(context));
+        as_newest(self, context, LockServiceV2::on_timer);
     }
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
-        as_newest(self, |service| service.on_leader_change(context));
+        as_newest(self, context, LockServiceV2::on_leader_change);
+    }
+
+    fn on_restore(&mut self, _: u64) {
+        self.renew_after_restore();
     }
 
     // The hooks of release 24bdc03. A service that contains this one calls them from its own hooks,
@@ -154,9 +159,18 @@ impl StateMachine for LockService {
     }
 }
 
-fn as_newest<T>(state: &mut LockService, call: impl FnOnce(&mut LockServiceV2) -> T) -> T {
+/// A service that contains [`LockService`] passes its own version. Its log must replay by the old
+/// rules of expiry, however high that version is.
+fn as_newest<T>(
+    state: &mut LockService,
+    context: &mut Context<'_>,
+    call: impl FnOnce(&mut LockServiceV2, &mut Context<'_>) -> T,
+) -> T {
+    let version = context.version;
+    context.version = version.min(BOUNDED_SINCE - 1);
     let mut service = LockServiceV2(std::mem::take(state));
-    let result = call(&mut service);
+    let result = call(&mut service, context);
+    context.version = version;
     *state = service.0;
     result
 }

@@ -1,6 +1,6 @@
 //! Known faults of other lock services, see `docs/internals/faults.md`.
 
-use paxos_core::{NodeId, Origin, Replica, Value};
+use paxos_core::{NodeId, Origin, Value};
 
 use super::*;
 
@@ -37,8 +37,8 @@ fn f2_an_expired_session_leaves_the_queue_in_the_same_step() {
 }
 
 #[test]
-fn f3_a_change_of_leader_renews_every_session() {
-    let mut scenario = Scenario::new();
+fn f3_a_change_of_leader_renews_every_session_in_version_2() {
+    let mut scenario = Scenario::in_version(2);
     let a = scenario.open();
     assert_eq!(scenario.acquire(a, "x"), held(1));
     scenario.advance(SPAN - 1);
@@ -167,15 +167,15 @@ fn d12_sessions_expire_by_replicated_time() {
     let mut scenario = Scenario::new();
     let a = scenario.open();
     scenario.acquire(a, "x").unwrap();
-    assert_eq!(scenario.driver.replica.next_deadline(), Some(Time(1 + SPAN)));
     scenario.advance(SPAN - 1);
+    assert_eq!(scenario.driver.replica.next_deadline(), Some(Time(1 + SPAN)));
     // A batch from a leader with a slow clock does not turn the time back.
     scenario.driver.stamp.0 -= SPAN - 1;
     scenario.advance(0);
     assert_eq!(scenario.driver.replica.time(), Time(SPAN));
     scenario.driver.stamp.0 += SPAN - 1;
     assert!(scenario.holder("x").is_some());
-    let mut other = Replica::<LockService>::restore(&scenario.driver.replica.snapshot()).unwrap();
+    let mut other = Replica::<LockServiceV2>::restore(&scenario.driver.replica.snapshot()).unwrap();
     scenario.advance(1);
     assert_eq!(scenario.holder("x"), None);
     other.apply_missing(&scenario.driver.log).unwrap();
@@ -236,9 +236,7 @@ fn list_returns_held_locks_in_order_of_names() {
     scenario.release(a, "a/2", 1).unwrap();
     let list = |prefix: &str, after: &str| {
         let query = Query::List { prefix: prefix.to_owned(), after: after.to_owned() };
-        let Answer::Locks(locks) = scenario.driver.replica.machine().query_of(query) else {
-            panic!()
-        };
+        let Answer::Locks(locks) = scenario.driver.replica.machine().query(query) else { panic!() };
         locks.into_iter().map(|lock| lock.name).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(list("", ""), "a a/1 a/3 b");

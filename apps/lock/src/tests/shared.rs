@@ -9,7 +9,7 @@ impl Scenario {
     }
 
     fn holders(&self) -> Vec<LockSession> {
-        match self.driver.replica.machine().query_of(Query::Show { name: "x".to_owned() }) {
+        match self.driver.replica.machine().query(Query::Show { name: "x".to_owned() }) {
             Answer::Lock(lock) => lock.holders.iter().map(|holder| holder.session).collect(),
             other => panic!("{other:?}"),
         }

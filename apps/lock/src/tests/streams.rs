@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::LockCommand;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -107,21 +108,29 @@ proptest! {
 
 #[test]
 fn replicas_agree_and_survive_snapshots() {
-    paxos_testkit::check::<LockService>()
+    paxos_testkit::check::<LockServiceV2>()
         .commands(|random, _| {
             let session = LockSession(random.below(6));
             let name = random.pick(["a", "b"]).unwrap();
-            match random.below(8) {
-                0 | 1 => Command::Open { times: TERMS, client: ClientInfo::default() },
-                2 => Command::Renew { session },
-                3 => Command::Close { session },
-                4 => Command::Release { session, name: name.into(), token: Token(random.below(3)) },
-                _ => acquire(session, name),
+            match random.below(9) {
+                0 | 1 => LockCommand::Open { times: TERMS, client: ClientInfo::default() },
+                2 => LockCommand::Renew { session },
+                3 => LockCommand::Close { session },
+                4 => LockCommand::Release {
+                    session,
+                    name: name.into(),
+                    token: Token(random.below(3)),
+                },
+                5 => {
+                    let ttl = Some(Duration::from_secs(random.below(30)));
+                    LockCommand::Amend { session, ttl, command: None }
+                }
+                _ => acquire(session, name).into_newest(),
             }
         })
         .queries(|_, _| Query::List { prefix: String::new(), after: String::new() })
         .invariant(|locks| {
-            locks.check(1);
+            locks.0.check(1);
             true
         })
         .seeds(0..40)

@@ -1,7 +1,5 @@
 //! The times in answers, and periods while replicated time differs from the stamps of batches.
 
-use paxos_core::StateMachine;
-
 use super::*;
 use crate::starts::{Period, StartRequest};
 

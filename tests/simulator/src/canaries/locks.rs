@@ -14,6 +14,7 @@ use super::plans::frequent_faults;
 use super::role_bugs::{edit, replicas, sent};
 use super::{Canary, Property};
 use crate::simulation::lock_requests::LockRequest;
+use crate::simulation::services::Deviation;
 use crate::simulation::snapshot_fields::{State, edit_replica};
 use crate::simulation::{AnyRole, Comparison, LoggedCommand, Plan, PlantedBug, Service, Services};
 
@@ -53,10 +54,18 @@ pub(super) const CANARIES: &[Canary] = &[
     Canary {
         id: "new-leader-expires-sessions",
         property: Property::Safety,
-        rule: "a change of leader renews every session",
+        rule: "a change of leader extends every session",
         source: "F3",
         detected_by: Seeds(lock_service),
         bug: || changes_locks(keep_deadlines),
+    },
+    Canary {
+        id: "new-leaders-keep-dead-sessions",
+        property: Property::Progress,
+        rule: "a session expires within twice its ttl, however often the leader changes",
+        source: "the rules in `apps/lock/src/expiry.rs`",
+        detected_by: Seeds(lock_service),
+        bug: renews_for_each_leader,
     },
     Canary {
         id: "expired-session-stays-in-queue",
@@ -156,6 +165,14 @@ fn end_early(batch: &Batch, state: &mut State, locks: &mut Json) {
 
 fn keep_deadlines(batch: &Batch, state: &mut State, _: &mut Json) {
     state.leader = batch.by;
+}
+
+/// All replicas run the branch that the service keeps for old slots.
+fn renews_for_each_leader() -> Box<dyn PlantedBug> {
+    replicas(Comparison::ByCheckers, |_, replica, slot, value| {
+        replica.machine().deviate(Deviation::LocksOfVersion2);
+        replica.apply(slot, value)
+    })
 }
 
 fn stay_in_queue(batch: &Batch, _: &mut State, locks: &mut Json) {

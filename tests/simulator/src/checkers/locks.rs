@@ -4,21 +4,26 @@
 //! sessions get the lock in order. Only an admin ends the sessions of other clients. A command with
 //! a period starts once in it, unless it replaces a killed one.
 
+mod lifetime;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use derive_more::AddAssign;
 use lock::event::LockEvent;
-use lock::{IfHeld, LockMode, SessionTimes};
+use lock::{IfHeld, LockMode, LockSession, SessionTimes};
 use paxos_core::{Ballot, NodeId, SessionId, Slot, Time};
 use rustc_hash::FxHasher;
 use serde::{Deserialize, Serialize};
 
+use self::lifetime::Lifetime;
 use crate::simulation::lock_requests::{ADMIN, LockReply, LockRequest, PERIOD, times};
 
 /// The content of one slot, and the result of its execution.
 #[derive(Clone, Debug, Default)]
 pub struct SlotResult {
+    /// The version of the service in this slot.
+    pub version: u32,
     /// For a batch: replicated time after it, and the ballot of the leader that stamped it.
     pub stamp: Option<(Time, Ballot)>,
     /// The command, if any.
@@ -72,6 +77,7 @@ pub struct Locks {
     checked: Vec<u64>,
     time: Time,
     leader: Ballot,
+    version: u32,
     /// The sequence number and the reply of the last command of each client.
     last_replies: BTreeMap<SessionId, (u64, LockReply)>,
     /// The highest session id.
@@ -92,15 +98,7 @@ pub struct Locks {
 struct Session {
     owner: u64,
     times: SessionTimes,
-    until: Time,
-}
-
-impl Session {
-    /// No renewal takes back time that an earlier one has granted.
-    fn renew(&mut self, now: Time) {
-        let SessionTimes { ttl, grace } = self.times;
-        self.until = self.until.max(now.after(ttl + ttl * 5 / 100 + grace));
-    }
+    lifetime: Lifetime,
 }
 
 /// The last start of the command of a lock.
@@ -231,15 +229,16 @@ impl Locks {
     }
 
     fn check_slot(&mut self, result: SlotResult) -> CheckResult {
-        let SlotResult { stamp, command, events } = result;
-        self.unexplained = events;
+        let SlotResult { version, stamp, command, events } = result;
+        (self.version, self.unexplained) = (version, events);
         if let Some((stamp, by)) = stamp {
+            let jump = stamp.since(self.time);
             self.time = self.time.max(stamp);
             if by != self.leader {
-                // The clock of a new leader can differ, so every session gets its full time again.
                 self.leader = by;
-                let time = self.time;
-                self.sessions.values_mut().for_each(|it| it.renew(time));
+                for it in self.sessions.values_mut() {
+                    it.lifetime.on_leader_change(self.time, jump, it.times, version);
+                }
             }
         }
         self.expire_sessions()?;
@@ -272,10 +271,15 @@ impl Locks {
         }
     }
 
-    /// Ends the sessions that have expired.
+    /// Ends the sessions that must have expired, and those that may expire and did.
     fn expire_sessions(&mut self) -> CheckResult {
         let time = self.time;
-        let is_expired = |(id, it): (&u64, &Session)| (it.until <= time).then_some((it.until, *id));
+        let is_expired = |(id, it): (&u64, &Session)| {
+            let gone = LockEvent::Gone { session: LockSession(*id) };
+            let is_reported = self.unexplained.iter().any(|(_, event)| *event == gone);
+            let until = if is_reported { it.lifetime.earliest() } else { it.lifetime.latest() };
+            (until <= time).then_some((until, *id))
+        };
         let mut expired: Vec<_> = self.sessions.iter().filter_map(is_expired).collect();
         expired.sort_unstable();
         // All expired sessions leave the queues before any lock is granted again.
@@ -457,7 +461,7 @@ impl Locks {
             }
             it.times.ttl = ttl;
         }
-        it.renew(self.time);
+        it.lifetime.renew(self.time, it.times, self.version);
         match request {
             LockRequest::Acquire { lock, mode, if_held, start, .. } => {
                 self.requested(sender, session, lock, (mode, if_held, start))
@@ -480,8 +484,9 @@ impl Locks {
             return Err(format!("session {id} is opened after {}", self.opened));
         }
         self.opened = id;
-        let session = Session { owner, times: times(number), until: self.time };
-        self.sessions.entry(id).or_insert(session).renew(self.time);
+        let (times, mut lifetime) = (times(number), Lifetime::default());
+        lifetime.renew(self.time, times, self.version);
+        self.sessions.insert(id, Session { owner, times, lifetime });
         Ok(reply)
     }
 

@@ -258,7 +258,8 @@ impl World<'_> {
         if self.plan.service != Service::Lock {
             return Ok(());
         }
-        let mut result = SlotResult::default();
+        let version = self.agreement.memberships().at(slot).service_version;
+        let mut result = SlotResult { version, ..SlotResult::default() };
         if let Value::Commands(batch) = value {
             result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));
             result.command = lock_command(value, outcomes);

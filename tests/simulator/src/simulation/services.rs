@@ -55,6 +55,8 @@ pub(crate) enum Deviation {
     State,
     /// The chat follows the rules of version 2 in later versions too.
     ChatOfVersion2,
+    /// A change of leader renews every lock session, as in version 2.
+    LocksOfVersion2,
 }
 
 impl StateMachine for Services {
@@ -121,7 +123,16 @@ impl StateMachine for Services {
 
     fn on_leader_change(&mut self, context: &mut Context<'_>) {
         self.sum.on_leader_change(context);
+        let version = context.version;
+        if self.deviation.get() == Some(Deviation::LocksOfVersion2) {
+            context.version = version.min(2);
+        }
         self.locks.on_leader_change(context);
+        context.version = version;
+    }
+
+    fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
+        self.locks.on_upgrade(context, to);
     }
 
     fn snapshot(&self, version: u32) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Violates each rule of the lock checker once.
 
 use super::*;
-use lock::{LockSession, Token};
+use lock::Token;
 
 /// One slot: its replicated time in milliseconds, the round of the leader, the command with its
 /// reply, and the events.
@@ -64,6 +64,13 @@ fn queue() -> Vec<TestSlot> {
 }
 
 fn apply_slots(slots: impl IntoIterator<Item = TestSlot>) -> Result<Locks, String> {
+    apply_in_version(3, slots)
+}
+
+fn apply_in_version(
+    version: u32,
+    slots: impl IntoIterator<Item = TestSlot>,
+) -> Result<Locks, String> {
     let mut locks = Locks::default();
     for (index, TestSlot(millis, round, command, events)) in slots.into_iter().enumerate() {
         let command = command.map(|(request, reply)| {
@@ -72,7 +79,7 @@ fn apply_slots(slots: impl IntoIterator<Item = TestSlot>) -> Result<Locks, Strin
         });
         let leader = Ballot { round, node: NodeId(1), incarnation: 1 };
         let stamp = Some((Time(millis * 1000), leader));
-        let result = SlotResult { stamp, command, events };
+        let result = SlotResult { version, stamp, command, events };
         locks.applied(NodeId(1), Slot(index as u64 + 1), result)?;
     }
     Ok(locks)
@@ -139,6 +146,25 @@ fn a_grant_that_outlives_its_session_is_detected() {
     );
     let active = after_queue([TestSlot(1049, 1, None, vec![])]).unwrap();
     assert!(active.check_end(false).is_ok() && active.check_end(true).is_err());
+}
+
+#[test]
+fn a_session_that_new_leaders_keep_too_long_or_too_briefly_is_detected() {
+    // The leader changes at 600, 1,200 and 1,800 ms, and each time the stamps jump by 100 ms.
+    let run = |version, last: TestSlot| {
+        let leader = |n: u64| [(600 * n - 100, n), (600 * n, n + 1)];
+        let slots = (1..=3).flat_map(leader).map(|(at, round)| TestSlot(at, round, None, vec![]));
+        apply_in_version(version, queue().into_iter().chain(slots).chain([last])).map(drop)
+    };
+    let kept = |millis| TestSlot(millis, 4, None, vec![]);
+    let ended = |millis| {
+        TestSlot(millis, 4, None, vec![gone(1), expired(1, 1), gone(2), left(2), gone(3), left(3)])
+    };
+    assert!(run(3, ended(2049)).unwrap_err().contains("too early"));
+    assert_eq!((run(3, ended(2050)), run(3, kept(2329))), (Ok(()), Ok(())));
+    assert!(run(3, kept(2330)).unwrap_err().contains("1 still has grant 1"));
+    assert!(run(2, ended(2849)).unwrap_err().contains("too early"));
+    assert!(run(2, kept(2850)).unwrap_err().contains("1 still has grant 1"));
 }
 
 #[test]
