@@ -22,6 +22,9 @@ pub enum StoreCommand {
     CompareAndSet {
         key: String,
         expected: Option<String>,
+        /// `None` deletes the key, so JSON must contain this field. With a function of its own,
+        /// serde does not take a missing field for `None`.
+        #[serde(deserialize_with = "Option::deserialize")]
         value: Option<String>,
     },
 }

@@ -4,14 +4,17 @@ use std::future::{Ready, ready};
 use std::ops::Deref;
 
 use actix_web::dev::Payload;
+use actix_web::http::header::CONTENT_ENCODING;
 use actix_web::http::{Method, StatusCode};
+use actix_web::web::Data;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::de::{DeserializeOwned, Deserializer};
 
 use super::input::InputTree;
-use super::{HttpError, body};
+use super::methods::PathMethods;
+use super::{HttpError, body, headers};
 
 /// Libraries add this parameter to get past caches.
 const CACHE_BUSTER: &str = "_";
@@ -22,8 +25,11 @@ const TREE_VALUES_MAX: usize = 16_384;
 
 /// The query parameters of a request and the fields of its JSON body, as one struct.
 ///
-/// The answer is 400 for an unknown or repeated name, and for a URL that is not UTF-8. An integer
+/// The answer is 400 for an unknown or repeated name, and for a URL that is not UTF-8. A number
 /// can be a string. A `bool` is also true for a parameter without a value, such as `?follow`.
+///
+/// A header that the server cannot obey, such as `If-Match`, is refused: see
+/// [`Routes::openapi`](super::Routes::openapi).
 #[derive(Clone, Copy, Debug)]
 pub struct Arguments<T>(T);
 
@@ -47,7 +53,7 @@ impl<T: DeserializeOwned> FromRequest for Arguments<T> {
     type Future = Ready<Result<Self, HttpError>>;
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
-        ready(merged(request).map(Arguments))
+        ready(check_headers(request).and_then(|()| merged(request)).map(Arguments))
     }
 }
 
@@ -64,13 +70,33 @@ pub(super) fn decode<T: DeserializeOwned>(
     decode_json("body", &json_of(request)?, is_strict)
 }
 
-/// Reads JSON as `POST /v1/command` does: an unknown field is an error, and an integer can be a
+/// Reads JSON as `POST /v1/command` does: an unknown field is an error, and a number can be a
 /// string. `what` names the JSON in errors.
 ///
 /// # Errors
 /// A message that names the field.
 pub fn parse_json<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, HttpError> {
     decode_json(what, json.as_bytes(), true)
+}
+
+/// The path and the query of a request as they were sent, without the cache buster.
+pub(super) fn without_cache_buster(request: &HttpRequest) -> String {
+    let is_argument = |part: &&str| {
+        form_urlencoded::parse(part.as_bytes()).next().is_some_and(|(name, _)| name != CACHE_BUSTER)
+    };
+    let arguments: Vec<_> = request.query_string().split('&').filter(is_argument).collect();
+    match arguments.is_empty() {
+        true => request.path().to_owned(),
+        false => format!("{}?{}", request.path(), arguments.join("&")),
+    }
+}
+
+/// The server itself checks only the requests for described paths.
+fn check_headers(request: &HttpRequest) -> Result<(), HttpError> {
+    match request.app_data::<Data<PathMethods>>().and_then(|paths| paths.own_headers(request)) {
+        Some(_) => Ok(()),
+        None => headers::check(request, &[]),
+    }
 }
 
 fn decode_json<T: DeserializeOwned>(
@@ -148,6 +174,13 @@ fn check_url(request: &HttpRequest) -> Result<(), HttpError> {
 /// The body without a byte order mark. An empty one counts as `{}`.
 fn json_of(request: &HttpRequest) -> Result<Bytes, HttpError> {
     let body = body::of(request);
+    let is_plain = |coding: &[u8]| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity");
+    let mut codings = request.headers().get_all(CONTENT_ENCODING);
+    if !body.is_empty() && !codings.all(|coding| is_plain(coding.as_bytes())) {
+        let (status, why) =
+            (StatusCode::UNSUPPORTED_MEDIA_TYPE, "is not supported: send plain JSON");
+        return Err(HttpError::about_header(status, CONTENT_ENCODING.as_str(), why));
+    }
     let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
     if json.is_empty() || json.trim_ascii() == b"{}" {
         return Ok(Bytes::from_static(b"{}"));
@@ -188,4 +221,40 @@ fn read<'de, T: DeserializeOwned>(
 
 fn invalid(part: &str, why: &str) -> HttpError {
     HttpError::quoting(format!("the {part} is not valid: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::Random;
+
+    use super::*;
+
+    #[test]
+    fn floats_keep_every_bit() {
+        let mut random = Random::new(1);
+        let floats = (0..2000).map(|_| f64::from_bits(random.draw())).filter(|it| it.is_finite());
+        for float in floats.chain([-0.0, f64::MAX, f64::MIN_POSITIVE, 5e-324]) {
+            let text = serde_json::to_string(&float).unwrap();
+            // An integer in a string needs the tree.
+            for json in [format!("[{text},1]"), format!(r#"[{text},"1"]"#)] {
+                let (read, _): (f64, u8) = parse_json("pair", &json).unwrap();
+                assert_eq!(read.to_bits(), float.to_bits(), "{json}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_small_float_is_rounded_once() {
+        for json in ["[7.038531e-26,1]", r#"[7.038531e-26,"1"]"#, r#"["7.038531e-26",1]"#] {
+            assert_eq!(parse_json("pair", json), Ok((7.038_531e-26_f32, 1_u8)), "{json}");
+        }
+    }
+
+    #[test]
+    fn a_float_beyond_its_range_is_refused() {
+        assert!(parse_json::<f32>("float", "1e39").is_err());
+        for json in ["1e309", r#""1e309""#, r#""NaN""#, r#""inf""#] {
+            assert!(parse_json::<f64>("float", json).is_err(), "{json}");
+        }
+    }
 }

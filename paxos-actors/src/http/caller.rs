@@ -6,18 +6,17 @@ use std::str::FromStr;
 use actix_web::dev::{Payload, ServiceResponse};
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
-use paxos_core::{IdempotencyKey, NodeId, ReadLevel, StateMachine};
-use paxos_net::{Client, Read};
+use paxos_core::{FrameworkVersion, IdempotencyKey, NodeId, ReadLevel, Rejection, StateMachine};
+use paxos_net::{Client, ClientError, Read};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use super::access::CertifiedClient;
+use super::arguments::without_cache_buster;
+use super::headers::IDEMPOTENCY_KEY;
 use super::{HttpError, ServerState, body};
 
-/// The header that makes a repeated command run once.
-pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-
-/// Maximum length of that header. The rest of a key is for the number of the command.
+/// Maximum length of [`IDEMPOTENCY_KEY`]. The rest of a key is for the number of the command.
 pub(super) const KEY_MAX: usize = IdempotencyKey::BYTES_MAX - 15;
 
 /// The header with which a client continues a stream of events.
@@ -96,8 +95,14 @@ impl HttpCaller {
             return Ok(self.client.execute_as::<S>(command).await?);
         };
         let mut commands = self.commands.lock().await;
-        let key = self.key(header, *commands)?;
-        let (reply, is_replayed) = self.client.execute_or_replay_as::<S>(key, command).await?;
+        let (url, other_url) = self.urls();
+        let key = self.key(header, *commands, &url)?;
+        let mut result = self.client.execute_or_replay_as::<S>(key, command).await;
+        if matches!(result, Err(ClientError::Rejected(Rejection::KeyReused))) && other_url != url {
+            let key = self.key(header, *commands, &other_url)?;
+            result = self.client.execute_or_replay_as::<S>(key, command).await;
+        }
+        let (reply, is_replayed) = result?;
         if is_replayed {
             self.request.extensions_mut().insert(Replayed);
         }
@@ -143,23 +148,37 @@ impl HttpCaller {
         id.parse().map(Some).map_err(invalid)
     }
 
-    /// The key of the command with this number. It covers the method, path and body of the request.
+    /// The URL that a new key covers, and the one that an earlier attempt may have used instead.
+    ///
+    /// Releases before [`FrameworkVersion::V3`] include the cache buster. New keys do so too until
+    /// the cluster has switched, because a repeat may arrive at a node of such a release.
+    fn urls(&self) -> (String, String) {
+        let (whole, short) = (self.request.uri().to_string(), without_cache_buster(&self.request));
+        let has_switched = self.server.router.upkeep.status().required >= FrameworkVersion::V3;
+        if has_switched { (short, whole) } else { (whole, short) }
+    }
+
+    /// The key of the command with this number. It covers the method, URL and body of the request.
     /// The command itself can differ in a repeat: it may contain the time, or the receiving node.
-    fn key(&self, header: &str, number: u32) -> Result<IdempotencyKey, HttpError> {
+    fn key(&self, header: &str, number: u32, url: &str) -> Result<IdempotencyKey, HttpError> {
         if !(1..=KEY_MAX).contains(&header.len()) {
             let message = format!("{IDEMPOTENCY_KEY} must have 1 to {KEY_MAX} characters");
             return Err(HttpError::invalid(message));
         }
         // No header contains a line break, so the keys of two requests cannot collide.
         let key = if number == 0 { header.to_owned() } else { format!("{header}\n{number}") };
-        let head = format!("{} {} ", self.request.method(), self.request.uri());
+        let head = format!("{} {url} ", self.request.method());
         Ok(IdempotencyKey::new(&key, &[head.as_bytes(), &body::of(&self.request)].concat()))
     }
 
     fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
-        let value = self.request.headers().get(name).map(|value| value.to_str());
+        let mut values = self.request.headers().get_all(name);
+        let first = values.next();
+        if values.any(|value| Some(value) != first) {
+            return Err(HttpError::invalid(format!("{name} has two values: send one")));
+        }
         let invalid = |_| HttpError::invalid(format!("{name} must consist of ASCII characters"));
-        value.transpose().map_err(invalid)
+        first.map(HeaderValue::to_str).transpose().map_err(invalid)
     }
 
     pub(super) fn server(&self) -> &web::Data<ServerState> {

@@ -58,6 +58,10 @@ impl HttpError {
         Self::invalid(shortened(message))
     }
 
+    pub(super) fn about_header(status: StatusCode, name: &str, why: &str) -> Self {
+        Self::new(status, shortened(format!("the header `{name}` {why}")))
+    }
+
     pub(super) fn not_found(message: String) -> Self {
         Self::new(StatusCode::NOT_FOUND, shortened(message))
     }

@@ -56,6 +56,25 @@ macro_rules! numbers_from_text {
     )*};
 }
 
+/// A float is read from its digits. The cast of an `f64` would round twice, or give infinity.
+macro_rules! floats_from_digits {
+    ($($method:ident => $visit:ident($float:ty),)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            let float: Option<$float> = match &self {
+                InputTree::Scalar(Value::Number(number)) => number.to_string().parse().ok(),
+                other => other.as_text().and_then(|text| text.parse().ok()),
+            };
+            match float {
+                Some(float) if float.is_finite() => visitor.$visit(float),
+                Some(_) => {
+                    Err(serde::de::Error::custom(concat!("expected a finite ", stringify!($float))))
+                }
+                None => self.deserialize_any(visitor),
+            }
+        }
+    )*};
+}
+
 impl<'de> Deserializer<'de> for InputTree {
     type Error = Error;
 
@@ -127,8 +146,13 @@ impl<'de> Deserializer<'de> for InputTree {
         deserialize_i128 => visit_i128,
     }
 
+    floats_from_digits! {
+        deserialize_f32 => visit_f32(f32),
+        deserialize_f64 => visit_f64(f64),
+    }
+
     forward_to_deserialize_any! {
-        f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
+        char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
         identifier ignored_any
     }
 }

@@ -1,4 +1,4 @@
-//! The methods of each path, for `HEAD` and for the status 405.
+//! The methods of each path, for `HEAD`, for the status 405, and for the check of headers.
 
 use actix_web::body::{self, BodySize, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
@@ -7,18 +7,31 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use utoipa::openapi::OpenApi;
+use utoipa::openapi::path::ParameterIn;
 
 use super::HttpError;
 
 /// The paths of the server that its description leaves out.
 const UNDESCRIBED: [&str; 3] = ["/", "/page/{number}.js", "/v1/openapi.json"];
 
-/// The templates of all described paths, each with one of its methods.
-pub(super) struct PathMethods(Vec<(String, Method)>);
+/// All methods of all described paths.
+pub(super) struct PathMethods(Vec<PathMethod>);
+
+struct PathMethod {
+    template: String,
+    method: Method,
+    /// The headers that its description lists, in lower case.
+    headers: Vec<String>,
+}
 
 impl PathMethods {
     pub(super) fn of(description: &OpenApi) -> Self {
-        let mut methods: Vec<_> = UNDESCRIBED.map(|path| (path.to_owned(), Method::GET)).into();
+        let get = |path: &str| PathMethod {
+            template: path.to_owned(),
+            method: Method::GET,
+            headers: Vec::new(),
+        };
+        let mut methods = Vec::from(UNDESCRIBED.map(get));
         for (path, item) in &description.paths.paths {
             let operations = [
                 (Method::GET, &item.get),
@@ -29,8 +42,13 @@ impl PathMethods {
                 (Method::DELETE, &item.delete),
                 (Method::OPTIONS, &item.options),
             ];
-            let described = operations.into_iter().filter(|(_, operation)| operation.is_some());
-            methods.extend(described.map(|(method, _)| (path.clone(), method)));
+            for (method, operation) in operations {
+                let Some(operation) = operation else { continue };
+                let parameters = item.parameters.iter().chain(&operation.parameters).flatten();
+                let headers = parameters.filter(|it| it.parameter_in == ParameterIn::Header);
+                let headers = headers.map(|it| it.name.to_ascii_lowercase()).collect();
+                methods.push(PathMethod { template: path.clone(), method, headers });
+            }
         }
         PathMethods(methods)
     }
@@ -48,17 +66,28 @@ impl PathMethods {
         is_redirected
     }
 
+    /// The headers that the handler of a request reads itself; `None` if it has no description.
+    pub(super) fn own_headers(&self, request: &HttpRequest) -> Option<Vec<&str>> {
+        // The router sees this form of the path, in which `%63` is `c`.
+        let at_path = self.matching(request.match_info().as_str());
+        let mut described = at_path.filter(|it| it.method == *request.method()).peekable();
+        described.peek()?;
+        Some(described.flat_map(|it| &it.headers).map(String::as_str).collect())
+    }
+
     fn at(&self, path: &str) -> Vec<Method> {
+        self.matching(path).map(|it| it.method.clone()).collect()
+    }
+
+    fn matching(&self, path: &str) -> impl Iterator<Item = &PathMethod> {
         let fits = |(template, segment): (&str, &str)| match template.split_once('}') {
             Some((_, suffix)) => segment.len() > suffix.len() && segment.ends_with(suffix),
             None => template == segment,
         };
-        let matches = |template: &str| {
+        self.0.iter().filter(move |PathMethod { template, .. }| {
             template.split('/').count() == path.split('/').count()
                 && template.split('/').zip(path.split('/')).all(fits)
-        };
-        let known = self.0.iter().filter(|(template, _)| matches(template));
-        known.map(|(_, method)| method.clone()).collect()
+        })
     }
 }
 

@@ -37,6 +37,7 @@ mod body;
 mod caller;
 mod error;
 mod events;
+mod headers;
 mod input;
 mod json;
 mod live;
@@ -94,7 +95,8 @@ use state::{LiveStatus, ServerState};
 pub struct Routes {
     /// Adds the paths.
     pub add: fn(&mut web::ServiceConfig),
-    /// Describes them for `GET /v1/openapi.json`.
+    /// Describes them for `GET /v1/openapi.json`. On a described path, the server refuses a header
+    /// that it cannot obey, such as `If-Match`, unless the description lists it as a parameter.
     pub openapi: fn() -> OpenApi,
     /// A JavaScript module that adds to the page at `/`. It imports the functions that it needs
     /// from `/page/0.js`.
@@ -287,7 +289,10 @@ async fn admit(
     let is_head = paths.redirect_head(&mut request);
     let mut response = match server.access.check(&request) {
         Ok(()) => match body::receive(&mut request, &server.body_memory).await {
-            Ok(_memory) => next.call(request).await?,
+            Ok(_memory) => match paths.own_headers(request.request()) {
+                Some(own) => headers::call_checked(request, &own, next).await?,
+                None => next.call(request).await?,
+            },
             Err(error) => body::refuse(request, error),
         },
         Err(_) if access::is_probe(&request) => answer_anonymous_probe(request, next).await?,

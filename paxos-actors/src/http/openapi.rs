@@ -4,7 +4,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
-use super::caller::{IDEMPOTENCY_KEY, KEY_MAX, LAST_EVENT_ID};
+use super::caller::{KEY_MAX, LAST_EVENT_ID};
+use super::headers::IDEMPOTENCY_KEY;
 use crate::config::public_url::PublicUrl;
 
 const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
@@ -12,15 +13,17 @@ const METHODS: [&str; 5] = ["get", "post", "put", "patch", "delete"];
 const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The errors that every path can have. `error.rs` relates them to exit codes.
-const ERRORS: [(&str, &str); 12] = [
-    ("400", "An argument is not valid. The message names it."),
+const ERRORS: [(&str, &str); 14] = [
+    ("400", "An argument or a header is not valid. The message names it."),
     ("401", "The request has neither a client certificate nor the token."),
     ("403", "The caller may not send this request."),
     ("404", "There is no such path."),
     ("408", "The body did not arrive in time."),
     ("409", "The service has rejected the command, which changed nothing."),
+    ("412", "A condition such as `If-Match` is false, or cannot be checked. Nothing has changed."),
     ("413", "The body or the command is too large."),
-    ("415", "The body is not `application/json`."),
+    ("415", "The body is not `application/json`, or has a `Content-Encoding`."),
+    ("417", "The header `Expect` is not `100-continue`."),
     ("429", "The cluster is busy, or has no room for the key. Repeat after `Retry-After` seconds."),
     ("500", "An internal error. The log of the node has the reason."),
     ("503", "The node reaches no quorum. Ask another one, or wait."),
@@ -28,6 +31,8 @@ const ERRORS: [(&str, &str); 12] = [
 ];
 
 const UNKNOWN_OUTCOME: &str = "The outcome is unknown. Repeat with the same `Idempotency-Key`.";
+
+const NOT_MODIFIED: &str = "The request has the header `If-None-Match: *`.";
 
 /// The answer to `GET /v1/openapi.json`.
 #[derive(Serialize)]
@@ -42,6 +47,10 @@ impl Description {
         for (path, item) in api["paths"].as_object_mut().into_iter().flatten() {
             for method in METHODS {
                 if let Some(operation) = item.get_mut(method) {
+                    if method == "get" {
+                        let response = &mut operation["responses"]["304"];
+                        set_default(&mut response["description"], NOT_MODIFIED.into());
+                    }
                     complete(operation, method != "get" && path != "/v1/query", &schemas);
                     if PROBES.contains(&path.as_str()) {
                         operation["security"] = json!([{}]);

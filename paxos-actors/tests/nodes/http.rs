@@ -3,6 +3,8 @@
 #[path = "../../examples/bank.rs"]
 #[allow(dead_code, reason = "its main is not called here")]
 mod bank;
+mod cache_buster;
+mod headers;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

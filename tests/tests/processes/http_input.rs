@@ -235,3 +235,29 @@ fn a_refused_or_repeated_request_does_not_change_its_session() {
     }
     assert_eq!(holder(api.0)["client"]["command"], "new");
 }
+
+#[test]
+fn only_an_explicit_null_deletes_a_key() {
+    let cluster = Cluster::started_with_http("disk_kv", &["init"]);
+    let mut api = Api(cluster.http_address(1), 0);
+    let (command, read) = ("POST /v1/command", r#"{"Get":{"key":"k"}}"#);
+    api.ok(command, r#"{"CompareAndSet":{"key":"k","value":"kept"}}"#);
+    let without_value = r#"{"CompareAndSet":{"key":"k","expected":"kept"}}"#;
+    api.refuses(command, without_value, 400, "missing field `value`");
+    cluster.run(&["command", without_value]).assert_error(64, &["missing field `value`"]);
+    assert_eq!(api.ok("POST /v1/query", read)["answer"], json!([["k", "kept"]]));
+
+    api.ok(command, r#"{"CompareAndSet":{"key":"k","expected":"kept","value":null}}"#);
+    assert_eq!(api.ok("POST /v1/query", read)["answer"], json!([]));
+}
+
+#[test]
+fn floats_return_with_the_same_digits() {
+    let cluster = Cluster::started_with_http("sql", &["init"]);
+    let mut api = Api(cluster.http_address(1), 0);
+    let floats: Vec<_> = (1..=500).map(|number| f64::from(number).sqrt() / 7.0).collect();
+    let query = json!({"sql": format!("SELECT ?{}", ",?".repeat(499)), "params": floats});
+    assert_eq!(api.ok("POST /v1/query", &query.to_string())["answer"]["rows"], json!([floats]));
+    let printed = cluster.run(&["query", &query.to_string()]);
+    assert!(printed.assert_ok().contains(&json!(floats).to_string()));
+}

@@ -1,0 +1,67 @@
+//! The parameter `_` in repeated requests, before and after an upgrade.
+
+use std::fs;
+
+use paxos_actors::log::{self, Directory};
+use paxos_core::IdempotencyKey;
+
+use super::{LOCAL, Servers, ok};
+use crate::sum::Sum;
+use crate::support::{Cluster, answered};
+
+impl Servers {
+    /// A node that stays in the version of the framework that release 056cc99 has.
+    async fn start_before_switch() -> Self {
+        let files = Cluster::init::<Sum>(1);
+        let identity = files.config(1).inspect().unwrap().identity().clone();
+        let data = files.folder(1).join("data");
+        fs::remove_dir_all(&data).unwrap();
+        log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
+        fs::write(files.folder(1).join("settings.toml"), "hold_upgrade = true").unwrap();
+        let mut cluster = Servers { files, nodes: Vec::new() };
+        cluster.nodes.push(cluster.start_node(1, LOCAL).await.unwrap());
+        answered(async || cluster.nodes[0].client().execute_as::<Sum>(&0).await).await;
+        cluster
+    }
+
+    async fn add_once(&self, key: &str, query: &str, by: u64) -> (u16, String) {
+        let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}\r\n");
+        self.send(1, &format!("POST /v1/command{query}"), &headers, &by.to_string()).await
+    }
+
+    /// Proposes what a node of release 056cc99 or 0.2.0 proposes for the same request.
+    async fn add_as_old_node(&self, key: &str, query: &str, by: u64) -> u64 {
+        let key = IdempotencyKey::new(key, format!("POST /v1/command{query} {by}").as_bytes());
+        let client = self.nodes[0].client().with_identity("http");
+        client.execute_once_as::<Sum>(key, &by).await.unwrap()
+    }
+}
+
+#[actix_rt::test]
+async fn a_repeat_may_have_another_cache_buster() {
+    let cluster = Servers::start().await;
+    for query in ["?_=1", "?_=2", "", "?", "?_", "?&%5F=3&_=4"] {
+        assert_eq!(cluster.add_once("k", query, 5).await, ok(r#"{"v":1,"reply":5}"#), "{query}");
+    }
+    let (status, body) = cluster.add_once("k", "?_=1", 6).await;
+    assert!(status == 400 && body.contains("used for another command"), "{body}");
+    cluster.stop().await;
+}
+
+#[actix_rt::test]
+async fn a_request_to_an_old_release_can_be_repeated_after_the_switch() {
+    let cluster = Servers::start().await;
+    assert_eq!(cluster.add_as_old_node("k", "?_=1", 5).await, 5);
+    assert_eq!(cluster.add_once("k", "?_=1", 5).await, ok(r#"{"v":1,"reply":5}"#));
+    assert_eq!(cluster.add_once("k", "?_=2", 5).await.0, 400);
+    assert_eq!(cluster.add(1, 0, "").await, ok(r#"{"v":1,"reply":5}"#));
+    cluster.stop().await;
+}
+
+#[actix_rt::test]
+async fn a_request_can_be_repeated_at_an_old_release_before_the_switch() {
+    let cluster = Servers::start_before_switch().await;
+    assert_eq!(cluster.add_once("k", "?_=1", 5).await, ok(r#"{"v":1,"reply":5}"#));
+    assert_eq!(cluster.add_as_old_node("k", "?_=1", 5).await, 5);
+    cluster.stop().await;
+}
