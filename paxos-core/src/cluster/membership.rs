@@ -1,6 +1,9 @@
 //! The members of a cluster, and the slots in which each membership is in effect.
 
 pub mod hosted_roles;
+mod shortfall;
+
+pub use shortfall::Shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
