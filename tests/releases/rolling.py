@@ -40,6 +40,8 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 require(running == {before["framework"]}, "the version rose too early")
 
         with long_lived_client(cluster), one_client_per_increment(cluster):
+            # An old leader has no guard, and must get a forced change without its mark.
+            cluster.run(f"members move 1 {created['nodes'][0]['addr']} --force {ADMIN}", new)
             restart_without_switch(new, 1, 2)
             restart_without_switch(old, 1, 2)
             print("  node 1 holds the upgrade", flush=True)
@@ -167,6 +169,12 @@ def operate_with_old_program(
 
     def members() -> list[int]:
         return [member["node"] for member in cluster.json(f"members list {PATIENT}")["members"]]
+
+    cluster.stop(3)
+    refusal = cluster.attempt(f"members remove 2 {ADMIN}")
+    require("node 3 is down" in refusal.stderr, f"an unsafe change gets: {refusal.stderr}")
+    cluster.start(3, program=new)
+    await_health(cluster, new)
 
     cluster.run(f"members add ADDRESS {ADMIN}")
     if after["framework"] > before["framework"]:

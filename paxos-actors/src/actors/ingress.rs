@@ -211,6 +211,9 @@ impl Service for Ingress {
         for message in &messages {
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
                 self.note_synced(from, heartbeat.synced);
+                if let Some(peers) = self.router.peers.get() {
+                    peers.heartbeats.lock().insert(from, heartbeat.clone());
+                }
                 let link = || self.router.upkeep.status().links.link(from);
                 self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);
             }

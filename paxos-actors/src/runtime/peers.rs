@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::roles::election::successor::successors;
-use paxos_core::{HostedRoles, MembershipStatus, NodeId, PeerRun, Slot};
+use paxos_core::{Heartbeat, HostedRoles, MembershipStatus, NodeId, PeerRun, Slot};
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{AddressSource, Links};
 
@@ -22,6 +22,8 @@ pub struct Peers {
     hosted: HostedRoles,
     /// The links to the other nodes.
     pub links: Links,
+    /// The heartbeat of each peer that has arrived last.
+    pub(crate) heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
     membership_status: Mutex<MembershipStatus>,
 }
 
@@ -58,6 +60,7 @@ impl Peers {
             service_version,
             hosted,
             links,
+            heartbeats: Mutex::default(),
             membership_status: Mutex::new(membership_status),
         }
     }

@@ -116,13 +116,31 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]. After [`ClientError::ChangeOutcomeUnknown`] the change may have been
-    /// made: check the membership.
+    /// made: check the membership. [`UnsafeChange`](crate::protocol::Refused::UnsafeChange) if the
+    /// nodes that work now would lack a quorum or a leader afterwards.
     pub async fn reconfigure(
         &self,
         base: Slot,
         membership: Membership,
     ) -> Result<Slot, ClientError> {
+        self.change_members(Call::Reconfigure { base, membership: Box::new(membership) }).await
+    }
+
+    /// Like [`Client::reconfigure`], even if the change stops the cluster. Only the return of the
+    /// missing nodes then makes it work again.
+    ///
+    /// # Errors
+    /// See [`Client::reconfigure`].
+    pub async fn force_reconfigure(
+        &self,
+        base: Slot,
+        membership: Membership,
+    ) -> Result<Slot, ClientError> {
         let call = Call::Reconfigure { base, membership: Box::new(membership) };
+        self.change_members(call.forced()).await
+    }
+
+    async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
         match self.ask(&call, self.deadline()).await {
             Ok((Response::Done(Outcome::Reconfigured(from)), _)) => Ok(from),
             // An earlier attempt of this call may have made the change that caused the rejection.

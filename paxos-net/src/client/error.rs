@@ -198,6 +198,7 @@ impl From<Refused> for ClientError {
             | Refused::NoState { .. }
             | Refused::NotLeader { .. }
             | Refused::NotAllowed { .. }
+            | Refused::UnsafeChange { .. }
             | Refused::TransferFailed { .. }) => ClientError::Refused(refused),
         }
     }

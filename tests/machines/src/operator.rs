@@ -40,7 +40,8 @@ pub fn take_snapshot(admin: Client, trace: &Trace, begun: &Arc<AtomicU64>, node:
     });
 }
 
-/// Makes a voter a learner, or any other member a voter. The cluster may refuse that.
+/// Makes a voter a learner, or any other member a voter. The change is forced, because the
+/// protocol must be safe without the guard. The cluster may still reject it.
 pub fn change_role(admin: Client, trace: &Trace, node: NodeId) {
     let trace = trace.clone();
     tokio::spawn(async move {
@@ -53,7 +54,7 @@ pub fn change_role(admin: Client, trace: &Trace, node: NodeId) {
         // Such a membership has no valid quorums, so no request can contain it.
         let Ok(next) = report.membership.with_role(node, role) else { return };
         trace.event("admin", &(node, role), || format!("requests the role {role} for {node}"));
-        let answer = admin.reconfigure(report.from, next).await;
+        let answer = admin.force_reconfigure(report.from, next).await;
         let answer =
             answer.map_or_else(|error| error.to_string(), |from| format!("in effect from {from}"));
         trace.event("admin", &answer, || format!("receives: {answer}"));

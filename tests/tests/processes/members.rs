@@ -117,6 +117,29 @@ fn clus6_clus2_r6_removed_nodes_exit_and_cannot_rejoin() {
 }
 
 #[test]
+fn a_change_that_needs_a_dead_node_is_refused_unless_it_is_forced() {
+    let mut cluster = Cluster::started();
+    cluster.kill(3);
+    cluster.incr("hits", 1);
+    let file = fs::read_to_string(cluster.file()).unwrap();
+    for line in [&["members", "remove", "2"][..], &["members", "replace", "2", "127.0.0.1:9"]] {
+        let words = ["node 3 is down", "`members remove 3`", "--force"];
+        cluster.run_as_admin(line).assert_error(75, &words);
+    }
+    assert!(!cluster.node_folder(4).exists());
+    assert_eq!(fs::read_to_string(cluster.file()).unwrap(), file);
+    assert_eq!(cluster.incr("hits", 1), 2);
+    until("the forced change is made", || {
+        let forced =
+            cluster.run_as_admin(&["members", "demote", "2", "--force", "--timeout", "2s"]);
+        (forced.code == Some(0) || forced.stderr.contains("already a learner")).then_some(())
+    });
+    cluster.start(3);
+    assert_eq!(cluster.incr("hits", 1), 3);
+    assert_eq!(members(&cluster)[1], (2, "learner".to_owned()));
+}
+
+#[test]
 fn membership_changes_need_an_admin_and_valid_arguments() {
     let cluster = Cluster::started();
     for line in [

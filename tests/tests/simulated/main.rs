@@ -8,6 +8,7 @@ mod fuzz_corpus;
 mod linearizability;
 mod model;
 mod old_disks;
+mod operators;
 mod planned_steps;
 mod scenarios;
 mod service_commands;

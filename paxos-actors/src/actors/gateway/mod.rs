@@ -10,7 +10,7 @@ mod request_table;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +36,7 @@ pub use crate::config::gateway_options::GatewayOptions;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
-use request_table::{CommandCheck, GatewayAction};
+use request_table::{ClusterEvidence, CommandCheck, GatewayAction};
 
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
@@ -88,6 +88,8 @@ pub struct GatewayActor {
     /// The id of the current leader, readable without asking an actor; 0 if none is known.
     leader: Arc<AtomicU64>,
     quorum_log: QuorumLog,
+    /// The nodes with a recent heartbeat.
+    reached: BTreeSet<NodeId>,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
     /// Whether a command adds data to the database; `None` without a database.
@@ -119,6 +121,7 @@ impl GatewayActor {
             next,
             leader,
             quorum_log: QuorumLog::default(),
+            reached: BTreeSet::new(),
             leader_changes: VecDeque::new(),
             adds_data: None,
         }
@@ -149,6 +152,20 @@ impl GatewayActor {
         self.request_table.refuse_additions(self.adds_data.filter(|_| is_short));
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
+        }
+    }
+
+    fn guard_change(&mut self, now: Time) {
+        if self.request_table.has_change_to_guard()
+            && let Some(peers) = self.router.peers.get()
+        {
+            let evidence = ClusterEvidence {
+                configurations: peers.known().configurations,
+                next: self.next,
+                reached: self.reached.clone(),
+                heartbeats: peers.heartbeats.lock().clone(),
+            };
+            self.request_table.guard_change(now, &evidence);
         }
     }
 
@@ -344,6 +361,7 @@ impl GatewayActor {
             let links = || actor.router.peers.get().map(|it| it.links.report()).unwrap_or_default();
             actor.quorum_log.update(actor.router.clock.now(), &reach, links);
             actor.request_table.set_reach(reach);
+            actor.reached = status.reached;
         }))
     }
 }
@@ -388,6 +406,7 @@ impl Actor for GatewayActor {
             if actor.router.upkeep.status().is_blocked {
                 actor.request_table.state_machine_blocked(now);
             }
+            actor.guard_change(now);
             actor.request_table.tick(now);
             actor.run_actions(context);
         });

@@ -41,6 +41,16 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Identifies the request among those that wait.
+    pub(super) fn key(&self) -> (Connection, u64) {
+        (self.connection, self.id)
+    }
+
+    /// Whether it is a membership change that is not forced.
+    pub(super) fn needs_guard(&self) -> bool {
+        matches!(self.call, Call::Reconfigure { .. }) && !self.call.is_forced()
+    }
+
     /// Whether the request needs a leader, not only the state of this node.
     pub(super) fn needs_leader(&self) -> bool {
         !matches!(self.call, Call::Query { level: ReadLevel::Stale, .. })
@@ -97,6 +107,7 @@ impl Pending {
                     | Refused::NoSpace
                     | Refused::NotLeader { .. }
                     | Refused::Unavailable(_)
+                    | Refused::UnsafeChange { .. }
             )
         ) || matches!(&response, Response::Refused(Refused::Rejected(why)) if why.may_have_run());
         if uncertain && self.may_be_logged && self.call.is_logged() {

@@ -3,15 +3,17 @@
 //! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
 //! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
 //! to the queues. Each part owns its state; the table moves requests between the parts and creates
-//! the actions.
+//! the actions. A membership change also has to pass the `guard`.
 
 mod batches;
 mod freshness;
+mod guard;
 mod leader_view;
 mod paths;
 mod proposals;
 mod queues;
 mod quota;
+mod readiness;
 mod reads;
 mod relays;
 mod transfers;
@@ -36,6 +38,8 @@ use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryRequest, WatchRe
 use crate::runtime::router::LogCapacity;
 use batches::Batches;
 use freshness::Freshness;
+use guard::ChangeProbe;
+pub(super) use guard::ClusterEvidence;
 use leader_view::{LeaderContact, LeaderView};
 pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
@@ -92,6 +96,7 @@ pub struct RequestTable {
     freshness: Freshness,
     relays: Relays,
     transfers: Transfers,
+    probe: Option<ChangeProbe>,
     /// Batches, reads and relays share one sequence of tickets.
     last_ticket: u64,
     /// No request expires before this time.
@@ -119,6 +124,7 @@ impl RequestTable {
             freshness: Freshness::default(),
             relays: Relays::default(),
             transfers: Transfers::default(),
+            probe: None,
             // Tickets are unique across restarts, so that a response to an earlier run is ignored.
             last_ticket: incarnation << RUN_SHIFT,
             expires: None,
@@ -253,7 +259,10 @@ impl RequestTable {
     /// Handles an effect of a role on this node that concerns clients.
     pub fn on_effect(&mut self, now: Time, effect: Effect) {
         match effect {
-            Effect::Proposed { ticket, slot } => self.batches.set_slot(ticket, slot),
+            Effect::Proposed { ticket, slot } => {
+                self.batches.set_slot(ticket, slot);
+                self.probe.iter_mut().for_each(|probe| probe.set_slot(ticket, slot));
+            }
             Effect::Refuse { ticket, .. } => {
                 // Nothing was logged. The requests wait for a new leader.
                 self.queues.requeue(self.batches.take(ticket));
@@ -497,7 +506,7 @@ impl RequestTable {
 
     fn propose(&mut self, now: Time) {
         if self.proposals.is_out_of_space(now) {
-            for pending in self.queues.commands().remove(|_| true) {
+            for pending in self.queues.remove(|it| it.call.is_logged()) {
                 self.finish(pending, Response::Refused(Refused::NoSpace));
             }
         }
@@ -551,7 +560,7 @@ impl RequestTable {
         let queries = self.queues.remove_queries(|it| is_stateless || transfers::is_transfer(it));
         let commands = self.queues.commands().take_for_relay(|| self.relays.large_bytes());
         let mut builder = RelayBuilder::default();
-        for pending in commands.into_iter().chain(queries) {
+        for pending in commands.into_iter().chain(queries).chain(self.queues.take_changes()) {
             if pending.is_from_peer() {
                 self.finish(pending, Response::Refused(Refused::Busy));
             } else if pending.call.needs_admin() {
@@ -603,6 +612,10 @@ impl RequestTable {
     fn on_leader_change(&mut self, now: Time, change: &LeaderChange) {
         self.leader.on_change(now, change.leader.map(|ballot| ballot.node));
         self.unsent = Some(now);
+        // The members may no longer be what the guard has found.
+        self.probe = None;
+        let approved = self.queues.commands().remove(Pending::needs_guard);
+        self.queues.requeue(approved);
         let Some(leader) = self.leader.node() else { return };
         for pending in self.transfers.remove(|_| true) {
             match transfers::outcome(self.me, leader, change) {

@@ -138,12 +138,12 @@ fn membership() -> Membership {
 }
 
 #[test]
-fn a_membership_change_is_proposed_alone_and_requires_an_admin() {
+fn a_forced_membership_change_is_proposed_alone_and_requires_an_admin() {
     let mut table = table(GatewayOptions::default());
     let base = Slot(1);
     let membership = Box::new(membership());
     let change = |id| {
-        let call = Call::Reconfigure { base, membership: membership.clone() };
+        let call = Call::Reconfigure { base, membership: membership.clone() }.forced();
         ClientRequest { id, timeout_ms: 1000, call }
     };
     let admin = Caller { identity: "admin/ada".into(), ..caller() };

@@ -86,6 +86,9 @@ impl ClientConnection {
         let client = self.clone();
         let replies = Replies::to(move |mut responses| {
             responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
+            if version <= FrameworkVersion::V2 {
+                responses.iter_mut().for_each(ClientResponse::restrict_to_v2);
+            }
             if version == FrameworkVersion::V1 {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v1);
             }

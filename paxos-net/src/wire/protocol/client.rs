@@ -90,7 +90,8 @@ pub enum Call {
         /// The successor; `None`: the first voter that has caught up.
         to: Option<NodeId>,
     },
-    /// Change the membership. For admins only.
+    /// Change the membership, if the cluster works afterwards or the call is
+    /// [forced](Call::forced). For admins only.
     Reconfigure {
         /// The first slot governed by the membership that the change is based on.
         base: Slot,
@@ -123,7 +124,34 @@ pub enum Call {
     },
 }
 
+/// [`Call`] is frozen, so a forced change has this bit in its base. No log reaches such a slot.
+const FORCED: u64 = 1 << 63;
+
 impl Call {
+    /// The same membership change, which the leader proposes even if it stops the cluster. Only
+    /// nodes of [`FrameworkVersion::V3`](paxos_core::FrameworkVersion::V3) and later accept it.
+    #[must_use]
+    pub fn forced(mut self) -> Self {
+        if let Call::Reconfigure { base, .. } = &mut self {
+            base.0 |= FORCED;
+        }
+        self
+    }
+
+    /// Undoes [`Self::forced`].
+    #[must_use]
+    pub fn without_force(mut self) -> Self {
+        if let Call::Reconfigure { base, .. } = &mut self {
+            base.0 &= !FORCED;
+        }
+        self
+    }
+
+    /// Whether it is a [forced](Self::forced) membership change.
+    pub fn is_forced(&self) -> bool {
+        matches!(self, Call::Reconfigure { base, .. } if base.0 & FORCED != 0)
+    }
+
     /// Whether only an admin may call it.
     pub fn needs_admin(&self) -> bool {
         matches!(
@@ -332,6 +360,13 @@ pub enum Refused {
     /// The node does not know the call.
     #[error("unsupported: the node does not know this call; upgrade the node")]
     Unsupported,
+    /// The nodes that work now could not run the cluster after this membership change.
+    /// [`Client::force_reconfigure`](crate::Client::force_reconfigure) makes it anyway.
+    #[error("the membership change is refused: {why}. `--force` overrides this check")]
+    UnsafeChange {
+        /// The nodes that do not work, and the safe order of steps.
+        why: String,
+    },
 }
 
 fn names(nodes: &[NodeId]) -> String {

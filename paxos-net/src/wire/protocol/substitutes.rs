@@ -33,6 +33,15 @@ impl ClientResponse {
         ClientResponse { response, ..*self }
     }
 
+    /// Replaces what a client of release 0.2.0 or earlier cannot decode. Of the refusals that it
+    /// knows, only that of a transfer is final and has a text.
+    pub(crate) fn restrict_to_v2(&mut self) {
+        if let Response::Refused(Refused::UnsafeChange { why }) = &self.response {
+            let why = format!("the membership change is refused: {why}");
+            self.response = Response::Refused(Refused::TransferFailed { why });
+        }
+    }
+
     /// Replaces what a program of release 056cc99 cannot decode.
     pub fn restrict_to_v1(&mut self) {
         if let Response::Refused(Refused::Rejected(rejection))

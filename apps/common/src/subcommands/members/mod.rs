@@ -126,6 +126,16 @@ struct Add {
     role: MemberRole,
 
     #[command(flatten)]
+    options: ChangeOptions,
+}
+
+#[derive(Args, Debug)]
+struct ChangeOptions {
+    /// Make the change even if nodes do not answer or lag, so that it may stop the cluster
+    #[arg(long)]
+    force: bool,
+
+    #[command(flatten)]
     common: Common,
 }
 
@@ -136,17 +146,13 @@ struct MemberOptions {
     node: u64,
 
     #[command(flatten)]
-    common: Common,
+    options: ChangeOptions,
 }
 
 #[derive(Args, Debug)]
 struct Promote {
     #[command(flatten)]
     member: MemberOptions,
-
-    /// Promote the node even if it has not caught up or does not answer
-    #[arg(long)]
-    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -157,10 +163,6 @@ struct Move {
     /// The new address of the node
     #[arg(value_name = "HOST:PORT")]
     address: String,
-
-    /// Record the address even if the node does not answer there
-    #[arg(long)]
-    force: bool,
 }
 
 #[derive(Args, Debug)]
@@ -213,16 +215,16 @@ impl MembersCommand {
             Action::List { common } => list::run(common, output),
             Action::Add(add) => add.run(output),
             Action::Promote(promote) => promote.run(output),
-            Action::Demote(MemberOptions { node, common }) => {
-                let changed = change(common, |known| {
+            Action::Demote(MemberOptions { node, options }) => {
+                let changed = change(options, |known| {
                     Ok(known.membership.with_role(NodeId(*node), MemberRole::Learner)?)
                 })?;
                 show_change(output, &changed, &format!("node {node} is a learner"))
             }
-            Action::Remove(MemberOptions { node, common }) => {
+            Action::Remove(MemberOptions { node, options }) => {
                 let changed =
-                    change(common, |known| Ok(known.membership.without(NodeId(*node))?))?;
-                remove_from_cluster_file(common, *node, output);
+                    change(options, |known| Ok(known.membership.without(NodeId(*node))?))?;
+                remove_from_cluster_file(&options.common, *node, output);
                 show_removal(output, &changed, *node, "")
             }
             Action::Move(command) => command.run(output),
@@ -236,10 +238,10 @@ impl Add {
         let role = self.role;
         let address = self.address.clone();
         let plan = |known: &MembersReport| Ok(known.membership.added(role, address)?);
-        let changed = change_with_new_node(&self.common, &self.address, plan)?;
+        let changed = change_with_new_node(&self.options, &self.address, plan)?;
         let node = changed.node.unwrap_or_default();
         let mut text = format!("node {node} is a {role}");
-        text.push_str(&next_steps(&self.common, &changed));
+        text.push_str(&next_steps(&self.options.common, &changed));
         if role == MemberRole::Learner {
             text.push_str(&format!("\nonce it has caught up, run: members promote {node}"));
         }
@@ -249,14 +251,14 @@ impl Add {
 
 impl Promote {
     fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let MemberOptions { node, common } = &self.member;
-        if !self.force {
-            check_caught_up(common, NodeId(*node))?;
+        let MemberOptions { node, options } = &self.member;
+        if !options.force {
+            check_caught_up(&options.common, NodeId(*node))?;
         }
         let plan = |known: &MembersReport| {
             Ok(known.membership.with_role(NodeId(*node), MemberRole::Voter)?)
         };
-        show_change(output, &change(common, plan)?, &format!("node {node} is a voter"))
+        show_change(output, &change(options, plan)?, &format!("node {node} is a voter"))
     }
 }
 
@@ -283,11 +285,11 @@ fn check_caught_up(common: &Common, node: NodeId) -> anyhow::Result<()> {
 
 impl Move {
     fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let MemberOptions { node, common } = &self.member;
+        let MemberOptions { node, options } = &self.member;
         let address = &self.address;
         let id = NodeId(*node);
-        let path = common.cluster_path();
-        if !self.force {
+        let path = options.common.cluster_path();
+        if !options.force {
             self.check_answer()?;
         }
         ClusterFile::load(&path)?;
@@ -295,7 +297,7 @@ impl Move {
         ClusterFile::set_address(&path, id, address).map_err(invalid_address)?;
         let plan =
             |known: &MembersReport| Ok(known.membership.with_address(id, address.clone())?);
-        match change(common, plan) {
+        match change(options, plan) {
             Ok(changed) => show_change(output, &changed, &format!("node {node} is at {address}")),
             Err(error)
                 if matches!(error.downcast_ref(), Some(ClientError::ChangeOutcomeUnknown(_))) =>
@@ -311,10 +313,10 @@ impl Move {
 
     /// Fails if the node does not answer at the new address, which may be mistyped.
     fn check_answer(&self) -> anyhow::Result<()> {
-        let MemberOptions { node, common } = &self.member;
+        let MemberOptions { node, options } = &self.member;
         let address = &self.address;
         let nodes = [(NodeId(*node), address.clone())].into();
-        let config = ClientConfig { nodes, via: None, ..common.client_config()? };
+        let config = ClientConfig { nodes, via: None, ..options.common.client_config()? };
         with_client(config, async |client| {
             let answer = client.status(NodeId(*node)).await;
             answer.context("start the node at its new address first, or use --force")?;
@@ -325,7 +327,7 @@ impl Move {
 
 impl Replace {
     fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let MemberOptions { node, common } = &self.member;
+        let MemberOptions { node, options } = &self.member;
         let id = NodeId(*node);
         let plan = |known: &MembersReport| {
             let remaining = known.membership.without(id)?;
@@ -339,9 +341,9 @@ impl Replace {
             let quorums = Quorums::weighted(weights.collect(), old.phase1(), old.phase2())?;
             Ok(Membership { quorums, ..next })
         };
-        let changed = change_with_new_node(common, &self.address, plan)?;
-        remove_from_cluster_file(common, *node, output);
-        show_removal(output, &changed, *node, &next_steps(common, &changed))
+        let changed = change_with_new_node(options, &self.address, plan)?;
+        remove_from_cluster_file(&options.common, *node, output);
+        show_removal(output, &changed, *node, &next_steps(&options.common, &changed))
     }
 }
 
@@ -390,14 +392,14 @@ fn remove_from_cluster_file(common: &Common, node: u64, output: &Output) {
 
 /// Changes the newest membership to the result of `plan`, and waits until the change has settled.
 fn change(
-    common: &Common,
+    ChangeOptions { force, common }: &ChangeOptions,
     plan: impl FnOnce(&MembersReport) -> anyhow::Result<Membership>,
 ) -> anyhow::Result<Changed> {
     common.with_client(async |client| {
         let known = client.members().await?;
         let next = plan(&known)?;
         check_replica_count(&known.membership, &next)?;
-        let from = reconfigure(client, &known, &next).await?;
+        let from = reconfigure(client, &known, &next, *force).await?;
         Ok(wait_until_settled(client, from, next, common).await)
     })
 }
@@ -421,7 +423,7 @@ fn check_replica_count(known: &Membership, next: &Membership) -> anyhow::Result<
 /// Like [`change`], for a plan that adds a node. Creates the node's folder first, so that a failure
 /// there leaves the membership unchanged.
 fn change_with_new_node(
-    common: &Common,
+    ChangeOptions { force, common }: &ChangeOptions,
     address: &str,
     plan: impl FnOnce(&MembersReport) -> anyhow::Result<Membership>,
 ) -> anyhow::Result<Changed> {
@@ -451,7 +453,7 @@ fn change_with_new_node(
             ClusterFile::restore(&path, &text)?;
             return Err(error.into());
         }
-        match reconfigure(client, &known, &next).await {
+        match reconfigure(client, &known, &next, *force).await {
             Ok(from) => {
                 let changed = wait_until_settled(client, from, next, common).await;
                 Ok(Changed { node: Some(node.0), folder: Some(folder), ..changed })
@@ -484,8 +486,12 @@ async fn reconfigure(
     client: &Client,
     known: &MembersReport,
     next: &Membership,
+    force: bool,
 ) -> Result<Slot, ClientError> {
-    let result = client.reconfigure(known.from, next.clone()).await;
+    let result = match force {
+        true => client.force_reconfigure(known.from, next.clone()).await,
+        false => client.reconfigure(known.from, next.clone()).await,
+    };
     let Err(ClientError::ChangeOutcomeUnknown(_)) = &result else { return result };
     match client.members().await {
         Ok(now) if now.from > known.from && now.membership == *next => Ok(now.from),

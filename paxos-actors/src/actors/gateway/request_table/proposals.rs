@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
-use paxos_core::{AcceptedEncodings, Membership, Origin, Proposal, Reconfigure, Rejection, Time};
+use paxos_core::{AcceptedEncodings, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::{Call, Refused};
 
 use crate::actors::gateway::fair_queue::FairQueue;
@@ -106,12 +106,12 @@ impl ProposalBuilder {
         origin: Origin,
         rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
-        if let Call::Reconfigure { base, membership } = &waiting.front()?.call {
-            let base = *base;
-            let membership = Membership::clone(membership);
+        if let call @ Call::Reconfigure { .. } = &waiting.front()?.call
+            && let Call::Reconfigure { base, membership } = call.clone().without_force()
+        {
             let first = waiting.pop_front()?;
             let by = first.identity.to_string();
-            let change = Reconfigure { base, membership, origin, by };
+            let change = Reconfigure { base, membership: *membership, origin, by };
             return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
         }
         let mut pending = Vec::new();

@@ -1,0 +1,161 @@
+//! Which members are ready, and whether they could run the cluster after a membership change.
+
+use std::collections::BTreeMap;
+
+use paxos_core::membership::Shortfall;
+use paxos_core::{MemberRole, Membership, NodeId};
+
+/// What the leader knows about one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemberCondition {
+    Ready,
+    /// It is up to date, but its disk or its service stalls, or it has no proposer.
+    CannotLead,
+    /// Its acceptor has not synced the probe.
+    Unsynced,
+    /// Its learner does not know the probe.
+    Lagging,
+    Full,
+    /// It sends no heartbeats, or receives none of the leader.
+    Unreachable,
+}
+
+/// The present members with their conditions.
+#[derive(Debug)]
+pub(super) struct Readiness<'a> {
+    present: &'a Membership,
+    conditions: BTreeMap<NodeId, MemberCondition>,
+}
+
+impl<'a> Readiness<'a> {
+    pub(super) fn new(
+        present: &'a Membership,
+        condition: impl Fn(NodeId, MemberRole) -> MemberCondition,
+    ) -> Self {
+        let members = present.members.iter();
+        let conditions = members.map(|(node, it)| (*node, condition(*node, it.role))).collect();
+        Readiness { present, conditions }
+    }
+
+    /// The same members, once the slow ones are ready.
+    pub(super) fn after_catching_up(&self) -> Self {
+        Self::new(self.present, |node, _| match self.conditions[&node] {
+            MemberCondition::Lagging | MemberCondition::Unsynced => MemberCondition::Ready,
+            other => other,
+        })
+    }
+
+    /// Checks that the ready members can run `next`. Fails with the text for the operator.
+    pub(super) fn check(&self, next: &Membership) -> Result<(), String> {
+        let working = self.conditions.keys().copied().filter(|node| self.can_vote(*node));
+        let working: Vec<_> = working.chain(self.awaited_acceptor(next)).collect();
+        let can_lead = |node| self.conditions.get(&node) == Some(&MemberCondition::Ready);
+        match next.shortfall(&working) {
+            Some(shortfall) => Err(self.explain(next, shortfall)),
+            None if next.candidates().any(can_lead) => Ok(()),
+            None => Err(self.explain(next, Shortfall::Candidate)),
+        }
+    }
+
+    fn can_vote(&self, node: NodeId) -> bool {
+        match self.conditions.get(&node) {
+            Some(MemberCondition::Ready) => true,
+            // Only an acceptor has shown with the probe that its disk works.
+            Some(MemberCondition::CannotLead) => self.present.quorums.contains(node),
+            _ => false,
+        }
+    }
+
+    /// A new node can start only after the change. It counts in advance if it is the only acceptor
+    /// that does not work yet, and no working acceptor leaves.
+    fn awaited_acceptor(&self, next: &Membership) -> Option<NodeId> {
+        let mut missing = next.quorums.acceptors().filter(|node| !self.can_vote(*node));
+        let new = missing.next().filter(|node| !self.conditions.contains_key(node))?;
+        let mut working = self.present.quorums.acceptors().filter(|node| self.can_vote(*node));
+        (missing.next().is_none() && working.all(|node| next.quorums.contains(node))).then_some(new)
+    }
+
+    fn explain(&self, next: &Membership, shortfall: Shortfall) -> String {
+        let needed: Vec<_> = match shortfall {
+            Shortfall::Candidate => next.candidates().collect(),
+            _ => next.quorums.acceptors().filter(|node| !self.can_vote(*node)).collect(),
+        };
+        let causes: Vec<_> =
+            needed.iter().map(|node| format!("node {} {}", node.0, self.cause(*node))).collect();
+        let (failed, new): (Vec<_>, Vec<_>) =
+            needed.into_iter().partition(|node| self.conditions.contains_key(node));
+        let mut steps: Vec<_> = failed.into_iter().map(|node| self.remedy(node)).collect();
+        if !new.is_empty() {
+            steps.push("add a new node as a learner, start it and promote it".to_owned());
+        }
+        format!(
+            "it would leave {shortfall}, because {}. First {}. Then make the remaining changes",
+            causes.join(" and "),
+            steps.join("; then ")
+        )
+    }
+
+    fn cause(&self, node: NodeId) -> &'static str {
+        match self.conditions.get(&node) {
+            None => "has yet to start",
+            Some(MemberCondition::Ready) => "is ready",
+            Some(MemberCondition::CannotLead) => "cannot lead now",
+            Some(MemberCondition::Unsynced) => "does not sync its log in time",
+            Some(MemberCondition::Lagging) => "is not up to date",
+            Some(MemberCondition::Full) => "has a full disk",
+            Some(MemberCondition::Unreachable) => "is down or cut off from the leader",
+        }
+    }
+
+    fn remedy(&self, node: NodeId) -> String {
+        let number = node.0;
+        match self.conditions[&node] {
+            MemberCondition::Lagging => format!("wait until node {number} has caught up"),
+            _ => format!(
+                "bring node {number} back, or run `members replace {number} HOST:PORT` or \
+                 `members remove {number}`"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use MemberCondition::{CannotLead, Ready, Unreachable};
+
+    use super::*;
+
+    fn voters(count: u64) -> Membership {
+        Membership::of_voters((1..=count).map(|id| (NodeId(id), format!("n{id}:1")))).unwrap()
+    }
+
+    fn with_voter(members: &Membership) -> Membership {
+        members.added(MemberRole::Voter, format!("{}:1", members.next_id)).unwrap()
+    }
+
+    fn refusal(present: &Membership, conditions: &[MemberCondition], next: &Membership) -> String {
+        let readiness = Readiness::new(present, |node, _| conditions[node.0 as usize - 1]);
+        readiness.check(next).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn one_new_voter_counts_in_advance_while_all_others_work_and_stay() {
+        let (one, two, three) = (voters(1), voters(2), voters(3));
+        assert_eq!(refusal(&one, &[Ready], &two), "");
+        assert!(refusal(&one, &[Ready], &three).contains("node 3 has yet to start"));
+        let replaced = with_voter(&two.without(NodeId(2)).unwrap());
+        assert!(refusal(&two, &[Ready; 2], &replaced).contains("as a learner"));
+        let why = refusal(&three, &[Ready, Ready, Unreachable], &with_voter(&three));
+        assert!(why.contains("node 3 is down") && why.contains("`members remove 3`"), "{why}");
+    }
+
+    #[test]
+    fn a_node_that_cannot_lead_keeps_its_vote_and_gets_no_new_one() {
+        let (two, conditions) = (voters(2), [Ready, CannotLead]);
+        assert_eq!(refusal(&two, &conditions, &two), "");
+        let why = refusal(&two, &conditions, &two.without(NodeId(1)).unwrap());
+        assert!(why.contains("no node that can lead, because node 2 cannot"), "{why}");
+        let demoted = two.with_role(NodeId(2), MemberRole::Learner).unwrap();
+        assert!(refusal(&demoted, &conditions, &two).contains("no quorum for commands"));
+    }
+}
