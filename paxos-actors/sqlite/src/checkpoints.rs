@@ -110,7 +110,8 @@ impl Checkpointer {
             self.requested = pages;
             let is_nearly_copied = pages <= self.shared.copied.load(Ordering::Relaxed) + 3 * step;
             if is_crowded || (pages >= self.usual && is_nearly_copied) {
-                self.shared.copy("RESTART");
+                let is_held = !self.shared.copy("RESTART");
+                self.is_crowded.store(is_crowded && is_held, Ordering::Relaxed);
             } else if !self.shared.is_copying.swap(true, Ordering::Relaxed) {
                 self.send(LogJob::Copy);
             }
@@ -122,6 +123,7 @@ impl Checkpointer {
     pub(crate) fn truncate(&self) {
         if self.pages.load(Ordering::Relaxed) > 0 && self.shared.copy("TRUNCATE") {
             self.pages.store(0, Ordering::Relaxed);
+            self.is_crowded.store(false, Ordering::Relaxed);
         }
     }
 

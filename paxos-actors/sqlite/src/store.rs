@@ -211,7 +211,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         if self.version() == 0 {
             return Ok(Some(Time(0)));
         }
-        let deadline = self.writer.borrow_mut().read(CallGuard::default(), S::next_deadline)?;
+        let deadline = self.writer.borrow_mut().read_for_hook(S::next_deadline)?;
         Ok(ServiceRefusal::logged("next_deadline", deadline))
     }
 

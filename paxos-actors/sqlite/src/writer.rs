@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 
 use paxos_actors::{Context, ServiceRefusal};
 use paxos_core::SavedContext;
+use rusqlite::Connection;
+use rustix::fs::{Access, access};
 use twox_hash::XxHash3_64;
 
 use crate::budget::StepBudget;
@@ -58,6 +60,7 @@ impl Writer {
         let connection = GuardedConnection::open(file)?;
         functions::count_patterns(&connection.raw, &connection.guard).map_err(failed)?;
         let (raw, cache_kib) = (&connection.raw, cache_bytes >> 10);
+        provide_temporary_folder(raw, file).map_err(failed)?;
         let is_new = file.metadata()?.len() == 0;
         // With `auto_vacuum`, deletions shrink the file, and an import can restore the root pages.
         let format =
@@ -154,6 +157,19 @@ impl Writer {
             (&self.connection, CallGuard { version: self.position.version, ..guard });
         let (result, mut outcome) = connection.call(guard, || read(&SqlReader::new(connection)));
         outcome.verdict(result)
+    }
+
+    /// Like [`Self::read`], for a result that must not depend on the free space.
+    pub(crate) fn read_for_hook<T>(
+        &mut self,
+        read: impl Fn(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
+        match self.read(CallGuard::default(), &read) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => {
+                self.move_to_memory().and_then(|()| self.read(CallGuard::default(), read))
+            }
+            result => result,
+        }
     }
 
     pub(crate) fn bytes(&self) -> rusqlite::Result<u64> {
@@ -315,6 +331,20 @@ impl Writer {
         }
         connection.run_own("RELEASE paxos_store").map_err(failed)?;
         Ok((result, outcome))
+    }
+}
+
+/// Sorts and savepoints need temporary files. In a container with a read-only root, only the data
+/// directory can take them. The setting holds for the whole process.
+fn provide_temporary_folder(connection: &Connection, file: &Path) -> rusqlite::Result<()> {
+    let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os);
+    let mut usual = named.chain(["/var/tmp", "/tmp"].map(Into::into));
+    // An import renames the folder of the file.
+    match file.ancestors().nth(2).and_then(Path::to_str) {
+        Some(data) if usual.all(|folder| access(folder, Access::WRITE_OK).is_err()) => {
+            connection.pragma_update(None, "temp_store_directory", data)
+        }
+        _ => Ok(()),
     }
 }
 

@@ -125,7 +125,7 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     ///
     /// If you implement it, the commit that [`open`](Self::open) finds must be durable when `open`
     /// returns. Return false if the disk has no room for the commit and the open transaction is
-    /// whole. The node then waits for more space, and calls it again.
+    /// whole. The node then adds no data, and calls it again from time to time.
     ///
     /// # Errors
     /// If the database fails.

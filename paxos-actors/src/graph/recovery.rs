@@ -157,17 +157,18 @@ impl State {
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
             (committer, Exports::new(retention(config, &snapshots, &learner, next, log_bytes)))
         });
-        let (committer, exports) = database.unzip();
+        let (mut committer, exports) = database.unzip();
         let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
         let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
         let begun = Instant::now();
         let mut commands = 0;
         let mut watches =
             Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
-        let full = committer.as_ref().filter(|it| it.folder.space(0) == DiskSpace::Full);
+        let mut is_full =
+            committer.as_ref().is_some_and(|it| it.folder.space(0) == DiskSpace::Full);
         let mut held = Vec::new();
         for (slot, value) in learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot)) {
-            if full.is_some_and(|committer| committer.is_at_limit(&*replica)) {
+            if is_full && committer.as_ref().is_some_and(|it| it.is_at_limit(&*replica)) {
                 held.push(Effect::Apply { slot, value: value.clone() });
                 continue;
             }
@@ -178,6 +179,9 @@ impl State {
             snapshot_schedule.add(slot, value, replica.configurations());
             snapshot_schedule.align(replica.log_bytes());
             divergence.on_applied(replica.log_digest());
+            if let Some(committer) = committer.as_mut().filter(|_| !is_full) {
+                is_full = !committer.commit_if_wanted(&mut *replica)?;
+            }
         }
         if let Some(conflict) = replica.type_conflict() {
             return Err(StartError::Types(conflict));

@@ -189,16 +189,6 @@ impl DatabaseFolder {
         }
     }
 
-    /// The free bytes at which to repeat a commit that has just found no room.
-    pub(crate) fn free_bytes_for_retry(&self) -> u64 {
-        self.free_space().map_or(0, |FreeSpace { free, reserve }| free + reserve / 2)
-    }
-
-    /// Whether the disk has at least this many free bytes.
-    pub(crate) fn has_free_bytes(&self, bytes: u64) -> bool {
-        self.free_space().is_none_or(|space| space.free >= bytes)
-    }
-
     /// The size of the files of the live database.
     pub(crate) fn bytes(&self) -> u64 {
         bytes_in(&self.data.join(LIVE))

@@ -14,6 +14,7 @@ use paxos_actors::{Client, Context, DiskStateMachine, Node, NodeHandle, NodeId, 
 use paxos_core::ReadLevel;
 use paxos_kv::{KvConfig, KvStore, KvView};
 use paxos_net::ClientError;
+use paxos_net::protocol::Refused;
 use paxos_test_stores::ready_counters::ReadyCounters;
 use paxos_tests::processes::Cluster;
 use paxos_tests::processes::wait::TIMEOUT;
@@ -23,6 +24,9 @@ const SLOW: &str = "slow";
 
 /// A command with this counter fails as a broken disk would.
 const BROKEN: &str = "broken";
+
+/// A command with this counter adds no data.
+const DELETION: &str = "deletion";
 
 type Inner = KvStore<ReadyCounters>;
 type Service = OnDisk<Probed>;
@@ -34,6 +38,11 @@ struct Probe {
     slow_queries: AtomicUsize,
     releases_queries: AtomicBool,
     has_short_limit: bool,
+    lacks_room: AtomicBool,
+    /// The commands since the last commit, and the most that there were.
+    uncommitted: AtomicUsize,
+    most_uncommitted: AtomicUsize,
+    wants_commits: bool,
     /// While it is `Some`, no sync ends.
     held_syncs: Mutex<Option<Vec<SyncCallback>>>,
 }
@@ -53,6 +62,8 @@ impl DiskStateMachine for Probed {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: Command) -> io::Result<Self::Reply> {
+        let count = self.1.uncommitted.fetch_add(1, Ordering::Relaxed) + 1;
+        self.1.most_uncommitted.fetch_max(count, Ordering::Relaxed);
         match command {
             Command::Incr { name, .. } if name == BROKEN => Err(io::Error::other("a bad sector")),
             command => self.0.apply(context, command),
@@ -84,7 +95,19 @@ impl DiskStateMachine for Probed {
     }
 
     fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
+        if self.1.lacks_room.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        self.1.uncommitted.store(0, Ordering::Relaxed);
         self.0.commit_unsynced(next, mark)
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.1.wants_commits && self.1.uncommitted.load(Ordering::Relaxed) > 0
+    }
+
+    fn adds_data(command: &Command) -> bool {
+        !matches!(command, Command::Incr { name, .. } if name == DELETION)
     }
 
     fn sync(&mut self, done: SyncCallback) {
@@ -188,6 +211,36 @@ async fn commands_do_not_wait_for_a_sync_but_a_trim_does() {
     assert!(held.len() > 2 && before <= 1, "{} syncs, a snapshot before {before}", held.len());
     held.into_iter().for_each(|done| done(Ok(())));
     until(|| snapshot() > 30).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_commit_without_room_admits_deletions_and_is_repeated() {
+    let probe = Arc::new(Probe { wants_commits: true, ..Probe::default() });
+    let (_cluster, node, client) = start(&probe).await;
+    probe.lacks_room.store(true, Ordering::Relaxed);
+    let refusal = async { while incr(&client, "hits").await != Err(Refused::NoSpace.into()) {} };
+    tokio::time::timeout(TIMEOUT, refusal).await.unwrap();
+    assert_eq!(incr(&client, DELETION).await, Ok(1));
+    probe.lacks_room.store(false, Ordering::Relaxed);
+    until(|| probe.uncommitted.load(Ordering::Relaxed) == 0).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_replay_at_a_start_commits_when_the_database_wants_it() {
+    let probe = Arc::new(Probe { held_syncs: Some(Vec::new()).into(), ..Probe::default() });
+    let (cluster, node, client) = start(&probe).await;
+    for value in 1..=10 {
+        assert_eq!(incr(&client, "hits").await, Ok(value));
+    }
+    probe.held_syncs.lock().replace(Vec::new());
+    node.stop().await;
+    std::fs::remove_dir_all(cluster.node_folder(1).join("data/database")).unwrap();
+    let probe = Arc::new(Probe { wants_commits: true, ..Probe::default() });
+    let node = Node::<Service>::builder(cluster.file(), NodeId(1)).database(probe.clone());
+    let node = node.spawn().await.unwrap();
+    assert_eq!(probe.most_uncommitted.load(Ordering::Relaxed), 1);
     node.stop().await;
 }
 

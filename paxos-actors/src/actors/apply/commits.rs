@@ -28,6 +28,10 @@ const UNCOMMITTED_MAX: u64 = 4 << 20;
 /// take at most a third of the time of commands, even if the head is large.
 const QUERY_COMMIT_PAUSE: u32 = 2;
 
+/// A commit that has found no room is repeated after this time, plus a multiple of its own.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_FACTOR: u32 = 4;
+
 /// The commits of a replica. Small ones keep pauses and the replay after a crash short. Those at
 /// which a service in memory would take a snapshot also allow a trim.
 pub(crate) struct Committer {
@@ -46,8 +50,8 @@ pub(crate) struct Committer {
     committed_next: Slot,
     /// The earliest time for the next commit for queries.
     query_commit_at: Time,
-    /// After a commit has found no room, the disk counts as full until it has this many free bytes.
-    awaited_bytes: Option<u64>,
+    /// When to repeat a commit that has found no room.
+    retry_at: Option<Time>,
     /// In virtual time, nothing may depend on the speed of the database's own threads.
     pub(crate) has_threads: bool,
 }
@@ -72,7 +76,7 @@ impl Committer {
             seen,
             committed_next: Slot(0),
             query_commit_at: Time(0),
-            awaited_bytes: None,
+            retry_at: None,
             has_threads: true,
         }
     }
@@ -80,6 +84,21 @@ impl Committer {
     /// Whether the replica must not apply further slots while the disk is full.
     pub(crate) fn is_at_limit(&self, replica: &dyn AnyReplica) -> bool {
         replica.log_bytes().unwrap_or(0) - self.committed >= UNCOMMITTED_MAX
+    }
+
+    /// Whether changes have to stay in memory for now.
+    pub(super) fn lacks_room(&self, router: &Router) -> bool {
+        self.retry_at.is_some() || router.load.is_database(DiskSpace::Full)
+    }
+
+    /// Call it after each slot of the replay at a start. Returns false if the disk has no room.
+    pub(crate) fn commit_if_wanted(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+    ) -> Result<bool, DatabaseError> {
+        // A program with other types does not start, and must leave the data as it is.
+        let is_due = wants_commit(replica) && replica.type_conflict().is_none();
+        Ok(!is_due || self.try_commit(replica)?.is_some())
     }
 
     /// Lets an imported replica take the place of the live one.
@@ -105,7 +124,7 @@ impl Committer {
         schedule: &mut SnapshotSchedule,
         router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
-        if router.load.is_database(DiskSpace::Full) {
+        if self.lacks_room(router) {
             let mut exports = router.exports().lock();
             if std::mem::take(&mut exports.is_wanted) {
                 exports.failed_at = Some(router.clock.now());
@@ -116,7 +135,7 @@ impl Committer {
         let view_use = self.begin_view(router, next, log_bytes);
         let allows_trim = schedule.due().is_some() || view_use == Some(ViewUse::Export);
         let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1)
-            || database_of(replica).usable().is_ok_and(|database| database.wants_commit());
+            || wants_commit(replica);
         if !allows_trim && !is_full && view_use.is_none() {
             return Ok(());
         }
@@ -177,7 +196,12 @@ impl Committer {
         replica: &mut dyn AnyReplica,
         router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
-        if self.measure_space(replica, router) == DiskSpace::Short {
+        if self.retry_at.is_some_and(|at| at <= router.clock.now())
+            && self.folder.space(0) != DiskSpace::Full
+        {
+            self.commit(replica, router)?;
+        }
+        if self.measure_space(replica, router) == DiskSpace::Short && self.retry_at.is_none() {
             if replica.next() != self.committed_next && self.commit(replica, router)?.is_none() {
                 return Ok(());
             }
@@ -199,10 +223,12 @@ impl Committer {
             let written = self.folder.export_bytes().saturating_sub(stored);
             ((1 + copies) * bytes).saturating_sub(files + stored.min(bytes) + written.min(bytes))
         });
-        let space = match self.awaited_bytes {
-            Some(bytes) if !self.folder.has_free_bytes(bytes) => DiskSpace::Full,
-            _ => self.folder.space(needed.unwrap_or(0)),
-        };
+        let space = self.folder.space(needed.unwrap_or(0)).max(match self.retry_at {
+            None => DiskSpace::Enough,
+            Some(_) if self.is_at_limit(replica) => DiskSpace::Full,
+            // Deletions may make the commit fit.
+            Some(_) => DiskSpace::Short,
+        });
         if router.load.database_space.swap(space as u8, Ordering::Relaxed) != space as u8 {
             match space {
                 DiskSpace::Enough => tracing::info!("the database has enough disk space again"),
@@ -222,12 +248,19 @@ impl Committer {
         replica: &mut dyn AnyReplica,
         router: &Router,
     ) -> Result<Option<Bytes>, DatabaseError> {
-        let Some(head) = self.folder.commit(replica)? else {
-            self.awaited_bytes = Some(self.folder.free_bytes_for_retry());
+        let began = router.clock.now();
+        let head = self.try_commit(replica)?;
+        if head.is_none() {
+            let now = router.clock.now();
+            self.retry_at = Some(now.after(RETRY_PAUSE + now.since(began) * RETRY_FACTOR));
             self.measure_space(replica, router);
-            return Ok(None);
-        };
-        (self.committed_next, self.awaited_bytes) = (replica.next(), None);
+        }
+        Ok(head)
+    }
+
+    fn try_commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Option<Bytes>, DatabaseError> {
+        let Some(head) = self.folder.commit(replica)? else { return Ok(None) };
+        (self.committed_next, self.retry_at) = (replica.next(), None);
         (self.committed, self.head_bytes) = (replica.log_bytes().unwrap_or(0), head.len() as u64);
         Ok(Some(head))
     }
@@ -286,4 +319,8 @@ fn use_view(router: &Router) {
 fn comparison_bytes(folder: &DatabaseFolder, every_bytes: u64) -> u64 {
     let every_bytes = every_bytes.max(1);
     every_bytes << (folder.bytes() / every_bytes).max(1).ilog2()
+}
+
+fn wants_commit(replica: &mut dyn AnyReplica) -> bool {
+    database_of(replica).usable().is_ok_and(|database| database.wants_commit())
 }

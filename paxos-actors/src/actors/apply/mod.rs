@@ -24,7 +24,6 @@ use crate::actors::apply::commits::Committer;
 use crate::actors::apply::query_pool::{QueryPool, ReadState};
 use crate::actors::apply::watches::{Watches, send_replies};
 use crate::actors::snapshot_store::{self, FetchedStates};
-use crate::log::DiskSpace;
 use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
@@ -379,7 +378,7 @@ impl ApplyActor {
 
     fn lacks_space(&self) -> bool {
         self.committer.as_ref().is_some_and(|committer| {
-            self.router.load.is_database(DiskSpace::Full) && committer.is_at_limit(&*self.replica)
+            committer.lacks_room(&self.router) && committer.is_at_limit(&*self.replica)
         })
     }
 
@@ -423,7 +422,7 @@ impl ApplyActor {
         };
         let (replica, router) = (&mut *self.replica, &self.router);
         if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
-            if router.load.is_database(DiskSpace::Full) {
+            if committer.lacks_room(router) {
                 return requests.into_iter().try_for_each(|request| self.answer(request));
             }
             if let Some(later) = committer.commit_for_queries(replica, router)? {
