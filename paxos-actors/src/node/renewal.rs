@@ -37,10 +37,13 @@ async fn watch(
         if Instant::now() >= warn_at {
             warn_at = Instant::now() + WARN_INTERVAL;
             if let Some(warning) = credentials.report().warning(SystemTime::now()) {
+                let advice = match credentials.limiting_authority() {
+                    Some(authority) => format!("replace its authority {authority}"),
+                    None => "renew it with `certs renew`, and copy it to this node".to_owned(),
+                };
                 tracing::warn!(
                     target: LOG_TARGET,
-                    "the certificate of this node {warning}: renew it with `certs renew`, and copy \
-                     it to this node; a restart is not necessary"
+                    "the certificate of this node {warning}: {advice}; a restart is not necessary"
                 );
             }
         }

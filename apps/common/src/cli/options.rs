@@ -294,7 +294,11 @@ impl Common {
         if let Some(warning) = config.credentials.report().warning(SystemTime::now()) {
             let folder = self.identity_folder();
             let folder = folder.display();
-            tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}: renew it");
+            let advice = match config.credentials.limiting_authority() {
+                Some(authority) => format!("replace its authority {authority}"),
+                None => "renew it".to_owned(),
+            };
+            tracing::warn!(target: LOG_TARGET, "the certificate in {folder} {warning}: {advice}");
         }
         Ok(config)
     }
