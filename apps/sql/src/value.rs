@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, expecting = r#"null, a number, a text, true, false or {"blob": "BASE64"}"#)]
+// An untagged enum hides unknown fields from the check of the request.
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub enum SqlValue {
     Null,

@@ -252,7 +252,7 @@ fn only_an_explicit_null_deletes_a_key() {
 }
 
 #[test]
-fn floats_return_with_the_same_digits() {
+fn sql_parameters_arrive_unchanged_or_are_refused() {
     let cluster = Cluster::started_with_http("sql", &["init"]);
     let mut api = Api(cluster.http_address(1), 0);
     let floats: Vec<_> = (1..=500).map(|number| f64::from(number).sqrt() / 7.0).collect();
@@ -260,4 +260,10 @@ fn floats_return_with_the_same_digits() {
     assert_eq!(api.ok("POST /v1/query", &query.to_string())["answer"]["rows"], json!([floats]));
     let printed = cluster.run(&["query", &query.to_string()]);
     assert!(printed.assert_ok().contains(&json!(floats).to_string()));
+
+    let in_hex = r#"{"sql":"SELECT ?","params":[{"blob":"00ff","encoding":"hex"}]}"#;
+    api.refuses("POST /v1/command", in_hex, 400, "BASE64");
+    cluster.run(&["command", in_hex]).assert_error(64, &["BASE64"]);
+    // SQLite itself would take NULL for a missing parameter.
+    api.refuses("POST /v1/command", r#"{"sql":"SELECT ?"}"#, 409, "has too few");
 }
