@@ -28,6 +28,7 @@ use crate::transport::connection_ids::seed_endpoint;
 use crate::transport::limits::Limits;
 use crate::transport::network::{Entropy, Network, SOCKET_BUFFER_BYTES};
 use crate::transport::packets::LARGE_PACKET_BYTES;
+use crate::transport::path_probe::WithProbeId;
 use crate::transport::tls::TlsError;
 use crate::wire::codec::Codec;
 use crate::wire::protocol::{Hello, VERSION};
@@ -226,7 +227,8 @@ fn endpoint_config(secret: &[u8], entropy: &Entropy) -> quinn::EndpointConfig {
     let mut config = quinn::EndpointConfig::new(Arc::new(reset));
     config.max_udp_payload_size(LARGE_PACKET_BYTES).expect("QUIC allows this size");
     config.min_reset_interval(RESET_INTERVAL);
-    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    let ids = move || WithProbeId(HashedConnectionIdGenerator::from_key(id_key));
+    config.cid_generator(move || Box::new(ids()));
     seed_endpoint(&mut config, entropy, id_key as u32);
     config
 }

@@ -1,18 +1,22 @@
 //! Connects to the node at `host:port` and authenticates it.
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use paxos_core::{ClusterId, LinkMeasurement, NodeId};
-use quinn::{ConnectError, Connection, ConnectionError, Endpoint};
+use quinn::{Connection, ConnectionError, Endpoint};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::pki::identity::server_name;
+use crate::transport::addresses;
 use crate::transport::network::Sockets;
 use crate::transport::packets::DialConfig;
+use crate::transport::path_probe::required_mtu;
 use crate::wire::close;
 use crate::wire::frame::Ended;
 use crate::wire::protocol::PeerRefusal;
@@ -20,12 +24,9 @@ use crate::wire::protocol::PeerRefusal;
 /// Delay between the attempts to reach one node at several addresses.
 const DIAL_STAGGER: Duration = Duration::from_millis(50);
 
-/// After this time without an answer, a dial checks whether the port is closed. It does not check
-/// earlier, because a firewall may reject only the probes.
-const CLOSED_PORT_DELAY: Duration = Duration::from_millis(300);
-
-/// Maximum number of addresses that are tried for one host.
-const ADDRESSES_MAX: usize = 4;
+/// After this time without an answer, a dial checks whether the port is closed or the MTU is too
+/// small. It does not check earlier, because a firewall may reject only the probes.
+const PROBE_DELAY: Duration = Duration::from_millis(300);
 
 /// Why a node could not be reached.
 #[derive(Clone, Debug, Error)]
@@ -78,6 +79,13 @@ pub enum DialError {
         "the node is too old (protocol {0}): stop all nodes of release 24bdc03 and run `migrate`"
     )]
     OldNode(u32),
+    /// Small packets reach the node, but those of QUIC do not.
+    #[error(
+        "the MTU of the path to {0} is too small: QUIC needs {mtu} bytes; raise it on the \
+         interfaces and tunnels of that path",
+        mtu = required_mtu(*.0)
+    )]
+    SmallMtu(SocketAddr),
 }
 
 impl DialError {
@@ -122,18 +130,18 @@ pub(crate) async fn connect(
     addresses: &[String],
     deadline: Instant,
 ) -> Result<Connection, DialError> {
-    let name = server_name(cluster, node);
-    let attempts = addresses.iter().map(|address| {
-        let quic = quic.clone();
-        let sockets = sockets.clone();
-        let config = config.clone();
-        connect_to_host(quic, sockets, config, name.clone(), address.clone())
+    let attempts = Arc::new(Attempts {
+        quic: quic.clone(),
+        sockets: sockets.clone(),
+        config,
+        name: server_name(cluster, node),
+        failure: Mutex::default(),
     });
-    let mut error = DialError::Silent { address: addresses.join(" or ") };
-    match timeout_at(deadline, first_success(attempts, &mut error)).await {
-        Ok(Some(connection)) => Ok(connection),
-        Ok(None) | Err(_) => Err(error),
-    }
+    let hosts = addresses.iter().map(|address| attempts.clone().try_host(address.clone()));
+    timeout_at(deadline, first_success(hosts)).await.ok().flatten().ok_or_else(|| {
+        let silent = || DialError::Silent { address: addresses.join(" or ") };
+        attempts.failure.lock().take().map_or_else(silent, |(_, error)| error)
+    })
 }
 
 /// The deadline for the hello on a new connection: that of the dial, or later on a slow link.
@@ -141,48 +149,87 @@ pub(crate) fn hello_deadline(connection: &Connection, deadline: Instant) -> Inst
     deadline.max(Instant::now() + 6 * connection.rtt().min(LinkMeasurement::TIMEOUT_MAX))
 }
 
-async fn connect_to_host(
+/// What the attempts to reach one node share.
+struct Attempts {
     quic: Endpoint,
     sockets: Arc<dyn Sockets>,
     config: DialConfig,
     name: String,
-    address: String,
-) -> Result<Connection, DialError> {
-    let attempts = resolve(&quic, &address).await?.into_iter().map(|target| {
-        let quic = quic.clone();
-        let config = config.clone();
-        let name = name.clone();
-        let address = address.clone();
-        let sockets = sockets.clone();
-        async move {
-            let connecting = quic
-                .connect_with(config.towards(target, &*sockets), target, &name)
-                .map_err(|error: ConnectError| DialError::Failed(error.to_string()))?;
-            let closed = async {
-                sleep(CLOSED_PORT_DELAY).await;
-                sockets.closed_port(target).await;
-            };
-            tokio::select! {
-                biased;
-                connected = connecting => {
-                    connected.map_err(|error| DialError::from_connection(&error, &address))
-                }
-                () = closed => Err(DialError::Closed { address: target }),
-            }
-        }
-    });
-    let mut error = DialError::Silent { address: address.clone() };
-    first_success(attempts, &mut error).await.ok_or(error)
+    /// The best explanation so far, and the `host:port` to which it belongs.
+    failure: Mutex<Option<(String, DialError)>>,
 }
 
-/// Starts the attempts one after the other, and returns the first success. `error` gets the last
-/// error, unless a silent address would hide a better explanation.
-async fn first_success<F>(
-    attempts: impl Iterator<Item = F>,
-    error: &mut DialError,
-) -> Option<Connection>
+impl Attempts {
+    async fn try_host(self: Arc<Self>, address: String) -> Option<Connection> {
+        let targets = self.resolve(&address).await;
+        let targets = targets.map_err(|error| self.record(&address, error)).ok()?;
+        let attempts = targets.into_iter().map(|target| {
+            let (attempts, address) = (self.clone(), address.clone());
+            async move {
+                let result = attempts.try_target(&address, target).await;
+                result.map_err(|error| attempts.record(&address, error)).ok()
+            }
+        });
+        first_success(attempts).await
+    }
+
+    async fn try_target(&self, address: &str, target: SocketAddr) -> Result<Connection, DialError> {
+        let config = self.config.towards(target, &*self.sockets);
+        let connecting = self.quic.connect_with(config, target, &self.name);
+        let connecting = connecting.map_err(|error| DialError::Failed(error.to_string()))?;
+        let check_mtu = async {
+            if !self.sockets.carries_quic(target).await {
+                self.record(address, DialError::SmallMtu(target));
+            }
+            // Heavy loss can mislead the probes, so the handshake continues.
+            pending().await
+        };
+        let closed = async {
+            sleep(PROBE_DELAY).await;
+            tokio::select! {
+                biased;
+                () = self.sockets.closed_port(target) => {}
+                () = check_mtu => {}
+            }
+        };
+        tokio::select! {
+            biased;
+            connected = connecting => {
+                connected.map_err(|error| DialError::from_connection(&error, address))
+            }
+            () = closed => Err(DialError::Closed { address: target }),
+        }
+    }
+
+    /// Resolves the address at every dial, because the result may change.
+    async fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, DialError> {
+        let failed = |reason: String| DialError::Resolve { address: address.to_owned(), reason };
+        let found = addresses::lookup(address).await.map_err(failed)?;
+        let local = self.quic.local_addr().map_err(|error| failed(error.to_string()))?;
+        let usable = addresses::in_dial_order(found, local);
+        if usable.is_empty() {
+            let reason = "it has no address of a family that the local socket supports";
+            return Err(failed(reason.to_owned()));
+        }
+        Ok(usable)
+    }
+
+    /// Keeps the last error, unless it explains less: silence, or a closed port at a further
+    /// address of the same host.
+    fn record(&self, address: &str, error: DialError) {
+        let mut failure = self.failure.lock();
+        match (&error, &*failure) {
+            (DialError::Silent { .. }, _) => {}
+            (DialError::Closed { .. }, Some((host, _))) if host == address => {}
+            _ => *failure = Some((address.to_owned(), error)),
+        }
+    }
+}
+
+/// Starts the attempts one after the other, and returns the first success.
+async fn first_success<F>(attempts: impl Iterator<Item = F>) -> Option<Connection>
 where
-    F: Future<Output = Result<Connection, DialError>> + Send + 'static,
+    F: Future<Output = Option<Connection>> + Send + 'static,
 {
     let mut running = JoinSet::new();
     for (index, attempt) in (0..).zip(attempts) {
@@ -192,25 +239,9 @@ where
         });
     }
     while let Some(joined) = running.join_next().await {
-        match joined {
-            Ok(Ok(connection)) => return Some(connection),
-            Ok(Err(DialError::Silent { .. })) | Err(_) => {}
-            Ok(Err(new)) => *error = new,
+        if let Ok(Some(connection)) = joined {
+            return Some(connection);
         }
     }
     None
-}
-
-/// Resolves the address at every dial, because the result may change.
-async fn resolve(quic: &Endpoint, address: &str) -> Result<Vec<SocketAddr>, DialError> {
-    let failed = |reason: String| DialError::Resolve { address: address.to_owned(), reason };
-    let found =
-        tokio::net::lookup_host(address).await.map_err(|error| failed(error.to_string()))?;
-    let ipv4_only = quic.local_addr().is_ok_and(|local| local.is_ipv4());
-    let mut usable: Vec<_> = found.filter(|target| target.is_ipv4() || !ipv4_only).collect();
-    usable.truncate(ADDRESSES_MAX);
-    if usable.is_empty() {
-        return Err(failed("it has no address of a family that the local socket supports".into()));
-    }
-    Ok(usable)
 }

@@ -1,6 +1,7 @@
 //! What nodes and clients both need for a connection: sockets, the TLS configurations, limits, and
 //! the QUIC handshake with a `host:port`.
 
+pub(crate) mod addresses;
 pub(crate) mod congestion;
 pub(crate) mod connection_ids;
 pub mod dial;
@@ -8,8 +9,10 @@ pub mod https;
 pub mod limits;
 pub mod network;
 pub(crate) mod packets;
+pub(crate) mod path_probe;
 pub(crate) mod round_trips;
 mod system;
 pub mod tls;
 
 pub use congestion::CongestionControl;
+pub use path_probe::required_mtu;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_core::Random;
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
-use socket2::SockRef;
+use socket2::{Domain, Socket, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::transport::system;
+use crate::transport::{path_probe, system};
 
 /// Interval at which [`Udp`] checks whether a port is closed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
@@ -75,6 +75,12 @@ pub trait Sockets: fmt::Debug + Send + Sync {
     fn route_mtu(&self, _: SocketAddr) -> Option<u32> {
         None
     }
+
+    /// Whether packets of the size that QUIC needs reach the node at this address. It never returns
+    /// unless the node answers smaller probes. The default implementation sends none.
+    fn carries_quic(&self, _: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        Box::pin(pending())
+    }
 }
 
 /// UDP sockets of the operating system.
@@ -91,11 +97,16 @@ impl Sockets for Udp {
         address: SocketAddr,
         bytes: usize,
     ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let socket = std::net::UdpSocket::bind(address)?;
+        let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+        if address.is_ipv6() {
+            // The default depends on the host. A system that refuses this serves only IPv6.
+            socket.set_only_v6(false).ok();
+        }
+        socket.bind(&address.into())?;
         // Linux reduces a size above its limit. Other systems refuse it, and keep their default.
-        SockRef::from(&socket).set_recv_buffer_size(bytes).ok();
-        SockRef::from(&socket).set_send_buffer_size(bytes).ok();
-        TokioRuntime.wrap_udp_socket(socket)
+        socket.set_recv_buffer_size(bytes).ok();
+        socket.set_send_buffer_size(bytes).ok();
+        TokioRuntime.wrap_udp_socket(socket.into())
     }
 
     fn closed_port(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -107,10 +118,23 @@ impl Sockets for Udp {
     }
 
     fn route_mtu(&self, address: SocketAddr) -> Option<u32> {
-        let socket = std::net::UdpSocket::bind(any_port_for(address)).ok()?;
-        socket.connect(address).ok()?;
-        system::route_mtu(&socket)
+        system::route_mtu(&connected_socket(address).ok()?)
     }
+
+    fn carries_quic(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        Box::pin(async move {
+            match path_probe::carries_quic(|| connected_socket(address)).await {
+                Ok(carries) => carries,
+                Err(_) => pending().await,
+            }
+        })
+    }
+}
+
+fn connected_socket(target: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket = std::net::UdpSocket::bind(any_port_for(target))?;
+    socket.connect(target)?;
+    Ok(socket)
 }
 
 fn any_port_for(target: SocketAddr) -> SocketAddr {

@@ -5,6 +5,7 @@ mod chains;
 mod clients;
 mod codec;
 mod links;
+mod paths;
 mod refusals;
 mod support;
 #[path = "../../../paxos-core/tests/support/values.rs"]

@@ -15,6 +15,7 @@ use tracing::{debug, info, warn};
 
 use crate::endpoint::accept::half_open::HalfOpen;
 use crate::endpoint::state::Shared;
+use crate::transport::addresses::canonical;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
@@ -86,7 +87,7 @@ async fn exchange_hello(
         .and_then(|()| shared.service.check_ancestry(from, &ancestry));
     let verdict = match checked {
         Ok(()) => {
-            let decision = shared.service.check_peer(hello, connection.remote_address());
+            let decision = shared.service.check_peer(hello, canonical(connection.remote_address()));
             decision.await.unwrap_or(Err(PeerRefusal::NotReady))
         }
         Err(refusal) => Err(refusal),

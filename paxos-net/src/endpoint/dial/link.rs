@@ -17,6 +17,7 @@ use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::dial::task::keep_dialing;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::CertificateReport;
+use crate::transport::addresses::canonical;
 use crate::wire::close::Close;
 use crate::wire::frame::{CONTROL, PEER_FRAME_MAX, RELAY};
 use crate::wire::protocol::{LinkReport, Relay};
@@ -83,7 +84,7 @@ impl Link {
         let connection = state.connection();
         LinkReport {
             up: connection.is_some(),
-            address: connection.as_ref().map(|it| it.remote_address().to_string()),
+            address: connection.as_ref().map(|it| canonical(it.remote_address()).to_string()),
             sent: state.sent.load(Ordering::Relaxed),
             dropped: state.dropped.load(Ordering::Relaxed),
             last_error: state.last_error.lock().clone(),

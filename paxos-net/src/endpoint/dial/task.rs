@@ -1,6 +1,7 @@
 //! The task of a link: it dials the peer, writes the lanes, and detects a dead connection.
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use tracing::info;
 use crate::endpoint::dial::dialer::{Dialed, LOG_TARGET, PeerDialer};
 use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::state::Shared;
+use crate::transport::addresses::canonical;
+use crate::transport::dial::DialError;
 use crate::transport::tls;
 use crate::wire::close::{self, Close};
 use crate::wire::frame::{LANES, RELAY, SNAPSHOTS, VALUES};
@@ -31,6 +34,9 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CLOSED_PORT_REPORTS: u32 = 5;
 /// Interval between two of these reports.
 const CLOSED_PORT_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Interval at which an open link checks the MTU of its path.
+const MTU_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Dials the peer, writes to the connection until it ends, and dials again.
 pub(super) async fn keep_dialing(
@@ -72,7 +78,7 @@ async fn stay_connected(
         let Dialed { connection, incarnation, version } = dialer.dial(replacement.take()).await;
         let began = Instant::now();
         state.set_connection(&connection, version);
-        let address = connection.remote_address();
+        let address = canonical(connection.remote_address());
         shared.clients.change_addresses(|addresses| addresses.set_reached(peer, address));
         let protocol = version.protocol();
         info!(target: LOG_TARGET, to = %peer, %address, protocol, "link up");
@@ -91,6 +97,7 @@ async fn stay_connected(
             reason = wait_for_restart(shared, state, incarnation, peer_seen) => reason,
             () = tls::distrusted(&connection, verifiers.clone()) => Close::DISTRUSTED.to_string(),
             reason = wait_for_closed_port(shared, peer, &connection) => reason,
+            never = watch_mtu(shared, state, address) => never,
             new = replace_if_silent(&mut dialer, &connection) => {
                 replacement = Some(new);
                 "the peer answers only on a new connection".to_owned()
@@ -144,7 +151,7 @@ async fn wait_for_restart(
 
 /// Returns when the host of the peer reports a closed port, and no more packets arrive.
 async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connection) -> String {
-    shared.network.sockets.closed_port(connection.remote_address()).await;
+    shared.network.sockets.closed_port(canonical(connection.remote_address())).await;
     let before = connection.stats().udp_rx.datagrams;
     for _ in 0..CLOSED_PORT_REPORTS {
         shared.service.port_closed(peer);
@@ -155,6 +162,20 @@ async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connec
         }
     }
     "its port is closed".to_owned()
+}
+
+/// Reports an MTU that has become too small as the last error, for as long as that holds. The link
+/// stays open, because it still carries small messages.
+async fn watch_mtu<T>(shared: &Shared, state: &LinkState, address: SocketAddr) -> T {
+    let error = DialError::SmallMtu(address).to_string();
+    loop {
+        sleep(MTU_CHECK_INTERVAL).await;
+        if shared.network.sockets.carries_quic(address).await {
+            state.last_error.lock().take_if(|last| *last == error);
+        } else {
+            *state.last_error.lock() = Some(error.clone());
+        }
+    }
 }
 
 /// Returns a new connection, if one can be made while this one is silent. During a partition, QUIC

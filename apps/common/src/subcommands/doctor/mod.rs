@@ -98,6 +98,7 @@ impl DoctorCommand {
         for (node, answer) in by_node {
             let alarms = versions.alarms(*node).into_iter();
             problems.extend(alarms.map(|alarm| Problem::new(Check::Data, Some(*node), alarm)));
+            problems.extend(answer.report.iter().flat_map(links::small_mtus));
             if let Err(error) = &answer.report {
                 let member = membership.as_ref().and_then(|it| it.members.get(node));
                 let known = [cluster.address(*node), member.map(|it| it.address.as_str())];

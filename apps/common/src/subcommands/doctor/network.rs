@@ -2,11 +2,14 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::thread;
 use std::time::Duration;
 
 use paxos_core::NodeId;
 use paxos_net::client::ClientError;
+use paxos_net::dial::DialError;
 use paxos_net::network::{Sockets, Udp};
+use paxos_net::transport::required_mtu;
 use tokio::time::timeout;
 
 use crate::cli::app::block_on;
@@ -21,9 +24,16 @@ const UNMEASURED_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Linux reports a closed port only once in this time if earlier packets have used up its burst.
 const ICMP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a host answers to packets for the port of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Maximum number of addresses of a node that are probed.
+const TARGETS_MAX: usize = 16;
+
+/// What a host answers to packets for the port of a node. An earlier variant explains more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Host {
+    /// The packets of QUIC are too large for the path.
+    SmallMtu,
+    /// A node answers probes of all sizes.
+    AnswersProbes,
     /// No program listens on the UDP port.
     PortClosed,
     /// It answers TCP packets, but not UDP packets.
@@ -46,25 +56,38 @@ pub(super) fn explain(
         ClientError::OtherService { .. } => Check::Service,
         _ => Check::Network,
     };
-    let targets: Vec<_> = known.into_iter().flatten().filter_map(resolve).collect();
-    let answers_at = answers_at.and_then(resolve);
-    let target = answers_at.or(targets.first().copied());
-    let (Some(target), ClientError::Unreachable { .. }) = (target, error) else {
-        return Problem::new(check, Some(node), error.reason());
-    };
+    let unexplained = Problem::new(check, Some(node), error.reason());
+    if !matches!(error, ClientError::Unreachable { .. }) {
+        return unexplained;
+    }
+    let known: Vec<_> = known.into_iter().flatten().map(resolve).collect();
+    let answers_at = answers_at.and_then(|address| resolve(address).pop());
+    let is_current = |host: &&Vec<_>| answers_at.map_or(!host.is_empty(), |it| host.contains(&it));
+    let current = known.iter().find(is_current);
+    let targets = current.map_or(answers_at.as_slice(), Vec::as_slice);
     let limit = round_trip.map_or(UNMEASURED_PROBE_TIMEOUT, |it| PROBE_TIMEOUT.max(2 * it));
-    let text = match probe(target, limit) {
-        Host::PortClosed => format!("no program listens on UDP port {target}: start the node"),
-        _ if answers_at.is_some() && !targets.contains(&target) => format!(
+    let Some((host, target)) = probe_all(targets, limit) else { return unexplained };
+    let text = match host {
+        Host::SmallMtu => DialError::SmallMtu(target).to_string(),
+        // The node may listen on only one address of its name.
+        Host::PortClosed if answers_at.is_none_or(|it| it == target) => {
+            DialError::Closed { address: target }.to_string()
+        }
+        _ if current.is_none() => format!(
             "it has moved to {target}: change its address in the cluster file, and run `members \
              move {} {target}`",
             node.0
         ),
-        _ if answers_at.is_some() => format!(
+        Host::AnswersProbes => format!(
+            "{target} answers probes, but no request in time: the node is overloaded, or the MTU \
+             of the path back from it is below {} bytes",
+            required_mtu(target)
+        ),
+        _ if let Some(target) = answers_at => format!(
             "{target} answers other nodes, but not this machine: a firewall between this machine \
              and the node blocks UDP"
         ),
-        Host::OnlyUdpSilent => format!(
+        Host::OnlyUdpSilent | Host::PortClosed => format!(
             "the host of {target} is up, but UDP packets get no answer: a firewall blocks UDP, or \
              the process of the node is stopped"
         ),
@@ -76,16 +99,39 @@ pub(super) fn explain(
     Problem::new(check, Some(node), text)
 }
 
-fn resolve(address: &str) -> Option<SocketAddr> {
-    address.to_socket_addrs().ok()?.next()
+fn resolve(address: &str) -> Vec<SocketAddr> {
+    let mut found: Vec<_> = address.to_socket_addrs().into_iter().flatten().collect();
+    // Earlier releases report IPv4 addresses as IPv6 ones.
+    found.iter_mut().for_each(|address| address.set_ip(address.ip().to_canonical()));
+    found
+}
+
+/// Probes the addresses of a node in parallel, and returns the answer that explains most.
+fn probe_all(targets: &[SocketAddr], limit: Duration) -> Option<(Host, SocketAddr)> {
+    thread::scope(|scope| {
+        let start = |target| scope.spawn(move || (probe(target, limit), target));
+        let probes: Vec<_> = targets.iter().copied().take(TARGETS_MAX).map(start).collect();
+        probes.into_iter().filter_map(|probe| probe.join().ok()).min()
+    })
 }
 
 /// Sends packets to the port of a node that does not answer.
 fn probe(target: SocketAddr, limit: Duration) -> Host {
-    let closed =
-        block_on(async { Ok(timeout(limit + ICMP_INTERVAL, Udp.closed_port(target)).await?) });
-    if closed.is_ok() {
-        return Host::PortClosed;
+    let answer = async {
+        tokio::select! {
+            () = Udp.closed_port(target) => Host::PortClosed,
+            carries = Udp.carries_quic(target) => match carries {
+                true => Host::AnswersProbes,
+                false => Host::SmallMtu,
+            },
+        }
+    };
+    if let Ok(host) = block_on(async { Ok(timeout(limit + ICMP_INTERVAL, answer).await?) }) {
+        return host;
+    }
+    // A node of an earlier release answers no probes.
+    if Udp.route_mtu(target).is_some_and(|mtu| mtu < required_mtu(target)) {
+        return Host::SmallMtu;
     }
     match TcpStream::connect_timeout(&target, limit) {
         Ok(_) => Host::OnlyUdpSilent,
