@@ -3,6 +3,7 @@
 pub mod cluster_file;
 pub(crate) mod folders;
 pub(crate) mod gateway_options;
+pub(crate) mod listen_address;
 mod node_sections;
 pub(crate) mod old_keys;
 pub(crate) mod public_url;

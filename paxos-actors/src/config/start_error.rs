@@ -121,6 +121,9 @@ pub enum StartError {
     /// The database of the service cannot be used.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+    /// The host does not have the address for HTTP, or not yet.
+    #[error("cannot serve HTTP on {0}: it is not an address of this host; choose one with --http")]
+    HttpAddressMissing(SocketAddr),
 }
 
 impl StartError {
@@ -132,6 +135,16 @@ impl StartError {
     pub(crate) fn no_such_node(cluster: &ClusterFile, node: NodeId) -> Self {
         let known: Vec<_> = cluster.nodes.keys().map(|node| node.0.to_string()).collect();
         StartError::NoSuchNode { node, known: known.join(", ") }
+    }
+
+    /// Whether the host lacks a name or an address, as it may early at boot.
+    pub(crate) fn is_missing_address(&self) -> bool {
+        matches!(
+            self,
+            StartError::Address { .. }
+                | StartError::Bind(BindError::OtherHost { .. })
+                | StartError::HttpAddressMissing(_)
+        )
     }
 
     /// The exit code for this error, as defined in sysexits.h.
@@ -149,6 +162,7 @@ impl StartError {
             | StartError::Database(_)
             | StartError::Restore(_) => 74,
             StartError::System { .. } | StartError::Panicked(_) => 70,
+            _ if self.is_missing_address() => 75,
             _ => 78,
         }
     }

@@ -1,6 +1,6 @@
 //! Opens the QUIC endpoint of a node, and its links to the peers.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use paxos_net::{Client, Credentials, Endpoint, EndpointConfig, Network};
@@ -8,6 +8,7 @@ use paxos_net::{Client, Credentials, Endpoint, EndpointConfig, Network};
 use super::GraphConfig;
 use super::recovery::Run;
 use crate::actors::ingress::Ingress;
+use crate::config::listen_address;
 use crate::config::start_error::StartError;
 use crate::runtime::peers::Peers;
 use crate::runtime::router::Router;
@@ -46,7 +47,7 @@ impl Listener {
             nonce,
             synced: run.recovered.synced(),
             credentials: credentials.clone(),
-            bind: config.bind.map_or_else(|| resolve(address), Ok)?,
+            bind: config.bind.map_or_else(|| listen_address::choose(cluster, *me), Ok)?,
             codec: cluster.codec,
             limits: cluster.limits.clone(),
             addresses: cluster.nodes.clone(),
@@ -72,10 +73,4 @@ impl Listener {
             .map_err(StartError::lacks("client"))?;
         Ok(Listener { endpoint, address, client })
     }
-}
-
-fn resolve(address: &str) -> Result<SocketAddr, StartError> {
-    let failed = |reason: String| StartError::Address { address: address.to_owned(), reason };
-    let mut found = address.to_socket_addrs().map_err(|error| failed(error.to_string()))?;
-    found.next().ok_or_else(|| failed("it resolves to no address".to_owned()))
 }

@@ -5,10 +5,12 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use paxos_core::{Detector, Election, Role, StateMachine};
 
 use super::Node;
+use super::address_wait;
 use super::config::NodeConfig;
 use super::handle::NodeHandle;
 use super::running::{Launch, RunningNode};
@@ -94,6 +96,22 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// Calls `observer` with each step of the node, on several threads. It must return at once.
     pub fn observer(self, observer: impl Fn(&NodeStep<'_>) + Send + Sync + 'static) -> Self {
         self.with(|launch| launch.observer = Some(Arc::new(observer)))
+    }
+
+    /// Waits until the name of the node resolves, and this host has the addresses to listen on. At
+    /// boot they may come late. Call it last before the start, and drop the future to stop waiting.
+    /// Each new reason for waiting is logged, and passed to `on_wait`.
+    ///
+    /// # Errors
+    /// The last reason after `limit`, with the exit code 75. An error in the cluster file at once.
+    pub async fn wait_for_addresses(
+        self,
+        limit: Duration,
+        on_wait: impl FnMut(&StartError),
+    ) -> Result<Self, StartError> {
+        let mut launch = self.launch?;
+        launch.config.bind = Some(address_wait::wait(&launch.config, limit, on_wait).await?);
+        Ok(NodeBuilder { launch: Ok(launch), service: PhantomData })
     }
 
     /// Starts the node on threads of its own, from any tokio or actix runtime. The tasks of the

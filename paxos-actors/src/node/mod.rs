@@ -1,6 +1,7 @@
 //! What a program calls: [`bootstrap`] creates the files of a cluster, [`Node`] runs a node, and
 //! [`NodeHandle`] controls one that runs in the background. `legacy` migrates old data.
 
+mod address_wait;
 pub mod bootstrap;
 mod builder;
 mod config;

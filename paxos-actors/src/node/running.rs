@@ -241,6 +241,7 @@ impl RunningNode {
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
         let Some(address) = config.http else { return Ok(None) };
+        crate::config::listen_address::check_http(address)?;
         let Graph { actors, listener, description, .. } = &mut self.graph;
         let (service, routes) = (*calls, config.routes.clone());
         let server = http::Server::start(

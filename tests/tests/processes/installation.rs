@@ -7,6 +7,7 @@ use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{Cluster, Process, run};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 #[test]
@@ -44,6 +45,30 @@ fn a_node_takes_its_options_from_the_environment_and_reports_readiness() {
     assert!(cluster.run(&verify).assert_ok().ends_with("intact"));
     let foreign = ["snapshot", "verify", "--node", "2", "--data-dir", path_text(&disk)];
     cluster.run(&foreign).assert_error(78, &["belongs to node 1"]);
+}
+
+#[test]
+fn a_node_that_waits_for_its_address_asks_for_time_and_can_be_stopped() {
+    let cluster = Cluster::init();
+    for stop in ["signal", "stdin"] {
+        let socket = cluster.folder().join(stop);
+        let manager = UnixDatagram::bind(&socket).unwrap();
+        manager.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let line = "serve --node 1 --bind 192.0.2.1:7400 --until-stdin-closes";
+        let mut serve = counter_command(line.split(' '));
+        serve.envs([("PAXOS_CLUSTER", cluster.file()), ("NOTIFY_SOCKET", socket)]);
+        let mut node = Process::start(serve);
+        let mut bytes = [0; 512];
+        let length = manager.recv(&mut bytes).unwrap();
+        let text = String::from_utf8_lossy(&bytes[..length]);
+        assert!(text.starts_with("STATUS=waiting for the network: 192.0.2.1:7400"), "{text}");
+        assert!(text.ends_with("EXTEND_TIMEOUT_USEC=210000000\n"), "{text}");
+        match stop {
+            "signal" => node.signal(Signal::TERM),
+            _ => node.close_stdin(),
+        }
+        assert_eq!(node.wait().assert_ok(), "");
+    }
 }
 
 #[test]

@@ -12,6 +12,8 @@ use paxos_tests::processes::{Cluster, until};
 
 /// Exit code for a configuration error.
 const CONFIGURATION: i32 = 78;
+/// Exit code for an error that may end by itself.
+const TRY_AGAIN: i32 = 75;
 /// Exit code for a rejected certificate.
 const CERTIFICATE: i32 = 77;
 
@@ -69,8 +71,10 @@ fn a_node_with_wrong_data_or_configuration_does_not_start() {
     drop(taken);
 
     // The host has another address than the cluster file says.
-    let elsewhere = ["--bind", "192.0.2.1:7400"];
-    assert_refused(&cluster, 3, &elsewhere, &["192.0.2.1:7400 is not an address of this host"]);
+    for option in ["--bind", "--http"] {
+        let node = cluster.serve(3, &[option, "192.0.2.1:7400", "--address-timeout", "0"]);
+        node.wait().assert_error(TRY_AGAIN, &["192.0.2.1:7400", "is not an address of this host"]);
+    }
 
     // The cluster file does not contain the node, or is invalid.
     assert_refused(&cluster, 4, &[], &["names no node 4", "1, 2, 3"]);

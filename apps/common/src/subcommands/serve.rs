@@ -3,16 +3,18 @@
 use std::net::SocketAddr;
 use std::slice;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
-use paxos_actors::NodeHandle;
 use paxos_actors::http::Routes;
+use paxos_actors::{NodeBuilder, NodeHandle, StartError};
 use paxos_core::StateMachine;
 use sd_notify::NotifyState;
+use tokio::sync::SetOnce;
 use tracing::{info, warn};
 
 use crate::cli::exit::Exit;
-use crate::cli::options::NodeOptions;
+use crate::cli::options::{NodeOptions, parse_seconds};
 use crate::cli::output::announce;
 use crate::cli::signals::{Signals, stdin_closed};
 use crate::local_cluster::controls;
@@ -25,6 +27,9 @@ pub use crate::compat::in_serve::*;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_app::serve";
+
+/// After the wait for addresses, systemd leaves at least this time for the rest of the start.
+const START_TIME: Duration = Duration::from_secs(90);
 
 /// The arguments of `serve`.
 #[derive(Args, Debug)]
@@ -39,6 +44,10 @@ pub struct ServeCommand {
     /// Serve HTTP on this address [default: as in the cluster file]
     #[arg(long, value_name = "IP:PORT", value_parser = parse_local_address, env = "PAXOS_HTTP")]
     http: Option<SocketAddr>,
+
+    /// Wait this long for the node's name to resolve, and for the host to have its addresses
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, default_value = "120s")]
+    address_timeout: Duration,
 
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
     #[arg(long, hide = true)]
@@ -72,18 +81,55 @@ impl ServeCommand {
             controls::POLICY.set(config.cluster.election.policy).ok();
         }
         let runtime = actix_rt::System::new();
-        let (node, signals) = runtime.block_on(async {
+        let mut signals = runtime.block_on(async {
             if self.demo {
                 actix_rt::spawn(cut_off.switch_on_signals()?);
             }
-            let signals = Signals::catch()?;
-            let started = self.node.with_data_dir(setup.node(config)).spawn().await;
-            anyhow::Ok((
-                started.map_err(|error| migrate::with_command(error, &self.node))?,
-                signals,
-            ))
+            Signals::catch()
         })?;
-        self.serve(&runtime, &node, &setup.tasks, signals)
+        let started = runtime.block_on(async {
+            let node = self.node.with_data_dir(setup.node(config));
+            match self.wait_for_addresses(node, &mut signals).await? {
+                Some(node) => node.spawn().await.map(Some),
+                None => Ok(None),
+            }
+        });
+        match started.map_err(|error| migrate::with_command(error, &self.node))? {
+            Some(node) => self.serve(&runtime, &node, &setup.tasks, signals),
+            None => Ok(Exit::Done),
+        }
+    }
+
+    /// Returns `None` if the process has to stop meanwhile.
+    async fn wait_for_addresses<S: StateMachine>(
+        &self,
+        node: NodeBuilder<S>,
+        signals: &mut Signals,
+    ) -> Result<Option<NodeBuilder<S>>, StartError> {
+        let waiting = SetOnce::new();
+        let on_wait = |reason: &StartError| {
+            waiting.set(()).ok();
+            let micros = self.address_timeout.saturating_add(START_TIME).as_micros();
+            notify_systemd(&[
+                NotifyState::Status(&format!("waiting for the network: {reason}")),
+                NotifyState::ExtendTimeoutUsec(micros.try_into().unwrap_or(u32::MAX)),
+            ]);
+        };
+        // A start without a wait reports its errors even if stdin is closed.
+        let orphaned = async {
+            waiting.wait().await;
+            stdin_closed().await;
+        };
+        let node = tokio::select! {
+            biased;
+            node = node.wait_for_addresses(self.address_timeout, on_wait) => Some(node?),
+            _ = signals.next() => None,
+            () = orphaned, if self.until_stdin_closes => None,
+        };
+        if waiting.initialized() {
+            notify_systemd(&[NotifyState::Status("")]);
+        }
+        Ok(node)
     }
 
     fn serve(
@@ -96,7 +142,7 @@ impl ServeCommand {
         let (mut graph, id, address) = (node.graph(), self.node.node, node.address());
         announce(ready(&graph.borrow_and_update(), id, address));
         // Not after the first election: systemd would wait for the other hosts.
-        notify_systemd(NotifyState::Ready);
+        notify_systemd(&[NotifyState::Ready]);
         runtime.block_on(async {
             actix_rt::spawn(async move {
                 while graph.changed().await.is_ok() {
@@ -113,7 +159,7 @@ impl ServeCommand {
                 }
                 error = tasks.failure(slice::from_ref(node)) => result = Err(error),
             }
-            notify_systemd(NotifyState::Stopping);
+            notify_systemd(&[NotifyState::Stopping]);
             if !stop_in_time(node).await {
                 warn!(target: LOG_TARGET, "the node did not stop in time and is abandoned");
             }
@@ -123,8 +169,8 @@ impl ServeCommand {
 }
 
 /// Does nothing unless the environment has `NOTIFY_SOCKET`.
-fn notify_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
+fn notify_systemd(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
         warn!(target: LOG_TARGET, %error, "systemd cannot be notified");
     }
 }

@@ -1,0 +1,165 @@
+//! Chooses the address on which a node listens, from its `host:port` in the cluster file.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::thread;
+
+use paxos_core::NodeId;
+use rustix::io::Errno;
+use tracing::{info, warn};
+
+use crate::config::cluster_file::ClusterFile;
+use crate::config::start_error::StartError;
+
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::node";
+
+/// The address for the socket of a node; it may be [missing](is_missing). This call blocks while it
+/// resolves names.
+pub(crate) fn choose(cluster: &ClusterFile, me: NodeId) -> Result<SocketAddr, StartError> {
+    let address = cluster.address(me).ok_or_else(|| StartError::no_such_node(cluster, me))?;
+    if let Ok(numeric) = address.parse() {
+        return Ok(numeric);
+    }
+    let failed = |reason: &str| StartError::Address {
+        address: address.to_owned(),
+        reason: reason.to_owned(),
+    };
+    let found = resolve(address).map_err(|error| failed(&error.to_string()))?;
+    let Some(own) = found.iter().copied().find(|it| try_bind(*it).is_ok()) else {
+        let expected = found.iter().find(|it| is_missing(**it)).or(found.first());
+        return expected.copied().ok_or_else(|| failed("it resolves to no address"));
+    };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let suffices = found.iter().all(|it| it.is_ipv4() == own.is_ipv4() && is_routable(it.ip()));
+    if suffices || host.starts_with('[') || is_localhost(host) {
+        return Ok(own);
+    }
+    let peers = resolve_peers(cluster, me);
+    // A socket on all interfaces would take the port from another node of this host.
+    if peers.iter().flatten().any(|peer| peer.port() == own.port() && is_on_this_host(*peer)) {
+        return Ok(own);
+    }
+    if found.iter().all(|it| it.ip().is_loopback()) {
+        let unknown = "it resolves to loopback, and no name of another node resolves";
+        if is_local_cluster(is_own_name(host), &peers).ok_or_else(|| failed(unknown))? {
+            warn!(
+                target: LOG_TARGET,
+                "{address} resolves to {own}, which other hosts cannot reach: use --bind if they \
+                 have to"
+            );
+            return Ok(own);
+        }
+    }
+    info!(target: LOG_TARGET, "listening on all interfaces: {address} resolves to {found:?}");
+    let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, own.port()));
+    Ok(try_bind(both).map_or((Ipv4Addr::UNSPECIFIED, own.port()).into(), |()| both))
+}
+
+/// Whether this host lacks the address or its interface now, and may get it later.
+pub(crate) fn is_missing(address: SocketAddr) -> bool {
+    let error = try_bind(address).err().and_then(|error| Errno::from_io_error(&error));
+    matches!(error, Some(Errno::ADDRNOTAVAIL | Errno::NODEV))
+}
+
+/// Fails if the address for HTTP is [missing](is_missing).
+pub(crate) fn check_http(address: SocketAddr) -> Result<(), StartError> {
+    if is_missing(address) { Err(StartError::HttpAddressMissing(address)) } else { Ok(()) }
+}
+
+/// Whether a name resolves to loopback because the cluster is meant for one host. The other reason
+/// is that a host maps its own name there, as Debian does. `None`: that is not known yet.
+fn is_local_cluster(is_own_name: bool, peers: &[Vec<SocketAddr>]) -> Option<bool> {
+    if peers.iter().flatten().any(|peer| !peer.ip().is_loopback()) {
+        return Some(false);
+    }
+    let on_loopback = peers.iter().filter(|found| !found.is_empty()).count();
+    match is_own_name {
+        true => Some(on_loopback > 0 && on_loopback == peers.len()),
+        false => (on_loopback > 0 || peers.is_empty()).then_some(true),
+    }
+}
+
+fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    address.to_socket_addrs().map(Vec::from_iter)
+}
+
+/// The addresses of each other node; none if its name does not resolve. The lookups run in
+/// parallel, because each may wait for a silent name server.
+fn resolve_peers(cluster: &ClusterFile, me: NodeId) -> Vec<Vec<SocketAddr>> {
+    thread::scope(|scope| {
+        let peers = cluster.nodes.iter().filter(|(node, _)| **node != me);
+        let lookups: Vec<_> = peers.map(|(_, address)| scope.spawn(|| resolve(address))).collect();
+        let results = lookups.into_iter().map(|lookup| lookup.join().ok()?.ok());
+        results.map(Option::unwrap_or_default).collect()
+    })
+}
+
+fn try_bind(mut address: SocketAddr) -> io::Result<()> {
+    address.set_port(0);
+    UdpSocket::bind(address).map(drop)
+}
+
+/// Binding the address would prove nothing on a host with `ip_nonlocal_bind`. This sends no packet.
+fn is_on_this_host(address: SocketAddr) -> bool {
+    let any: IpAddr = match address {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let is_source = |socket: UdpSocket| {
+        socket.connect(address).is_ok()
+            && socket.local_addr().is_ok_and(|source| source.ip() == address.ip())
+    };
+    address.ip().is_loopback() || UdpSocket::bind((any, 0)).is_ok_and(is_source)
+}
+
+/// Early at boot, systemd resolves the name of the host to loopback or link-local addresses.
+fn is_routable(ip: IpAddr) -> bool {
+    !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+}
+
+/// `localhost`, the names below it (RFC 6761), and the variants in usual hosts files.
+fn is_localhost(host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let names = ["localhost", "localhost4", "localhost6", "ip6-localhost", "ip6-loopback"];
+    names.contains(&first_label(&host)) || host.ends_with(".localhost")
+}
+
+fn is_own_name(host: &str) -> bool {
+    let system = rustix::system::uname();
+    first_label(&system.nodename().to_string_lossy()).eq_ignore_ascii_case(first_label(host))
+}
+
+fn first_label(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(first, _)| first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_peers_show_whether_a_name_on_loopback_is_intended() {
+        let (local, remote, late) = ("127.0.1.1:2", "192.0.2.2:1", "");
+        for (peers, with_own_name, with_alias) in [
+            (&[local, local][..], true, Some(true)),
+            (&[local, remote], false, Some(false)),
+            (&[late, remote], false, Some(false)),
+            (&[local, late], false, Some(true)),
+            (&[late, late], false, None),
+            (&[], false, Some(true)),
+        ] {
+            let peers: Vec<_> = peers.iter().map(|it| Vec::from_iter(it.parse().ok())).collect();
+            assert_eq!(is_local_cluster(true, &peers), Some(with_own_name), "{peers:?}");
+            assert_eq!(is_local_cluster(false, &peers), with_alias, "{peers:?}");
+        }
+    }
+
+    #[test]
+    fn localhost_has_several_names() {
+        assert!(
+            ["LocalHost.", "a.localhost", "localhost.localdomain"].into_iter().all(is_localhost)
+        );
+        assert!(!["h1", "notlocalhost", "a.localhost.example"].into_iter().any(is_localhost));
+    }
+}
