@@ -12,7 +12,6 @@
 //!
 //! The settings of a node can exempt the public URL of a proxy, and further origins.
 
-use std::any::Any;
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -153,9 +152,12 @@ pub(super) fn is_probe(request: &ServiceRequest) -> bool {
 }
 
 /// Stores the [`CertifiedClient`] of a new connection.
-pub(super) fn remember_client(server: &HttpsCertificate, stream: &dyn Any, data: &mut Extensions) {
-    let stream = stream.downcast_ref::<TlsStream<TcpStream>>();
-    let chain = stream.and_then(|stream| stream.get_ref().1.peer_certificates());
+pub(super) fn remember_client(
+    server: &HttpsCertificate,
+    stream: &TlsStream<TcpStream>,
+    data: &mut Extensions,
+) {
+    let chain = stream.get_ref().1.peer_certificates();
     if let Some(client) = chain.and_then(|chain| server.client_with_chain(chain)) {
         data.insert(CertifiedClient::new(client));
     }

@@ -52,7 +52,20 @@ pub(super) fn refuse(mut request: ServiceRequest, error: HttpError) -> ServiceRe
 pub(super) fn close_after(response: ServiceResponse, unread: Payload) -> ServiceResponse {
     response.map_body(|head, answer| {
         head.set_connection_type(ConnectionType::Close);
-        BoxBody::new(Refusal { answer, _unread: unread })
+        // If a chunked body is dropped before the answer is sent, actix-web waits for the rest of
+        // it without a time limit.
+        BoxBody::new(Keeping { answer, _kept: unread })
+    })
+}
+
+/// Drops a value at the end of the answer if that is a stream, and otherwise at once.
+pub(super) fn keep_while_streaming(
+    response: ServiceResponse,
+    kept: impl Unpin + 'static,
+) -> ServiceResponse {
+    response.map_body(|_, answer| match answer.size() {
+        BodySize::Stream => BoxBody::new(Keeping { answer, _kept: kept }),
+        _ => answer,
     })
 }
 
@@ -80,14 +93,13 @@ async fn read<'a>(
     Ok((body.freeze(), share))
 }
 
-/// An answer that keeps the body of its request. If a chunked body is dropped before the answer is
-/// sent, actix-web waits for the rest of it without a time limit.
-struct Refusal {
+/// An answer that keeps a value until it is sent.
+struct Keeping<T> {
     answer: BoxBody,
-    _unread: Payload,
+    _kept: T,
 }
 
-impl MessageBody for Refusal {
+impl<T: Unpin> MessageBody for Keeping<T> {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {

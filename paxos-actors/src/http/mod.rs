@@ -13,8 +13,8 @@
 //! | `GET /` | a page that shows the same, and what the service adds to it |
 //! | `GET /v1/openapi.json` | a description of all paths (OpenAPI) |
 //! | `GET /metrics` | the figures of the node, for Prometheus |
-//! | `GET /livez` | 200 while the node works |
-//! | `GET /readyz` | 200 while the node reaches a quorum, 503 otherwise |
+//! | `GET /livez` | 200 unless a restart would help |
+//! | `GET /readyz` | 200 unless this node cannot serve |
 //!
 //! Commands, queries and their results have the form that `serde` gives them.
 //!
@@ -35,11 +35,13 @@ mod access;
 mod arguments;
 mod body;
 mod caller;
+mod connections;
 mod error;
 mod events;
 mod headers;
 mod input;
 mod json;
+mod listener;
 mod live;
 mod methods;
 mod metric_help;
@@ -61,8 +63,9 @@ use std::time::Duration;
 
 use actix_web::body::BoxBody;
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
+use actix_web::http::ConnectionType;
 use actix_web::middleware::{Next, from_fn};
-use actix_web::{App, HttpMessage, HttpServer, web};
+use actix_web::{App, HttpMessage, web};
 use parking_lot::Mutex;
 use paxos_net::client::LocalNode;
 use paxos_net::https::HttpsCertificate;
@@ -83,6 +86,7 @@ use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
 use access::Access;
+use connections::{HttpConnection, HttpConnections};
 use methods::PathMethods;
 use metrics::Metrics;
 use openapi::Description;
@@ -120,7 +124,8 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the head of a request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of connections. Further ones wait until another one is closed.
+/// Maximum number of connections. Beyond 7/8 of it, the server closes those that have waited
+/// longest for their clients. Requests beyond 3/4 of it are refused with 429, except for probes.
 ///
 /// Connections never use more than half of the files that the process may open. A node stops if its
 /// log cannot open a file.
@@ -129,12 +134,6 @@ pub const CONNECTIONS_MAX: usize = 8192;
 /// Maximum number of event streams. Further ones are refused with 429. Streams never use more than
 /// half of the connections.
 pub const STREAMS_MAX: usize = 4096;
-
-/// The number of threads that serve requests.
-const THREADS: usize = 2;
-
-/// Time limit for the requests in progress when the server stops, in seconds.
-const SHUTDOWN_TIMEOUT_S: u64 = 1;
 
 /// The HTTP server of a node.
 pub(crate) struct Server {
@@ -192,7 +191,7 @@ impl Server {
         let paths = web::Data::new(PathMethods::of(&description));
         let public_url = settings.http_public_url.as_ref();
         let description = web::Data::new(Description::new(&description, public_url));
-        let server = HttpServer::new(move || {
+        let app = move || {
             let add = |config: &mut web::ServiceConfig| {
                 routes.iter().for_each(|routes| (routes.add)(config));
             };
@@ -208,28 +207,11 @@ impl Server {
                 .configure(routes::add)
                 .configure(add)
                 .default_service(web::to(methods::unknown))
-        });
-        let server = server
-            .workers(THREADS)
-            .max_connections(connections / THREADS)
-            .client_request_timeout(HEAD_TIMEOUT)
-            .shutdown_timeout(SHUTDOWN_TIMEOUT_S)
-            .disable_signals();
-        let bound = match &https {
-            None => server.bind(address),
-            Some(certificate) => {
-                let tls = certificate.server_config();
-                let certificate = certificate.clone();
-                server
-                    .on_connect(move |stream, data| {
-                        access::remember_client(&certificate, stream, data)
-                    })
-                    .bind_rustls_0_23(address, tls.map_err(|error| failed(error.to_string()))?)
-            }
         };
-        let server = bound.map_err(|error| failed(error.to_string()))?;
-        let address = server.addrs().first().copied().unwrap_or(address);
-        let server = server.run();
+        let bound = listener::bind(address).map_err(|error| failed(error.to_string()))?;
+        let address = bound.local_addr().unwrap_or(address);
+        let server = listener::serve(bound, https.clone(), HttpConnections::new(connections), app);
+        let server = server.map_err(|error| failed(error.to_string()))?;
         let handle = server.handle();
         actix_rt::spawn(server);
         actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
@@ -287,23 +269,42 @@ async fn admit(
         return Ok(body::close_after(request.into_response(redirect), unread));
     }
     let is_head = paths.redirect_head(&mut request);
+    let connection = request.conn_data::<HttpConnection>().expect("the listener adds it").clone();
+    let is_probe = access::is_probe(&request);
     let mut response = match server.access.check(&request) {
         Ok(()) => match body::receive(&mut request, &server.body_memory).await {
-            Ok(_memory) => match paths.own_headers(request.request()) {
-                Some(own) => headers::call_checked(request, &own, next).await?,
-                None => next.call(request).await?,
+            Ok(_memory) => match connection.begin_request(is_probe) {
+                Some(busy) => body::keep_while_streaming(call(&paths, request, next).await?, busy),
+                None => body::refuse(request, HttpError::busy("too many requests are in progress")),
             },
             Err(error) => body::refuse(request, error),
         },
-        Err(_) if access::is_probe(&request) => answer_anonymous_probe(request, next).await?,
+        Err(_) if is_probe => {
+            let _busy = connection.begin_request(is_probe);
+            answer_anonymous_probe(request, next).await?
+        }
         Err(error) => body::refuse(request, error),
     };
+    if connection.is_in_crowd() {
+        response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+    }
     if is_head {
         response = methods::without_stream(response);
     }
     caller::mark_if_replayed(&mut response);
     server.metrics.count_response(response.status());
     Ok(response)
+}
+
+async fn call(
+    paths: &PathMethods,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    match paths.own_headers(request.request()) {
+        Some(own) => headers::call_checked(request, &own, next).await,
+        None => next.call(request).await,
+    }
 }
 
 /// A caller without credentials gets no reason, no memory for a body, and no lasting connection.
