@@ -13,15 +13,27 @@ groups:
         annotations:
           summary: "The cluster has no leader, so commands fail: run `status` and `doctor`"
       - alert: PaxosNoQuorum
-        expr: paxos_reached_weight < paxos_needed_weight
+        expr: paxos_finding{symptom="cut_off"} == 1
         for: 30s
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum: its log names the missing nodes"
       - alert: PaxosDiskFull
-        expr: paxos_log_has_space == 0
+        expr: paxos_finding{symptom=~"disk_full|disk_short"} == 1
         for: 1m
         annotations:
           summary: "The disk of {{ $labels.instance }} is almost full: free some space"
+      - alert: PaxosDiskHangs
+        expr: paxos_finding{symptom="disk_hung"} == 1
+        for: 30s
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not answer: check the disk and its mount"
+      - alert: PaxosFinding
+        # All symptoms without a rule of their own.
+        expr: >-
+          paxos_finding{symptom!~"cut_off|disk_(full|short|hung|slow)|alarm|blocked|forked|certificate"} == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has the finding {{ $labels.symptom }}: run `status`"
       - alert: PaxosDiskSlow
         expr: histogram_quantile(0.99, rate(paxos_log_write_duration_seconds_bucket[5m])) > 0.1
         for: 5m
@@ -56,4 +68,4 @@ groups:
       - alert: PaxosCertificateExpires
         expr: paxos_certificate_days_left < 30
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`, or replace its authority if `certs show` names that"

@@ -40,6 +40,7 @@ spec:
   ordinals: {start: 1}
   # No pod is ready before a quorum runs.
   podManagementPolicy: Parallel
+  # A restarted node serves at once, but gives no vote for one lease, which is at most 10 s.
   minReadySeconds: 10
   selector:
     matchLabels: {app: counter}

@@ -87,8 +87,8 @@ pub use {
     transport::{CongestionControl, dial, https, tls},
     wire::codec::{self, Codec, Protocol},
     wire::{
-        CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
-        ReceivedHeartbeat, Versions, frame, protocol,
+        CommandRate, ExtendedCall, ExtendedResponse, HealthFinding, HeartbeatPage, NetworkDetails,
+        NodeDetails, ReceivedHeartbeat, Severity, Symptom, Versions, frame, protocol,
     },
 };
 

@@ -16,3 +16,16 @@ tests:
         exp_alerts:
           - exp_labels: {job: paxos, instance: stuck}
             exp_annotations: {summary: stuck lacks 2.4e+06 slots that are over 2 minutes old}
+  - interval: 15s
+    input_series:
+      - {series: 'paxos_finding{instance="1", symptom="disk_hung"}', values: 1+0x60}
+      - {series: 'paxos_finding{instance="1", symptom="behind"}', values: 0+0x60}
+      - {series: 'paxos_finding{instance="2", symptom="disk_short"}', values: 1+0x60}
+      - {series: 'paxos_finding{instance="3", symptom="no_leader"}', values: 1+0x60}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing", symptom!=""})
+        exp_samples:
+          - {labels: '{alertname="PaxosDiskHangs", instance="1"}', value: 1}
+          - {labels: '{alertname="PaxosDiskFull", instance="2"}', value: 1}
+          - {labels: '{alertname="PaxosFinding", instance="3"}', value: 1}

@@ -70,6 +70,8 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
 def restart(cluster: Deployment, node: int, program: Path, new: Path) -> None:
     """Restarts a node with another program. It then leads, and all nodes take a snapshot."""
     print(f"  node {node} gets the {'new' if program == new else 'old'} program", flush=True)
+    check = f"status --check --without {node}"
+    until(f"`{check}` passes", lambda: cluster.attempt(check, new).returncode == 0)
     cluster.stop(node)
     await_increments(cluster)
     cluster.start(node, program=program)

@@ -120,6 +120,10 @@ impl DiskStateMachine for EitherStore {
         either!(self, store => store.reclaim())
     }
 
+    fn lasting_files(&self) -> &'static [&'static str] {
+        either!(self, store => store.lasting_files())
+    }
+
     fn bytes(&self) -> Option<u64> {
         either!(self, store => store.bytes())
     }

@@ -125,6 +125,10 @@ impl DiskStateMachine for Store {
         Ok(())
     }
 
+    fn lasting_files(&self) -> &'static [&'static str] {
+        &[FILE]
+    }
+
     fn view(&self) -> io::Result<ReadTransaction> {
         self.database.begin_read().map_err(failed)
     }

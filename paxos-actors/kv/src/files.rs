@@ -132,6 +132,17 @@ impl TreeFiles {
         versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
     }
 
+    /// Fails if another program has removed a table. Reads would continue from the open file.
+    pub(crate) fn check_tables(&self) -> io::Result<()> {
+        // The files of a version stay while it is held.
+        let version = self.keyspace.tree.current_version();
+        let mut paths = version.iter_tables().map(|it| self.tables().join(it.id().to_string()));
+        paths.find(|path| matches!(path.try_exists(), Ok(false))).map_or(Ok(()), |path| {
+            let text = format!("{} was deleted or moved", path.display());
+            Err(io::Error::new(ErrorKind::NotFound, text))
+        })
+    }
+
     fn write_table(&self, batch: &ChangeBatch) -> fjall::Result<()> {
         let mut ingestion = self.keyspace.start_ingestion()?;
         let mut write = |key: Slice, value: Option<Slice>| match value {

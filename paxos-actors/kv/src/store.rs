@@ -229,9 +229,15 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     }
 
     fn wants_commit(&self) -> bool {
+        // The commit reports the fault of a thread, also on an idle node.
         self.bytes >= BATCH_BYTES
+            || self.tree.check().is_err()
             || self.first_deletion.is_some_and(|at| at.elapsed() >= DELETION_DELAY)
                 && self.tree.takes_deletions(self.deletions)
+    }
+
+    fn lasting_files(&self) -> &'static [&'static str] {
+        &[TREE]
     }
 
     fn bytes(&self) -> Option<u64> {

@@ -273,6 +273,7 @@ impl SharedTree {
             work.has_new_table |= has_changed;
             let oldest_read = work.oldest_read();
             MutexGuard::unlocked(&mut work, || files.remove_unread(oldest_read))?;
+            MutexGuard::unlocked(&mut work, || files.check_tables())?;
             if !work.has_new_table && !work.is_closing {
                 self.changed.wait_for(&mut work, RETRY);
             }

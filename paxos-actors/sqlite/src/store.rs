@@ -19,6 +19,7 @@ use crate::sql::{SqlReader, SqlTransaction};
 use crate::writer::Writer;
 
 const FILE: &str = "data.sqlite";
+const WAL_FILE: &str = "data.sqlite-wal";
 
 /// The store of the service `S`. Use it as `OnDisk<SqlStore<S>>`.
 pub struct SqlStore<S> {
@@ -170,6 +171,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
 
     fn wants_commit(&self) -> bool {
         self.writer.borrow().wants_commit()
+    }
+
+    fn lasting_files(&self) -> &'static [&'static str] {
+        &[FILE, WAL_FILE]
     }
 
     fn bytes(&self) -> Option<u64> {

@@ -8,22 +8,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, LocalMessage, LostData,
-    Message, NodeId, PeerRun, RunAncestry, Synced, Time,
+    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, LocalMessage,
+    LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
 use paxos_net::{
-    Caller, ExtendedCall, ExtendedResponse, NetworkDetails, NodeDetails, Service, Versions,
-    is_admin,
+    Caller, ExtendedCall, ExtendedResponse, NetworkDetails, NodeDetails, Service, is_admin,
 };
 use tokio::sync::oneshot;
 
 use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::failure::Failure;
+use crate::runtime::health;
 use crate::runtime::messages::{GatewayInput, LogInput};
 use crate::runtime::peers::Peers;
 use crate::runtime::router::{LogCapacity, SharedRouter};
@@ -44,6 +45,8 @@ pub struct Ingress {
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
     heartbeats: Mutex<HeartbeatLog>,
+    /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
+    refusals: Mutex<BTreeMap<NodeId, String>>,
     /// The settings that the node reports.
     settings: NetworkDetails,
 }
@@ -70,7 +73,7 @@ impl Ingress {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
         let (runs, heartbeats) = (Mutex::new(runs), Mutex::default());
-        Ingress { router, leader, ancestry, runs, heartbeats, settings }
+        Ingress { router, leader, ancestry, runs, heartbeats, refusals: Mutex::default(), settings }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -131,17 +134,35 @@ impl Ingress {
             network.has_fixed_lease = replica.lease.is_fixed;
             network.lease_next = replica.next;
         }
-        let mut details = NodeDetails::new(Versions::of_this_program(peers.service_version()));
+        let mut details = health::details(&self.router, peers.service_version());
         details.versions.data_format = status.stored.data_format();
         details.versions.cluster_framework = status.required;
         details.holds_upgrade = status.holds_upgrade;
         details.refused_by = peers.links.refusals();
-        details.alarms = self.router.alarms();
+        details.refuses = self.refusals.lock().clone();
         details.network = Some(Box::new(network));
         details.commands = self.router.load.throughput.lock().rate;
         details.keys = status.keys.map(Box::new);
-        details.elects_after = self.router.elects_after();
         details
+    }
+
+    /// A refused peer may exit, so only this node can tell an operator the reason.
+    fn note_refusal(&self, node: NodeId, refusal: &PeerRefusal) {
+        let mut refusals = self.refusals.lock();
+        refusals.insert(node, refusal.to_string());
+        if refusals.len() > MEMBERS_MAX {
+            refusals.pop_first();
+        }
+    }
+
+    fn note_lag(&self, from: NodeId, heartbeat: &Heartbeat) {
+        let router = &self.router;
+        if heartbeat.leading.is_some()
+            && router.forks.admit_messages(from)
+            && let Some(replica) = router.upkeep.status().replica
+        {
+            router.load.lag.lock().on_heartbeat(router.clock.now(), heartbeat.next, replica.next);
+        }
     }
 
     /// Records how far the log of a peer is synced, so that an older copy of its disk is refused.
@@ -169,13 +190,14 @@ impl Service for Ingress {
     fn check_ancestry(&self, node: NodeId, ancestry: &RunAncestry) -> Result<(), PeerRefusal> {
         let runs = self.runs.lock();
         let Some((known, _)) = runs.get(&node) else { return Ok(()) };
-        match ancestry.lost_since(known) {
+        let checked = match ancestry.lost_since(known) {
             None => Ok(()),
             Some(LostData::Votes(found)) => {
                 Err(PeerRefusal::OlderData { node, known: known.synced, found })
             }
             Some(_) => Err(PeerRefusal::IdentityTaken { node, incarnation: known.incarnation }),
-        }
+        };
+        checked.inspect_err(|refusal| self.note_refusal(node, refusal))
     }
 
     fn check_peer(
@@ -190,6 +212,7 @@ impl Service for Ingress {
         match member.and_then(|()| self.check_run(&hello, from)) {
             Err(refusal) => {
                 tracing::warn!(target: LOG_TARGET, %refusal, "a peer was refused");
+                self.note_refusal(hello.node, &refusal);
                 // Sending fails if the connection has been closed.
                 answer.send(Err(refusal)).ok();
             }
@@ -214,6 +237,8 @@ impl Service for Ingress {
                 if let Some(peers) = self.router.peers.get() {
                     peers.heartbeats.lock().insert(from, heartbeat.clone());
                 }
+                self.note_lag(from, heartbeat);
+                self.refusals.lock().remove(&from);
                 let link = || self.router.upkeep.status().links.link(from);
                 self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);
             }

@@ -74,6 +74,8 @@ struct Progress {
     seen: u64,
     /// The number of consecutive checks without a completed job.
     checks: u32,
+    /// For how long the writer has not completed any job, not even the retry of a full disk.
+    stall: Duration,
     /// The last condition reported to the election role.
     condition: DiskCondition,
     /// Whether the next check is scheduled.
@@ -188,6 +190,7 @@ impl LogActor {
     fn check(&mut self, context: &mut Context<Self>) {
         let full = self.router.load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8;
         let report = self.progress.check(full || self.router.load.is_database(DiskSpace::Full));
+        *self.router.load.log_stall.lock() = self.progress.stall;
         if let Some(condition) = report {
             self.router.upkeep.send(UpkeepInput::Disk(condition));
         }
@@ -212,6 +215,7 @@ impl Progress {
         let done = self.done.load(Ordering::Relaxed);
         let stalled = done < self.submitted && done == self.seen;
         self.seen = done;
+        self.stall = if stalled { self.stall + CHECK_EVERY } else { Duration::ZERO };
         self.checks = if stalled || full { self.checks + 1 } else { 0 };
         let condition = match self.checks {
             _ if full => DiskCondition::Full,

@@ -87,6 +87,7 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn sync(&mut self, done: SyncCallback);
     fn wants_commit(&self) -> bool;
     fn reclaim(&mut self) -> io::Result<()>;
+    fn lasting_files(&self) -> &'static [&'static str];
     fn bytes(&self) -> Option<u64>;
     fn hides_changes(&self) -> bool;
     fn is_outdated(&self) -> bool;
@@ -354,6 +355,10 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn reclaim(&mut self) -> io::Result<()> {
         DiskStateMachine::reclaim(self)
+    }
+
+    fn lasting_files(&self) -> &'static [&'static str] {
+        DiskStateMachine::lasting_files(self)
     }
 
     fn bytes(&self) -> Option<u64> {

@@ -161,6 +161,13 @@ pub trait DiskStateMachine: Send + Sized + 'static {
         None
     }
 
+    /// The paths in its folder that [`open`](Self::open) creates, and that the open database never
+    /// removes or replaces. The node stops if another program does, as for the folder itself.
+    /// Default: none.
+    fn lasting_files(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// Answers queries on other threads, while commands continue. It must see all commands so far,
     /// unless [`hides_changes`](Self::hides_changes). Default: `None`, so that the node calls
     /// [`query`](Self::query) between commands.

@@ -2,7 +2,8 @@
 
 use metrics::describe_gauge;
 
-const HELP: [(&str, &str); 33] = [
+const HELP: [(&str, &str); 34] = [
+    ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
     ("paxos_leader_changes_total", "Leader changes, by their reason."),

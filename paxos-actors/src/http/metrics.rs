@@ -9,6 +9,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
+use paxos_net::{HealthFinding, Symptom};
 use tokio::time::Instant;
 
 use super::metric_help::describe_all;
@@ -63,11 +64,12 @@ impl Metrics {
     }
 
     /// All figures as text.
-    pub(super) fn render(&self, report: &NodeReport) -> String {
+    pub(super) fn render(&self, report: &NodeReport, findings: &[HealthFinding]) -> String {
         // With a new recorder, the figures of former peers are not repeated.
         let recorder = PrometheusBuilder::new().build_recorder();
         with_local_recorder(&recorder, || {
             describe_all();
+            describe_findings(findings);
             self.describe_cluster(report);
             self.describe_log(report);
             self.describe_keys();
@@ -152,5 +154,12 @@ impl Metrics {
         ] {
             counter!("paxos_refused_total", "reason" => reason).absolute(count);
         }
+    }
+}
+
+fn describe_findings(findings: &[HealthFinding]) {
+    for symptom in Symptom::OF_NODE {
+        let is_found = findings.iter().any(|finding| finding.symptom == *symptom);
+        gauge!("paxos_finding", "symptom" => symptom.to_string()).set(f64::from(is_found));
     }
 }

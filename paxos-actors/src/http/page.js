@@ -195,7 +195,7 @@ function showAge() {
   document.body.classList.add("old");
   if (lastState === null) return setText(byId("leader"), "No data");
   const nodes = lastState.nodes.map((one) => ({ ...one, state: "unknown", links: {} }));
-  show({ ...lastState, leader: null, suspects: {}, nodes, headline: `No data for ${secondsSince(lastStateAt)} s` });
+  show({ ...lastState, leader: null, suspects: {}, findings: [], survives: undefined, nodes, headline: `No data for ${secondsSince(lastStateAt)} s` });
 }
 
 const secondsSince = (time) => Math.floor((Date.now() - time) / 1000);
@@ -262,13 +262,26 @@ async function leave(reason, canStay = true) {
 const leaders = []; // Each leader of the last minute, and since when.
 const rows = new Map();
 
+function showFindings(findings, survives) {
+  const failures = `${survives} further ${survives === 1 ? "failure" : "failures"}`;
+  setText(byId("survives"), survives === undefined ? "" : `survives ${failures}`);
+  const lines = findings.map(({ node, text }) => (node === null ? text : `node ${node}: ${text}`));
+  byId("findings").hidden = lines.length === 0;
+  if (lines.join("") !== byId("findings").textContent) {
+    byId("findings").replaceChildren(...lines.map((line) => element("li", {}, line)));
+  }
+}
+
 function show(state) {
-  const { leader, nodes, suspects, headline, failovers } = state;
+  // Behind a proxy, a node of an earlier release may answer. It sends no findings.
+  const { leader, nodes, suspects, headline, failovers, findings = [], survives } = state;
   // Screen readers read each change of the health, but not of the load.
   const [up, leads, ...load] = headline.split(", ");
   setText(byId("leader"), leads ? `${up}, ${leads}` : up);
   setText(byId("load"), load.join(", "));
-  byId("leader").className = nodes.every((one) => one.up) && nodes.some((one) => one.state === "leads") ? "" : "alarm";
+  const isHealthy = findings.every((one) => one.severity === "warning") && nodes.every((one) => one.up);
+  byId("leader").className = isHealthy && nodes.some((one) => one.state === "leads") ? "" : "alarm";
+  showFindings(findings, leader === null ? undefined : survives);
   showRing(leader, nodes);
   showNodes(leader, nodes, suspects);
   showLeaders(leader);
@@ -383,7 +396,7 @@ function showRing(leader, nodes) {
     ring.replaceChildren(...links, svg("g", { id: "messages" }), ...circles);
   }
   for (const one of nodes) {
-    const isDown = ["down", "cut off", "unknown"].includes(one.state);
+    const isDown = ["down", "cut off", "stopped", "unknown"].includes(one.state);
     const group = byId(`node-${one.node}`);
     group.setAttribute("class", `node ${isDown ? "down" : one.node === leader ? "leads" : ""}`);
     group.querySelector(".label").textContent = one.state;

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use actix_web::HttpResponse;
 use actix_web::web::{Data, Json, ServiceConfig, get, post};
 use paxos_core::{ReadLevel, StateMachine};
+use paxos_net::Severity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::openapi::{Info, OpenApi};
@@ -14,7 +15,6 @@ use utoipa::{OpenApi as _, ToSchema};
 use super::arguments::{decode, parameters};
 use super::json::{answer, answer_from};
 use super::openapi::Description;
-use super::state::check_quorum;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
 #[derive(Deserialize)]
@@ -138,25 +138,21 @@ async fn openapi(description: Data<Description>) -> Json<Data<Description>> {
 /// The figures of the node, in the text format of Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
 async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
-    let text = server.metrics.render(&server.report().await?);
+    let report = server.report().await?;
+    let text = server.metrics.render(&report, &server.findings(&report));
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))
 }
 
-/// Answers 200 while the actors of the node work.
+/// Answers 200 unless a restart of the node would help.
 #[utoipa::path(get, path = "/livez", tag = "node", responses((status = 200, body = Health)))]
 async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
-    server.report_if_working().await?;
+    server.probe(Severity::Stuck).await?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }
 
-/// Answers 200 while the node reaches a quorum.
+/// Answers 200 unless this node cannot serve.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
-    check_quorum(&server.report_if_serving().await?)?;
-    // A rolling restart must not stop the next node yet.
-    if server.router.elects_after().is_some() {
-        let why = "the node has just started, and votes in no election until a lease has passed";
-        return Err(HttpError::unavailable(why));
-    }
+    server.probe(Severity::Unready).await?;
     Ok(Json(Versioned::of(Health { status: "ok" })))
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use paxos_core::NodeId;
-use paxos_net::Client;
-use paxos_net::protocol::{NodeReport, Unavailable};
+use paxos_net::protocol::NodeReport;
+use paxos_net::{Client, HealthFinding, Severity};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::access::Access;
 use super::metrics::Metrics;
 use super::{HttpError, ServerEvent};
+use crate::runtime::health;
 use crate::runtime::router::SharedRouter;
-use paxos_core::upkeep::UpkeepStatus;
 
 /// Time limit for the answer of the node to a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between two rounds of [`run_upkeep`].
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The node counts as cut off after this many consecutive rounds without a leader and a quorum.
+/// The node counts as cut off after this many consecutive rounds in which it is not ready.
 const CUT_OFF_ROUNDS: u64 = 3;
 
 /// Maximum number of identities that keep their sessions between requests.
@@ -79,20 +79,16 @@ impl ServerState {
         join_all(certified.values().chain([&self.client]).map(Client::close_sessions)).await;
     }
 
-    /// The status of the node, unless its state machine is blocked.
-    pub(super) async fn report_if_working(&self) -> Result<NodeReport, HttpError> {
-        if self.router.upkeep.status().is_blocked {
-            return Err(HttpError::unavailable(UpkeepStatus::BLOCKED));
-        }
-        self.report().await
+    /// The findings about this node, the most severe first.
+    pub(super) fn findings(&self, report: &NodeReport) -> Vec<HealthFinding> {
+        HealthFinding::of_node(report, &health::details(&self.router, report.service_version))
     }
 
-    /// The same, unless the node has stopped at a fork. A restart does not help it then.
-    pub(super) async fn report_if_serving(&self) -> Result<NodeReport, HttpError> {
-        match self.router.forks.own_alarm() {
-            Some(alarm) => Err(HttpError::unavailable(alarm)),
-            None => self.report_if_working().await,
-        }
+    /// Fails if the node does not answer, or has a finding of at least this severity.
+    pub(super) async fn probe(&self, severity: Severity) -> Result<(), HttpError> {
+        let findings = self.findings(&self.report().await?);
+        let failed = findings.into_iter().find(|finding| finding.severity >= severity);
+        failed.map_or(Ok(()), |finding| Err(HttpError::unavailable(finding.text)))
     }
 
     /// The status of the node.
@@ -100,15 +96,6 @@ impl ServerState {
         let report = timeout(HEALTH_TIMEOUT, self.client.status(self.node)).await;
         Ok(report.map_err(|_| HttpError::unavailable("the node does not answer"))??)
     }
-}
-
-/// Fails unless the node of this report reaches a quorum.
-pub(super) fn check_quorum(report: &NodeReport) -> Result<(), HttpError> {
-    let reach = Unavailable::of(&report.status);
-    if reach.total == 0 || reach.reached < reach.needed {
-        return Err(HttpError::unavailable(reach.to_string()));
-    }
-    Ok(())
 }
 
 /// Maintains the histograms, the token and [`ServerState::cut_off`] until the server is dropped.
@@ -122,11 +109,7 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
             let server = server.clone();
             spawn_blocking(move || server.access.token.reload()).await.ok();
         }
-        let error = match server.report_if_serving().await {
-            // With flexible quorums, a leader can work with fewer nodes than an election needs.
-            Ok(report) if report.status.leader.is_some() => None,
-            report => report.and_then(|report| check_quorum(&report)).err(),
-        };
+        let error = server.probe(Severity::Unready).await.err();
         failed_rounds = if error.is_some() { failed_rounds + 1 } else { 0 };
         let cut_off = error.filter(|_| failed_rounds >= CUT_OFF_ROUNDS);
         // Each notification wakes all streams.

@@ -15,6 +15,10 @@ pub(super) struct StatusSchema {
     node: u64,
     /// The health and the load in words.
     headline: String,
+    /// What is wrong, the most severe first.
+    findings: Vec<FindingSchema>,
+    /// How many further nodes may fail, whichever they are.
+    survives: usize,
     leader: Option<u64>,
     /// Why this node leads.
     reason: Option<String>,
@@ -37,7 +41,7 @@ struct NodeSchema {
     addr: String,
     /// `voter`, `witness`, `learner`, `read-replica` or `none`.
     role: Option<String>,
-    /// `leads`, `down`, `cut off`, or else the role.
+    /// `leads`, `down`, `cut off`, `stopped`, or else the role.
     state: String,
     up: bool,
     /// Why the node does not answer.
@@ -62,6 +66,17 @@ struct NodeSchema {
     service_version: Option<u32>,
     /// The URL of its HTTP server.
     http: Option<String>,
+}
+
+#[derive(ToSchema)]
+#[schema(as = Finding)]
+struct FindingSchema {
+    symptom: String,
+    /// `warning`, `fault`, `unreliable`, `unready` or `stuck`.
+    severity: String,
+    /// Null for the whole cluster.
+    node: Option<u64>,
+    text: String,
 }
 
 /// The votes that a node reaches.

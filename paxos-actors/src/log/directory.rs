@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use rustix::fs::OFlags;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
+use super::own_files::{IDENTITY, OwnFiles};
 use super::segment::{self, SEGMENT_BYTES_MAX};
-use super::system;
+use super::{snapshot_file, system};
 
 /// The maximum number of open files: the current segment, the previous one, the prepared one, and
 /// one more.
@@ -53,6 +54,8 @@ pub struct Directory {
     written: u64,
     /// The number of those writes.
     writes: u64,
+    /// `None` unless a node runs in the directory.
+    own: Option<OwnFiles>,
 }
 
 /// A running file preparation, or its result.
@@ -80,7 +83,22 @@ impl Directory {
     /// The directory at `path`. It need not exist; [`Disk::list`] returns an error if it does not.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let (path, open) = (path.into(), VecDeque::new());
-        Directory { path, open, preparing: None, prepared_size: 0, written: 0, writes: 0 }
+        Directory {
+            path,
+            open,
+            preparing: None,
+            prepared_size: 0,
+            written: 0,
+            writes: 0,
+            own: None,
+        }
+    }
+
+    /// The directory of a running node. It keeps the files that a start needs in `own`.
+    pub(crate) fn of_node(path: impl Into<PathBuf>, own: OwnFiles) -> Self {
+        let mut directory = Directory::new(path);
+        directory.own = Some(own);
+        directory
     }
 
     /// Creates the directory and its missing parents.
@@ -132,6 +150,19 @@ impl Directory {
         self.open.retain(|(open, _)| open != name);
     }
 
+    fn add_if_needed(&self, name: &str) -> Result<(), DiskError> {
+        let is_needed = name == IDENTITY
+            || segment::number(name).is_some()
+            || snapshot_file::end_of(name).is_some();
+        let Some(own) = self.own.as_ref().filter(|_| is_needed) else { return Ok(()) };
+        let path = self.join(name);
+        own.add_with_size(&path).map_err(|source| DiskError::new(DiskOperation::Read, path, source))
+    }
+
+    fn forget(&self, name: &str) {
+        self.own.iter().for_each(|own| own.forget(&self.join(name)));
+    }
+
     fn finish_preparing(&mut self) -> Option<(String, Result<File, DiskError>)> {
         let (name, making) = self.preparing.take()?;
         let path = self.join(&name);
@@ -154,6 +185,7 @@ impl Disk for Directory {
             names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
         }
         names.sort();
+        names.iter().try_for_each(|name| self.add_if_needed(name))?;
         Ok(names)
     }
 
@@ -270,7 +302,11 @@ impl Disk for Directory {
             *pauses = None;
         }
         let written = self.file(name, DiskOperation::Write)?.write_all_at(bytes, offset);
-        written.map_err(|source| DiskError::new(DiskOperation::Write, self.join(name), source))
+        written.map_err(|source| DiskError::new(DiskOperation::Write, self.join(name), source))?;
+        if let Some(own) = self.own.as_ref().filter(|_| segment::number(name).is_some()) {
+            own.note_frame(&self.join(name), offset, bytes);
+        }
+        Ok(())
     }
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
@@ -289,17 +325,20 @@ impl Disk for Directory {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
+        self.forget(from);
+        self.forget(to);
         fs::rename(self.join(from), self.join(to))
             .map_err(|source| DiskError::new(DiskOperation::Rename, self.join(from), source))?;
         self.close(to);
         if let Some((name, _)) = self.open.iter_mut().find(|(open, _)| open == from) {
             to.clone_into(name);
         }
-        Ok(())
+        self.add_if_needed(to)
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.close(name);
+        self.forget(name);
         let path = self.join(name);
         fs::remove_file(&path).map_err(|source| DiskError::new(DiskOperation::Remove, path, source))
     }

@@ -13,11 +13,11 @@ use super::disk::{Disk, DiskError};
 use super::error::{FormatError, OpenError};
 use super::frame::{self, Checksum, Header};
 use super::lock::LOCK;
+use super::own_files::IDENTITY;
 use super::segment;
 use super::snapshots::SNAPSHOTS;
 
-/// The name of the identity file.
-pub(crate) const IDENTITY: &str = "identity.json";
+/// The identity file while it is written.
 const TEMPORARY: &str = "identity.tmp";
 
 /// The size of the first segment in bytes. It can be small, since the first start may switch to a

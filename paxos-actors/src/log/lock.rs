@@ -8,14 +8,17 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::directory::open;
+use super::own_files::OwnFiles;
 
 /// The file that is locked. It is always empty and is never removed.
-pub(super) const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 
 /// The right to use a data directory. It ends when the lock is dropped or the process ends.
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: File,
+    /// The files that the holder relies on.
+    pub(crate) files: OwnFiles,
 }
 
 impl DirectoryLock {
@@ -28,10 +31,11 @@ impl DirectoryLock {
         check_mode(directory.as_ref())?;
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        match open(&mut options, &path) {
-            Ok(file) => lock_with(path, file, File::try_lock),
-            Err(source) => Err(LockError::Io { path, source }),
-        }
+        let failed = |source| LockError::Io { path: path.clone(), source };
+        let file = open(&mut options, &path).map_err(failed)?;
+        let lock = lock_with(path.clone(), file, File::try_lock)?;
+        lock.files.add(directory.as_ref()).and_then(|()| lock.files.add(&path)).map_err(failed)?;
+        Ok(lock)
     }
 
     /// Acquires the lock for reading. Other readers can hold it at the same time, but no node can
@@ -87,7 +91,7 @@ fn lock_with(
     lock: impl FnOnce(&File) -> Result<(), TryLockError>,
 ) -> Result<DirectoryLock, LockError> {
     match lock(&file) {
-        Ok(()) => Ok(DirectoryLock { file }),
+        Ok(()) => Ok(DirectoryLock { file, files: OwnFiles::default() }),
         Err(TryLockError::WouldBlock) => Err(LockError::Held { path }),
         Err(TryLockError::Error(source)) => Err(LockError::Io { path, source }),
     }

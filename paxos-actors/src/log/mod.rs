@@ -20,6 +20,7 @@ mod identity;
 mod inspection;
 mod lock;
 mod memory;
+mod own_files;
 mod partial;
 mod read_times;
 mod recovery;
@@ -36,12 +37,12 @@ pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
 pub use identity::{DataIdentity, format, format_for_new_cluster};
-pub(crate) use identity::{
-    FormatHeader, IDENTITY, read as read_identity, replace_identity, set_format,
-};
+pub(crate) use identity::{FormatHeader, read as read_identity, replace_identity, set_format};
 pub use inspection::Inspection;
+pub(crate) use lock::LOCK;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
+pub(crate) use own_files::{IDENTITY, OwnFiles};
 pub use read_times::ReadTimes;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;

@@ -5,6 +5,7 @@ mod address_wait;
 pub mod bootstrap;
 mod builder;
 mod config;
+mod disk_watch;
 mod external_detector;
 mod handle;
 pub(crate) mod legacy;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
-use super::renewal;
+use super::{disk_watch, renewal};
 use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
@@ -159,7 +159,10 @@ impl RunningNode {
             Some(_) => environment.disk.path().to_owned(),
             None => config.folder.clone(),
         };
-        let folder = |opener| DatabaseFolder::new(data, config.cluster.cluster, opener);
+        let files = environment.lock.as_ref().map(|lock| lock.files.clone());
+        let own = files.clone().unwrap_or_default();
+        let folder =
+            |opener| DatabaseFolder::new(data.clone(), config.cluster.cluster, opener, own);
         let config = GraphConfig {
             service,
             database: opener.or_else(service.opener).map(folder),
@@ -171,6 +174,9 @@ impl RunningNode {
             bind: config.bind,
         };
         let graph = Graph::start(environment, &config)?;
+        if let Some(files) = files {
+            disk_watch::start(data, files, &graph.actors.router);
+        }
         Ok(RunningNode {
             graph,
             policy: config.cluster.election.policy,

@@ -13,7 +13,7 @@ use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{DiskSpace, SNAPSHOTS, SnapshotContent, Snapshots};
+use crate::log::{DiskSpace, OwnFiles, SNAPSHOTS, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
@@ -37,6 +37,7 @@ pub(crate) struct DatabaseFolder {
     opener: Opener,
     /// Whether the node can go back to a release that reads only an outdated database.
     stays_outdated: Arc<AtomicBool>,
+    own: OwnFiles,
 }
 
 /// The free bytes of a disk, and how many of them are reserved for commits and the log.
@@ -46,8 +47,8 @@ struct FreeSpace {
 }
 
 impl DatabaseFolder {
-    pub(crate) fn new(data: PathBuf, cluster: ClusterId, opener: Opener) -> Self {
-        DatabaseFolder { data, cluster, opener, stays_outdated: Arc::default() }
+    pub(crate) fn new(data: PathBuf, cluster: ClusterId, opener: Opener, own: OwnFiles) -> Self {
+        DatabaseFolder { data, cluster, opener, stays_outdated: Arc::default(), own }
     }
 
     /// The replica of the last commit, or of a newer export. The log must have all slots after it.
@@ -98,6 +99,7 @@ impl DatabaseFolder {
             let converted = service.recover(Some(&replica.snapshot()), genesis)?;
             self.convert(&mut replica, converted)?;
         }
+        self.watch_files(&mut *replica)?;
         Ok(replica)
     }
 
@@ -155,6 +157,7 @@ impl DatabaseFolder {
         live: &mut BoxedReplica,
         mut imported: BoxedReplica,
     ) -> Result<(), DatabaseError> {
+        self.own.forget(&self.data.join(LIVE));
         database_of(&mut **live).close();
         let (path, old) = (self.data.join(LIVE), self.data.join(format!("{TEMPORARY}old")));
         let mut replace = || {
@@ -165,7 +168,7 @@ impl DatabaseFolder {
         };
         replace().map_err(|error| self.failed(error))?;
         *live = imported;
-        Ok(())
+        self.watch_files(&mut **live)
     }
 
     /// Removes an import that has failed, or that the log has overtaken.
@@ -205,6 +208,18 @@ impl DatabaseFolder {
 
     pub(crate) fn failed_in(&self, place: &str, error: &io::Error) -> DatabaseError {
         self.failed(io::Error::new(error.kind(), format!("in {place}: {error}")))
+    }
+
+    /// From now on, the node stops if another program removes or replaces the live database.
+    fn watch_files(&self, live: &mut dyn AnyReplica) -> Result<(), DatabaseError> {
+        let folder = self.data.join(LIVE);
+        self.own.forget(&folder);
+        let watched = database_of(live).usable().and_then(|database| {
+            let files = database.lasting_files().iter().map(|name| folder.join(name));
+            files.filter(|file| file.exists()).try_for_each(|file| self.own.add(&file))?;
+            self.own.add(&folder)
+        });
+        watched.map_err(|error| self.failed(error))
     }
 
     fn has_space_for(&self, bytes: u64) -> bool {

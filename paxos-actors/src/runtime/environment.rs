@@ -67,9 +67,9 @@ impl Environment {
             (Credentials::load(folder)?, require_directory(DirectoryLock::acquire(data))?);
         Ok(Environment {
             credentials,
+            disk: Box::new(Directory::of_node(data, lock.files.clone())),
+            snapshots: Box::new(Directory::of_node(data.join(SNAPSHOTS), lock.files.clone())),
             lock: Some(lock),
-            disk: Box::new(Directory::new(data)),
-            snapshots: Box::new(Directory::new(data.join(SNAPSHOTS))),
             writes: Writes::Thread,
             clock: Clock::Machine,
             network: Network::default(),

@@ -1,5 +1,7 @@
 //! Why a running node stops itself.
 
+use std::path::PathBuf;
+
 use paxos_core::{NodeId, RestoreError, Slot, Undecodable};
 use paxos_net::protocol::PeerRefusal;
 use thiserror::Error;
@@ -90,15 +92,29 @@ pub enum Failure {
     /// The database of the service has failed.
     #[error(transparent)]
     Database(#[from] DatabaseError),
+    /// Another program has changed the files of the node, so a restart would not find its writes.
+    #[error(
+        "{} {change} while the node was running. Put the original back, and start the node. A copy \
+         may lack votes: without the original, use `members replace`", path.display()
+    )]
+    #[non_exhaustive]
+    FilesChanged {
+        /// The file or folder.
+        path: PathBuf,
+        /// What has happened to it.
+        change: String,
+    },
 }
 
 impl Failure {
     /// The exit code for this failure, as defined in sysexits.h.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Failure::Log(_) | Failure::Snapshot(_) | Failure::Restore(_) | Failure::Database(_) => {
-                74
-            }
+            Failure::Log(_)
+            | Failure::Snapshot(_)
+            | Failure::Restore(_)
+            | Failure::Database(_)
+            | Failure::FilesChanged { .. } => 74,
             Failure::Undecodable(_)
             | Failure::Types(_)
             | Failure::OldProgram { .. }

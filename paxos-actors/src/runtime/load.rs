@@ -11,6 +11,7 @@ use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
 use crate::log::DiskSpace;
+use crate::runtime::lag::Lag;
 use crate::runtime::throughput::Throughput;
 
 /// After this long without a write, the average time of writes is forgotten.
@@ -25,6 +26,11 @@ pub struct Load {
     pub writing: AtomicUsize,
     /// When the log was written last, and the average time that recent writes took.
     writes: Mutex<Option<(Instant, Duration)>>,
+    /// For how long the log has waited for its present write.
+    pub(crate) log_stall: Mutex<Duration>,
+    /// The same for the check of the files.
+    pub(crate) check_stall: Mutex<Duration>,
+    pub(crate) lag: Mutex<Lag>,
     /// Bytes that wait for the state machine.
     pub applying: AtomicUsize,
     /// The gateway's ticket for the queries that the state machine started to answer last.
@@ -78,12 +84,30 @@ struct LeaderChanges {
     leader: Option<Ballot>,
     /// Why there is no leader, or why there was none before this one.
     lost: Option<&'static str>,
+    /// Since when there is no leader.
+    lost_at: Option<Instant>,
 }
 
 impl Load {
     /// Whether the database has this little space, or less.
     pub(crate) fn is_database(&self, space: DiskSpace) -> bool {
         self.database_space.load(Ordering::Relaxed) >= space as u8
+    }
+
+    /// For how long the disk has not answered.
+    pub(crate) fn disk_stall(&self) -> Duration {
+        (*self.log_stall.lock()).max(*self.check_stall.lock())
+    }
+
+    /// When the log has last synced records.
+    pub(crate) fn written_at(&self) -> Option<Instant> {
+        self.writes.lock().map(|(at, _)| at)
+    }
+
+    /// Whether the node has known no leader for this long, or since its start.
+    pub(crate) fn lacks_leader_for(&self, time: Duration) -> bool {
+        let changes = self.leader_changes.lock();
+        changes.leader.is_none() || changes.lost_at.is_some_and(|at| at.elapsed() >= time)
     }
 
     /// Adds the duration of a write to the log to the average.
@@ -109,6 +133,8 @@ impl Load {
     /// Counts a leader change when the next leader is known.
     pub fn count_leader_change(&self, change: &LeaderChange) {
         let mut changes = self.leader_changes.lock();
+        changes.lost_at =
+            change.leader.is_none().then(|| changes.lost_at.unwrap_or_else(Instant::now));
         match change.leader {
             None => {
                 let suspected = matches!(change.took, Some(ElectionPhase::Detect(_)));

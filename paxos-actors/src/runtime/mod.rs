@@ -7,6 +7,8 @@ pub(crate) mod environment;
 pub(crate) mod exports;
 pub(crate) mod failure;
 pub(crate) mod forks;
+pub(crate) mod health;
+pub(crate) mod lag;
 pub(crate) mod leadership;
 pub(crate) mod load;
 pub mod messages;

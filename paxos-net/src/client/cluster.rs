@@ -12,6 +12,7 @@ use super::calls::{
     ALL_NODES_TIMEOUT, Boxed, FailedCall, ask_extended_over, ask_over, no_answer_in_time,
 };
 use super::error::ClientError;
+use super::health::{AnswersByNode, ClusterHealth, NodeAnswers, newest_members};
 use super::wire::Wire;
 use super::{Client, rejected, unexpected};
 use crate::wire::extension::{
@@ -215,6 +216,24 @@ impl Client {
         self.ask_all_nodes(&Call::Status, node_report).await
     }
 
+    /// The findings about the cluster, and the failures that it survives. This also asks members
+    /// that the cluster file lacks. Each node has at most 2 s to answer.
+    pub async fn health(&self) -> ClusterHealth {
+        let mut addresses = self.inner.nodes.addresses();
+        let mut answers = self.answers_of(addresses.keys().copied().collect()).await;
+        if let Some(MembersReport { from, membership, .. }) = newest_members(&answers) {
+            let members = membership.members.iter().map(|(node, it)| (*node, it.address.clone()));
+            let mut members: BTreeMap<_, _> = members.collect();
+            if members.keys().any(|node| !addresses.contains_key(node)) {
+                self.inner.nodes.add_addresses(*from, &members);
+                members.retain(|node, _| !addresses.contains_key(node));
+                answers.extend(self.answers_of(members.keys().copied().collect()).await);
+                addresses.extend(members);
+            }
+        }
+        ClusterHealth::new(answers, &addresses)
+    }
+
     /// The leader changes that each node remembers. Each node has at most 2 s to answer.
     pub async fn changes(&self) -> BTreeMap<NodeId, Result<Vec<ChangeRecord>, ClientError>> {
         let changes = |response| match response {
@@ -267,6 +286,20 @@ impl Client {
         })
     }
 
+    fn answers_of(&self, nodes: Vec<NodeId>) -> Boxed<'_, AnswersByNode> {
+        let deadline = Instant::now() + self.inner.timeout.min(ALL_NODES_TIMEOUT);
+        let mut calls = JoinSet::new();
+        for node in nodes {
+            let client = self.clone();
+            let answers = async move {
+                let wire = client.dial(node, deadline).await?;
+                answers_over(&wire, client.answer_deadline(&wire, deadline)).await
+            };
+            calls.spawn(async move { (node, answers.await) });
+        }
+        Box::pin(async move { calls.join_all().await.into_iter().collect() })
+    }
+
     fn details_of(
         &self,
         node: NodeId,
@@ -277,6 +310,18 @@ impl Client {
             details_over(&wire, self.answer_deadline(&wire, deadline)).await
         })
     }
+}
+
+pub(super) async fn answers_over(
+    wire: &Wire,
+    deadline: Instant,
+) -> Result<NodeAnswers, ClientError> {
+    let (status, details, members) = tokio::join!(
+        ask_over(wire, Call::Status, deadline),
+        details_over(wire, deadline),
+        members_over(wire, deadline)
+    );
+    Ok(NodeAnswers { report: node_report(status?)?, details: details?, members: members? })
 }
 
 pub(super) async fn details_over(

@@ -42,7 +42,7 @@ pub struct NodeStatus {
     pub addr: String,
     /// `voter`, `witness`, `learner`, `read-replica`, or `none` if it is not a member.
     pub role: Option<&'static str>,
-    /// `leads`, `down`, `cut off` if it reaches no quorum, or else its role.
+    /// `leads`, `down`, `cut off` if it reaches no quorum, `stopped` at a fork, or else its role.
     pub state: &'static str,
     /// Whether it answered.
     pub up: bool,
@@ -135,6 +135,11 @@ impl ClusterStatus {
 }
 
 impl NodeStatus {
+    /// Whether it has answered, and has not stopped at a fork.
+    pub fn is_running(&self) -> bool {
+        self.up && self.state != "stopped"
+    }
+
     fn of(report: &NodeReport, leader: Option<u64>) -> Self {
         let status = &report.status;
         let role = role(report);

@@ -180,7 +180,7 @@ impl Nodes {
     }
 
     /// Adds addresses that a node has sent.
-    fn add_addresses(&self, from: Slot, received: &BTreeMap<NodeId, String>) {
+    pub(super) fn add_addresses(&self, from: Slot, received: &BTreeMap<NodeId, String>) {
         let mut known = self.known.lock();
         for (node, address) in received {
             known.entry(*node).or_insert_with(|| address.clone());

@@ -7,15 +7,16 @@ use paxos_core::{Ballot, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::calls::{ALL_NODES_TIMEOUT, ask_extended_over, ask_over, unreachable};
-use super::cluster_status::{ClusterStatus, Observation, ObservedChange};
+use super::calls::{ALL_NODES_TIMEOUT, ask_over, unreachable};
+use super::cluster::answers_over;
+use super::cluster_status::{Observation, ObservedChange};
 use super::error::ClientError;
 use super::failover::Failover;
+use super::health::{ClusterHealth, NodeAnswers};
 use super::overview::Overview;
 use super::wire::Wire;
 use super::{Client, unexpected};
-use crate::wire::extension::{ExtendedCall, ExtendedResponse, NodeDetails};
-use crate::wire::protocol::{Call, ChangeRecord, NodeReport, Response};
+use crate::wire::protocol::{Call, ChangeRecord, Response};
 
 /// Time limit for the answer of a node, or four round trips if that is longer. An observation also
 /// waits this long for a node that was down.
@@ -40,8 +41,6 @@ struct ObservedNode {
     /// The leader that the node reported when it was asked for its leader changes.
     leader: Option<Ballot>,
     changes: Vec<ChangeRecord>,
-    /// The newest details, unless its program reports none.
-    details: Option<NodeDetails>,
 }
 
 impl ClusterObserver {
@@ -60,6 +59,21 @@ impl ClusterObserver {
     /// Asks every node for its status. A node is shown as down if it has no connection, or if it
     /// does not answer within 500 ms or four round trips.
     pub async fn observe(&mut self) -> Observation {
+        let health = self.ask_nodes().await;
+        self.observation(&health)
+    }
+
+    /// Like [`ClusterObserver::observe`], with a headline, the findings, and one entry for each
+    /// failover.
+    pub async fn overview(&mut self) -> Overview {
+        let health = self.ask_nodes().await;
+        let details = health.details.iter().map(|(node, details)| (node.0, details)).collect();
+        let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
+        let overview = Overview::new(self.observation(&health), &details, Failover::all(records));
+        Overview { survives: health.survivable_failures(), findings: health.findings, ..overview }
+    }
+
+    async fn ask_nodes(&mut self) -> ClusterHealth {
         let addresses = self.client.inner.nodes.addresses();
         let mut asked = JoinSet::new();
         for number in addresses.keys().copied() {
@@ -77,21 +91,16 @@ impl ClusterObserver {
             self.nodes.insert(number, node);
             reports.insert(number, report);
         }
-        let status = ClusterStatus::new(&reports, &addresses);
+        ClusterHealth::new(reports, &addresses)
+    }
+
+    fn observation(&self, health: &ClusterHealth) -> Observation {
+        let status = health.status.clone();
         let changes = self.changes();
         let own = || changes.iter().filter(|change| Some(change.node) == status.leader);
         let lost = own().rfind(|change| change.leader.is_none());
         let reason = lost.or_else(|| own().rfind(|change| change.elect_ms.is_some()));
         Observation { reason: reason.map(|change| change.why.clone()), status, changes }
-    }
-
-    /// Like [`ClusterObserver::observe`], with a headline and one entry for each failover.
-    pub async fn overview(&mut self) -> Overview {
-        let observation = self.observe().await;
-        let details =
-            self.nodes.iter().filter_map(|(id, node)| Some((id.0, node.details.as_ref()?)));
-        let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
-        Overview::new(observation, &details.collect(), Failover::all(records))
     }
 
     fn changes(&self) -> Vec<ObservedChange> {
@@ -111,21 +120,14 @@ impl ObservedNode {
         client: &Client,
         number: NodeId,
         wait: Duration,
-    ) -> Result<NodeReport, ClientError> {
+    ) -> Result<NodeAnswers, ClientError> {
         let wire = match self.wire.take().filter(Wire::is_open) {
             Some(wire) => wire,
             None => self.connect(client, number, wait).await?,
         };
         let deadline = || Instant::now() + NODE_TIMEOUT.max(4 * wire.round_trip());
-        let (status, details) = tokio::join!(
-            ask_over(&wire, Call::Status, deadline()),
-            ask_extended_over(&wire, ExtendedCall::Details, deadline())
-        );
-        let Response::Status(report) = status? else { return Err(unexpected()) };
-        self.details = match details {
-            Ok(ExtendedResponse::Details(details)) => Some(details),
-            _ => None,
-        };
+        let answers = answers_over(&wire, deadline()).await?;
+        let report = &answers.report;
         if report.status.leader != self.leader || self.changes.is_empty() {
             let response = ask_over(&wire, Call::Changes, deadline()).await?;
             let Response::Changes(changes) = response else { return Err(unexpected()) };
@@ -133,7 +135,7 @@ impl ObservedNode {
             self.add(changes);
         }
         self.wire = Some(wire);
-        Ok(*report)
+        Ok(answers)
     }
 
     async fn connect(

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::cluster_status::{ClusterStatus, NodeStatus, Observation};
 use super::failover::Failover;
 use crate::wire::extension::{CommandRate, NetworkDetails, NodeDetails};
+use crate::wire::finding::HealthFinding;
 
 /// An [`Observation`], and what a person wants to know first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -18,6 +19,10 @@ pub struct Overview {
     pub observation: Observation,
     /// The health, then the load: "2 of 3 up, node 2 leads, 1200 commands/s, latency 1.3 ms".
     pub headline: String,
+    /// What is wrong, the most severe first.
+    pub findings: Vec<HealthFinding>,
+    /// How many further nodes may fail, whichever they are.
+    pub survives: usize,
     /// The commands that the leader has applied in the last second, if it reports them.
     pub commands_per_second: Option<u64>,
     /// Their mean time from the proposal until they were applied, in microseconds.
@@ -56,6 +61,7 @@ impl Overview {
             suspects: suspects.collect(),
             failovers,
             observation,
+            ..Overview::default()
         }
     }
 }
@@ -70,7 +76,7 @@ fn suspected_from(network: &NetworkDetails) -> u64 {
 }
 
 fn headline(status: &ClusterStatus, rate: Option<CommandRate>) -> String {
-    let up = status.nodes.iter().filter(|node| node.up).count();
+    let up = status.nodes.iter().filter(|node| node.is_running()).count();
     let health = format!("{up} of {} up", status.nodes.len());
     // A leader without a quorum is about to resign, and completes no command.
     let Some(leader) = status.nodes.iter().find(|node| node.state == "leads") else {

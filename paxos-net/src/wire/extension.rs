@@ -14,6 +14,7 @@ use paxos_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::Refused;
 
 /// A leader treats a ping with this id as a request to open a session. Other nodes answer the ping,
@@ -124,6 +125,12 @@ pub struct NodeDetails {
     /// cluster has a long lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elects_after: Option<Duration>,
+    /// The findings that no other field shows. [`HealthFinding::of_node`] returns all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<HealthFinding>,
+    /// The peers whose last attempt to connect it has refused, with its reasons.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refuses: BTreeMap<NodeId, String>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -173,6 +180,8 @@ impl NodeDetails {
             keys: None,
             commands: None,
             elects_after: None,
+            findings: Vec::new(),
+            refuses: BTreeMap::new(),
         }
     }
 }

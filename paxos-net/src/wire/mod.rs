@@ -4,6 +4,7 @@
 pub(crate) mod close;
 pub mod codec;
 pub(crate) mod extension;
+pub(crate) mod finding;
 pub mod frame;
 pub mod protocol;
 pub(crate) mod receipts;
@@ -12,3 +13,4 @@ pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,
 };
+pub use finding::{HealthFinding, Severity, Symptom};

@@ -297,6 +297,11 @@ impl Cluster {
         self.machines.insert(node, machine);
     }
 
+    /// See [`Machine::can_hang`].
+    pub fn hang_file(&self, node: u64) -> PathBuf {
+        self.folder().join(format!("hang-{node}"))
+    }
+
     /// Starts a node and waits until it is ready.
     ///
     /// # Panics
@@ -325,6 +330,7 @@ impl Cluster {
         }
         line.extend(options);
         let mut command = app_command(self.app, line);
+        command.env("TEST_HANG_FILE", self.hang_file(number));
         self.machines.get(&number).copied().unwrap_or_default().apply(&mut command);
         Process::start(command)
     }

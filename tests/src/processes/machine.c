@@ -20,9 +20,22 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
+static void hang(void) {
+    const char *file = getenv("TEST_HANG_FILE");
+    while (file && access(file, F_OK) == 0) usleep(20000);
+}
+
+int fsync(int file) {
+    static int (*real)(int);
+    if (!real) real = dlsym(RTLD_NEXT, "fsync");
+    hang();
+    return real(file);
+}
+
 int fdatasync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fdatasync");
+    hang();
     usleep(1000 * number("TEST_SYNC_DELAY_MS"));
     return real(file);
 }

@@ -18,6 +18,8 @@ pub struct Machine {
     pub clock_step_s: u64,
     /// Every sync of a file takes this many milliseconds longer.
     pub sync_delay_ms: u64,
+    /// No sync of a node returns while its [`hang_file`](super::Cluster::hang_file) exists.
+    pub can_hang: bool,
 }
 
 impl Machine {

@@ -8,7 +8,8 @@ use std::thread;
 use paxos_actors::{Context, Node, NodeConfig, StateMachine};
 use paxos_core::NodeId;
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::output::run_app;
+use paxos_tests::processes::output::{run_app, run_command};
+use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, Machine, until};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -112,6 +113,25 @@ fn doctor_names_lost_and_foreign_data() {
     let lost = format!("node 2: the data directory {} is missing", path_text(&lost));
     let foreign = format!("node 3: the data directory {} belongs to cluster", path_text(&foreign));
     await_problems(&cluster, &[&lost, &foreign]);
+}
+
+#[test]
+fn doctor_finds_the_files_by_the_variables_of_serve() {
+    let cluster = Cluster::init();
+    let place = |name: &str| cluster.folder().join(name);
+    fs::rename(place("node-1/data"), place("disk")).unwrap();
+    fs::rename(place("node-1"), place("secrets")).unwrap();
+    // In a container, the folders of the other nodes have only their certificates.
+    fs::remove_dir_all(place("node-2/data")).unwrap();
+    let doctor = |data| {
+        let mut doctor = counter_command(["doctor", "-o", "json", "--timeout", "500ms"]);
+        doctor.env("PAXOS_CLUSTER", cluster.file()).env("PAXOS_NODE", "1");
+        doctor.env("PAXOS_NODE_FOLDER", place("secrets")).env("PAXOS_DATA_DIR", place(data));
+        run_command(doctor).stdout
+    };
+    let found = doctor("disk");
+    assert!(found.lines().all(|line| line.contains(r#""check":"network""#)), "{found}");
+    assert!(doctor("nowhere").contains("nowhere is missing"));
 }
 
 #[test]

@@ -17,8 +17,12 @@ pub struct JsonAnswer {
 
 /// The status of the first answer to a GET request.
 pub fn status_of(address: &str, path: &str) -> u16 {
-    let text = read_to_string(connect(address, &format!("GET {path}"), "", "")).unwrap();
-    text.split(' ').nth(1).unwrap().parse().unwrap()
+    text_of(address, path).split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+/// The head and the body of that answer.
+pub fn text_of(address: &str, path: &str) -> String {
+    read_to_string(connect(address, &format!("GET {path}"), "", "")).unwrap()
 }
 
 /// Sends a request such as `GET /v1/locks` with a key, and repeats it after temporary errors.

@@ -69,6 +69,8 @@ fn a_restarted_node_fails_the_check_until_it_has_outwaited_a_long_lease() {
     let check = cluster.run(&["status", "--check"]);
     let is_silent = check.stdout.contains(&format!("node {one} has just started"));
     assert!(is_silent && check.code == Some(1), "{check:?}");
+    let doctor = cluster.run(&["doctor"]);
+    assert!(doctor.stdout.contains("has just started") && doctor.code == Some(1), "{doctor:?}");
     assert_eq!(cluster.node_status(other)["elects_after_ms"], Value::Null);
     until("the check passes", || cluster.run(&["status", "--check"]).ok());
 }

@@ -59,6 +59,7 @@ fn proc11_the_last_good_copy_is_restored_from_the_node_that_stopped() {
         let probe = |path| status_of(cluster.http_address(1), path);
         assert_eq!((probe("/readyz"), probe("/livez")), (503, 200));
         assert_ne!(cluster.run(&["status", "--check"]).code, Some(0));
+        assert_eq!(cluster.node_status(1)["state"], "stopped");
         let backup = cluster.folder().join("backup");
         let line = ["backup", path_text(&backup), "--node", "1", "--without-quorum"];
         cluster.run_as_admin(&line).assert_ok();
@@ -67,7 +68,7 @@ fn proc11_the_last_good_copy_is_restored_from_the_node_that_stopped() {
         restored.start_all();
         assert_eq!(incr(&restored, 1, "after the restore", 0), 1005);
         restored.await_caught_up();
-        restored.run(&["status", "--check"]).assert_ok();
+        until("the status is green", || restored.run(&["status", "--check"]).ok());
     }
 }
 

@@ -146,6 +146,12 @@ fn a9_proc9_a_node_with_an_older_copy_of_its_data_is_rejected() {
         cluster.serve(3, &[]).wait().assert_error(CONFIGURATION, &words);
         hits += 1;
         assert_eq!(cluster.incr("hits", 1), hits);
+        for command in ["status", "doctor"] {
+            let output = until("the refusal is shown", || {
+                Some(cluster.run(&[command])).filter(|it| it.stdout.contains("refuses node 3"))
+            });
+            assert!(!format!("{output:?}").contains("start the node"), "{output:?}");
+        }
         // The newest data still works.
         fs::remove_dir_all(&data).unwrap();
         copy(&newest, &data);

@@ -42,7 +42,7 @@ const STATUS_EXAMPLES: &str = "\
 Examples:
   {app} status
   {app} status --check --cluster D/cluster.toml
-  {app} status -o json";
+  {app} status --check --without 2 -o json";
 
 const DASH_EXAMPLES: &str = "\
 Examples:
@@ -54,7 +54,7 @@ const DOCTOR_EXAMPLES: &str = "\
 Examples:
   {app} doctor
   {app} doctor --cluster D/cluster.toml
-  {app} doctor -o json";
+  {app} doctor --node 3 --data-dir /var/lib/{app}/data -o json";
 
 const MEMBERS_EXAMPLES: &str = "\
 Examples:
@@ -134,7 +134,7 @@ pub enum ClusterCommand {
     /// directory. A node that has lost its data must join again as a new member with a new number.
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(ServeCommand),
-    /// Show the leader and the progress of each node
+    /// Show the leader, the progress of each node, and how many failures the cluster survives
     #[command(after_help = STATUS_EXAMPLES)]
     Status(StatusCommand),
     /// Watch the cluster live in the terminal
@@ -148,7 +148,7 @@ pub enum ClusterCommand {
     /// Checks the connections between nodes, their clocks, disks, certificates, programs, addresses
     /// and settings, recent elections, the place of the leader, and the data directories beside the
     /// cluster file. Exits with 1 if there is a problem. Run it on the host of a node to check the
-    /// data directory of that node.
+    /// data directory of that node: it reads the same variables as `serve`.
     #[command(after_help = DOCTOR_EXAMPLES)]
     Doctor(DoctorCommand),
     /// Show or change the members of the cluster

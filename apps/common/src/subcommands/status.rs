@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use paxos_core::NodeId;
-use paxos_net::Versions;
-use paxos_net::client::{ClusterStatus, NodeStatus};
+use paxos_net::client::{ClusterHealth, ClusterStatus, NodeStatus};
 use paxos_net::credentials::expiry_warning;
+use paxos_net::{HealthFinding, Symptom, Versions};
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
+use crate::subcommands::quorums::node_list;
 use crate::subcommands::versions::ClusterVersions;
 
 #[doc(hidden)]
@@ -20,11 +21,15 @@ pub use crate::compat::in_status::*;
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusCommand {
-    /// For probes: exit with 0 only if there is a leader and every node is up, with 1 if a node is
-    /// down, cut off, refused by a peer, unable to elect yet or reports an alarm, and with 69 if
-    /// there is no leader
+    /// Exit with 0 only if there is a leader and every node works and is up to date, with 69 if
+    /// there is no leader, and with 1 after any other finding that is more than a warning
     #[arg(long)]
     check: bool,
+
+    /// With --check: exit with 0 if these nodes can be stopped now, whatever else is wrong
+    #[arg(long, value_name = "N,..", value_delimiter = ',', requires = "check")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    without: Vec<u64>,
 
     #[command(flatten)]
     common: Common,
@@ -36,32 +41,47 @@ impl StatusCommand {
     /// # Errors
     /// If the configuration is invalid, or if no node answers.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let addresses = self.common.client_config()?.nodes;
-        let (reports, versions) = self.common.with_client(async |client| {
-            Ok(tokio::join!(client.statuses(), ClusterVersions::ask(client)))
-        })?;
-        let status = ClusterStatus::new(&reports, &addresses);
-        let result = StatusResult::new(&status, &versions);
-        let lines =
-            [vec![table(&status)], versions.lines(), result.priorities(), result.problems()];
+        let health = self.common.with_client(async |client| Ok(client.health().await))?;
+        let (status, versions) = (&health.status, ClusterVersions(health.details.clone()));
+        let result = StatusResult::new(&health, &versions, self.stop_verdict(&health)?);
+        let lines = [vec![table(status)], versions.lines(), result.priorities(), result.health()];
         output.result(lines.concat().join("\n"), &result)?;
         for line in status.nodes.iter().filter(|line| !line.up) {
             let why = line.why.as_deref().unwrap_or("no answer");
             output.message(format_args!("node {}: {why}", line.node));
         }
         if status.nodes.iter().any(|line| line.up) {
-            return Ok(if self.check { result.health() } else { Exit::Done });
+            let passes = result.without.map_or(health.is_healthy(), |it| it.can_stop);
+            return Ok(match status.leader {
+                None if self.check => Exit::NoQuorum,
+                Some(_) if self.check && !passes => Exit::CheckFailed,
+                _ => Exit::Done,
+            });
         }
         // If every node rejects the certificate, the cluster is running.
-        if let Some(Err(error)) = reports.into_values().next()
+        if let Some(Err(error)) = health.reports.into_values().next()
             && Exit::of(&error.into()) == Exit::Certificate
         {
             let text = "every node rejected the certificate";
             return Err(Fault::new(Exit::Certificate, text).into());
         }
-        let count = addresses.len();
+        let count = status.nodes.len();
         let text = format!("no node answered: reached 0 of {count}; are they running?");
         Err(Fault::new(Exit::NoQuorum, text).into())
+    }
+
+    fn stop_verdict(&self, health: &ClusterHealth) -> Result<Option<StopVerdict>, Fault> {
+        let nodes: Vec<_> = self.without.iter().copied().map(NodeId).collect();
+        if nodes.is_empty() {
+            return Ok(None);
+        }
+        if let Some(members) = health.status.leader.and(health.members.as_ref())
+            && let Some(NodeId(node)) = nodes.iter().find(|it| **it >= members.membership.next_id)
+        {
+            return Err(Fault::usage(format!("there is no node {node}: see `members list`")));
+        }
+        let why = health.check_without(&nodes).err().map(|risk| risk.to_string());
+        Ok(Some(StopVerdict { nodes, can_stop: why.is_none(), why }))
     }
 }
 
@@ -70,6 +90,18 @@ impl StatusCommand {
 struct StatusResult<'a> {
     leader: Option<u64>,
     nodes: Vec<NodeResult<'a>>,
+    findings: &'a [HealthFinding],
+    survives: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    without: Option<StopVerdict>,
+}
+
+/// The answer to `--without`.
+#[derive(Serialize)]
+struct StopVerdict {
+    nodes: Vec<NodeId>,
+    can_stop: bool,
+    why: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -85,20 +117,30 @@ struct NodeResult<'a> {
 }
 
 impl<'a> StatusResult<'a> {
-    fn new(status: &'a ClusterStatus, versions: &'a ClusterVersions) -> Self {
-        let nodes = status.nodes.iter().map(|status| {
+    fn new(
+        health: &'a ClusterHealth,
+        versions: &'a ClusterVersions,
+        without: Option<StopVerdict>,
+    ) -> Self {
+        let nodes = health.status.nodes.iter().map(|status| {
             let node = NodeId(status.node);
             NodeResult {
                 status,
                 versions: versions.of(node),
                 holds_upgrade: versions.holds_upgrade(node),
-                refused_by: versions.refusals(node),
+                refused_by: health.refusals(node),
                 alarm_texts: versions.alarms(node),
                 priority: versions.priority(node),
                 elects_after_ms: versions.elects_after(node).map(|rest| rest.as_millis()),
             }
         });
-        StatusResult { leader: status.leader, nodes: nodes.collect() }
+        StatusResult {
+            leader: health.status.leader,
+            nodes: nodes.collect(),
+            findings: &health.findings,
+            survives: health.survivable_failures(),
+            without,
+        }
     }
 
     /// A line for each node with a priority above 0.
@@ -110,37 +152,21 @@ impl<'a> StatusResult<'a> {
         self.nodes.iter().filter_map(line).collect()
     }
 
-    /// A line for each node that runs and cannot take part, and for each alarm.
-    fn problems(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for NodeResult { status, refused_by, alarm_texts, elects_after_ms, .. } in &self.nodes {
-            let NodeStatus { node, reach, ballot, .. } = status;
-            // A witness counts only the first members, so it may follow a leader without a quorum.
-            if reach.reached < reach.needed && ballot.is_none() {
-                lines.push(format!("node {node} is cut off: {reach}"));
-            }
-            if let Some(seconds) = elects_after_ms.map(|millis| millis.div_ceil(1000)) {
-                lines.push(format!(
-                    "node {node} has just started, and votes in no election for {seconds} s more: \
-                     wait before you stop another node"
-                ));
-            }
-            lines.extend(alarm_texts.iter().map(|alarm| format!("node {node}: {alarm}")));
-            for (NodeId(peer), reason) in refused_by {
-                lines.push(format!("node {peer} refuses node {node}: {reason}"));
-            }
+    /// A line for each finding that the table lacks, and what the cluster survives.
+    fn health(&self) -> Vec<String> {
+        let is_new =
+            |it: &&HealthFinding| !matches!(it.symptom, Symptom::Down | Symptom::Certificate);
+        let mut lines: Vec<_> =
+            self.findings.iter().filter(is_new).map(ToString::to_string).collect();
+        if self.leader.is_some() {
+            let noun = if self.survives == 1 { "failure" } else { "failures" };
+            lines.push(format!("the cluster survives {} further {noun}", self.survives));
         }
+        lines.extend(self.without.iter().map(|StopVerdict { nodes, why, .. }| match why {
+            None => format!("{} can be stopped now", node_list(nodes)),
+            Some(why) => format!("{} cannot be stopped now: {why}", node_list(nodes)),
+        }));
         lines
-    }
-
-    /// The exit code of a probe.
-    fn health(&self) -> Exit {
-        let works = |node: &NodeResult<'_>| node.status.up && node.status.alarms == 0;
-        match self.leader {
-            None => Exit::NoQuorum,
-            Some(_) if self.nodes.iter().all(works) && self.problems().is_empty() => Exit::Done,
-            Some(_) => Exit::CheckFailed,
-        }
     }
 }
 
@@ -165,7 +191,7 @@ pub fn table(status: &ClusterStatus) -> String {
             node.node,
             node.addr,
             node.role.unwrap_or("-"),
-            if node.up { "yes" } else { "no" },
+            if node.is_running() { "yes" } else { "no" },
             number(node.chosen),
             number(node.applied),
             number(node.saved),
@@ -186,14 +212,13 @@ pub fn table(status: &ClusterStatus) -> String {
 }
 
 /// `1 alarm`, or `2 alarms`.
-pub(super) fn alarm_count(count: u64) -> String {
+fn alarm_count(count: u64) -> String {
     format!("{count} {}", if count == 1 { "alarm" } else { "alarms" })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_net::protocol::Unavailable;
 
     #[test]
     fn table_is_aligned() {
@@ -206,15 +231,5 @@ mod tests {
         let lines: Vec<_> = table.lines().collect();
         assert_eq!(lines[0], "leader: node 1");
         assert!(lines[1..].iter().all(|line| line.len() == lines[1].len()), "{table}");
-    }
-
-    #[test]
-    fn a_node_without_a_quorum_fails_the_check_unless_it_follows_a_leader() {
-        for (ballot, exit) in [(None, Exit::CheckFailed), (Some("1.n4.1".to_owned()), Exit::Done)] {
-            let reach = Unavailable { reached: 1, total: 3, needed: 2 };
-            let witness = NodeStatus { node: 3, up: true, reach, ballot, ..NodeStatus::default() };
-            let status = ClusterStatus { leader: Some(4), nodes: vec![witness] };
-            assert_eq!(StatusResult::new(&status, &ClusterVersions::default()).health(), exit);
-        }
     }
 }

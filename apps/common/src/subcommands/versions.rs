@@ -17,7 +17,7 @@ pub fn long_version<S: StateMachine>(app: &str) -> &'static str {
 
 /// The details of the nodes that have answered.
 #[derive(Default)]
-pub(crate) struct ClusterVersions(BTreeMap<NodeId, NodeDetails>);
+pub(crate) struct ClusterVersions(pub(crate) BTreeMap<NodeId, NodeDetails>);
 
 impl ClusterVersions {
     pub(crate) async fn ask(client: &Client) -> Self {
@@ -63,20 +63,6 @@ impl ClusterVersions {
         groups.iter().map(|(versions, nodes)| format!("{}: {versions}", node_list(nodes))).collect()
     }
 
-    /// The running peers that refuse a node, with their reasons.
-    pub(crate) fn refusals(&self, node: NodeId) -> BTreeMap<NodeId, String> {
-        let Some(own) = self.0.get(&node) else { return BTreeMap::new() };
-        let reason = |(peer, details): (&NodeId, &NodeDetails)| {
-            // A node of release 056cc99 does not report its refusals.
-            let required = details.versions.cluster_framework.protocol();
-            let too_old = (own.versions.protocol < required).then(|| {
-                format!("the cluster has switched to protocol {required}: upgrade the program")
-            });
-            Some((*peer, too_old.or_else(|| own.refused_by.get(peer).cloned())?))
-        };
-        self.0.iter().filter_map(reason).collect()
-    }
-
     /// The nodes with a lower protocol than another node, each with advice.
     pub(crate) fn outdated(&self) -> impl Iterator<Item = (NodeId, String)> {
         let protocols = self.0.iter().map(|(node, details)| (*node, details.versions.protocol));
@@ -104,14 +90,9 @@ mod tests {
     }
 
     #[test]
-    fn an_old_node_is_outdated_before_the_switch_and_refused_after_it() {
+    fn an_old_node_is_outdated() {
         let before = mixed(FrameworkVersion::V1);
-        assert!(before.refusals(NodeId(1)).is_empty());
         assert!(before.outdated().map(|(node, _)| node).eq([NodeId(1)]));
         assert_eq!(before.lines().len(), 2);
-
-        let after = mixed(FrameworkVersion::V2);
-        assert!(after.refusals(NodeId(1))[&NodeId(2)].contains("protocol 14"));
-        assert!(after.refusals(NodeId(2)).is_empty());
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::atomic::Ordering;
 
 use paxos_actors::ReadLevel;
+use paxos_net::Symptom;
 
 use super::fixtures::jobs::{Command, FIRST_STARTED_CALLS, Jobs, Query, UNBLOCKED};
 use super::fixtures::web::{ROUTES, answer};
@@ -45,6 +46,11 @@ async fn a_blocked_leader_loses_its_leadership_and_fails_its_probes_until_the_ca
         assert_says(answer(503, blocked, probe, "").await, &["does not return"]);
         answer(200, healthy, probe, "").await;
     }
+    until("the node notices its lag", async || {
+        let findings = cluster.admin.health().await.findings;
+        findings.iter().any(|it| matches!(it.symptom, Symptom::Behind | Symptom::FarBehind))
+    })
+    .await;
 
     UNBLOCKED.set(()).unwrap();
     answer(200, blocked, "GET /readyz", "").await;

@@ -1,5 +1,6 @@
 //! Draws the state of a cluster.
 
+use paxos_net::Symptom;
 use paxos_net::client::{Failover, NodeStatus, Overview};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout};
@@ -13,6 +14,8 @@ use crate::cli::timestamp::time_of_day;
 
 /// The number of slots in the column "last slots".
 const SLOTS_SHOWN: u64 = 10;
+
+const FINDINGS_SHOWN: usize = 3;
 
 /// The colors of the leaders, by the number of the node.
 const COLORS: [Color; 6] =
@@ -49,18 +52,21 @@ impl Picture<'_> {
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
         let nodes = self.overview.observation.status.nodes.len() as u16;
         let notes = self.notes.len() as u16;
+        let findings = self.findings();
         let heights = [
             Constraint::Length(2),
             Constraint::Length(nodes + 2),
+            Constraint::Length(findings.len() as u16),
             Constraint::Length(2),
             Constraint::Fill(1),
             Constraint::Length(notes),
             Constraint::Length(1),
         ];
-        let [title, table, leaders, changes, notes, help] =
+        let [title, table, found, leaders, changes, notes, help] =
             Layout::vertical(heights).areas(frame.area());
         frame.render_widget(Paragraph::new(self.title()).wrap(Wrap { trim: true }), title);
         frame.render_widget(self.table(table.width), table);
+        frame.render_widget(Paragraph::new(findings).fg(Color::Red), found);
         frame.render_widget(Paragraph::new(self.leaders(leaders.width)), leaders);
         frame.render_widget(self.changes(changes.height), changes);
         frame.render_widget(Paragraph::new(self.notes.join("\n")), notes);
@@ -75,6 +81,12 @@ impl Picture<'_> {
         }
         let title = Line::from(self.overview.headline.clone()).bold();
         if nodes.iter().any(|node| node.state == "leads") { title } else { title.fg(Color::Red) }
+    }
+
+    /// The most severe findings. The table shows the nodes that are down.
+    fn findings(&self) -> Vec<Line<'static>> {
+        let findings = self.overview.findings.iter().filter(|it| it.symptom != Symptom::Down);
+        findings.take(FINDINGS_SHOWN).map(|finding| Line::from(finding.to_string())).collect()
     }
 
     fn table(&self, width: u16) -> Table<'static> {

@@ -2,21 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::SystemTime;
 
 use paxos_core::encoding::marks::printable;
-use paxos_core::{Membership, NodeId, RoleKind};
+use paxos_core::{Membership, NodeId};
 use paxos_net::client::ClientError;
-use paxos_net::protocol::{NodeReport, Unavailable};
+use paxos_net::protocol::NodeReport;
+use paxos_net::{HealthFinding, Symptom};
 use serde::Serialize;
-
-use crate::subcommands::status::alarm_count;
 
 /// Clocks may differ by this many milliseconds.
 const CLOCK_DIFFERENCE_MAX: i64 = 1000;
-
-/// A disk is slow if a write to the log takes longer on average, in microseconds.
-const WRITE_US_MAX: u64 = 50_000;
 
 /// What a problem concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -62,6 +57,21 @@ impl Problem {
     }
 }
 
+impl From<&HealthFinding> for Problem {
+    fn from(finding: &HealthFinding) -> Self {
+        use Symptom::*;
+        let check = match finding.symptom {
+            Down | Refused | LinkDown => Check::Network,
+            Forked | Blocked | Alarm => Check::Data,
+            DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow => Check::Disk,
+            Certificate => Check::Certificate,
+            Starting => Check::Lease,
+            _ => Check::Quorum,
+        };
+        Problem::new(check, finding.node, &finding.text)
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.node {
@@ -91,53 +101,11 @@ pub(super) fn problems_of_cluster(
     membership: Option<&Membership>,
 ) -> Vec<Problem> {
     let answered = || answers.values().filter_map(|answer| answer.report.as_ref().ok());
-    let mut problems = Vec::from_iter(missing_quorum(answered(), membership));
-    problems.extend(membership.and_then(|membership| no_candidate(answers, membership)));
-    problems.extend(wrong_clocks(answers));
+    let mut problems = wrong_clocks(answers);
     problems.extend(old_programs(answered()));
     problems.extend(different_trust(answered()));
-    for report in answered() {
-        problems.extend(problems_of_node(report, membership));
-        for (peer, link) in &report.links {
-            // A node that does not answer this machine either is reported elsewhere.
-            if !link.up && answers.get(peer).is_some_and(|answer| answer.report.is_ok()) {
-                let error = link.last_error.clone();
-                let text = error.unwrap_or_else(|| format!("no connection to node {}", peer.0));
-                problems.push(Problem::new(Check::Network, Some(report.node), text));
-            }
-        }
-    }
+    problems.extend(answered().filter_map(|report| moved(report, membership?)));
     problems
-}
-
-/// The problem that no answering node reaches a quorum.
-fn missing_quorum<'a>(
-    reports: impl Iterator<Item = &'a NodeReport>,
-    membership: Option<&Membership>,
-) -> Option<Problem> {
-    let status = reports.map(|report| &report.status).max_by_key(|it| it.reached_weight)?;
-    let reach = Unavailable::of(status);
-    if reach.reached < reach.needed {
-        return Some(Problem::new(Check::Quorum, None, reach));
-    }
-    let phase1 = membership?.quorums.phase1();
-    let text = format!(
-        "the leader works, but no other could be elected: that needs {phase1} votes, and the nodes \
-         reach {}. Start the missing nodes",
-        reach.reached
-    );
-    let lacks_phase1 = status.leader.is_some() && reach.reached < phase1;
-    lacks_phase1.then(|| Problem::new(Check::Quorum, None, text))
-}
-
-/// The problem that the settings keep every voter and learner from leading.
-fn no_candidate(answers: &BTreeMap<NodeId, Answer>, membership: &Membership) -> Option<Problem> {
-    let cannot_lead = |node| {
-        let report = answers.get(&node).and_then(|answer| answer.report.as_ref().ok());
-        report.is_some_and(|report| !report.hosts.contains(&RoleKind::Proposer))
-    };
-    let text = "no node can lead: set `leads = true` in settings.toml of a voter, and restart it";
-    membership.candidates().all(cannot_lead).then(|| Problem::new(Check::Quorum, None, text))
 }
 
 /// Compares the clocks of the nodes and of this machine with the one in the middle.
@@ -195,35 +163,12 @@ fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<
     (groups.len() > 1).then(|| Problem::new(Check::Certificate, None, text))
 }
 
-fn problems_of_node(report: &NodeReport, membership: Option<&Membership>) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut add = |check, text| problems.push(Problem::new(check, Some(report.node), text));
-    if let Some(warning) = report.certificate.warning(SystemTime::now()) {
-        let advice = "run `certs renew`, or replace its authority if `certs show` names that";
-        add(Check::Certificate, format!("its certificate {warning}: {advice}"));
-    }
-    if report.write_us > WRITE_US_MAX {
-        let ms = report.write_us / 1000;
-        let text = format!(
-            "writes to its disk take {ms} ms on average, and every command waits for them: use a \
-             faster disk, or find what else uses it"
-        );
-        add(Check::Disk, text);
-    }
-    if report.status.alarms > 0 {
-        let text = format!("it has raised {}: see its log", alarm_count(report.status.alarms));
-        add(Check::Data, text);
-    }
-    let member = membership.and_then(|membership| membership.members.get(&report.node));
-    if let Some(member) = member.filter(|member| member.address != report.address) {
-        let now = &report.address;
-        let before = &member.address;
-        let node = report.node.0;
-        let text = format!(
-            "it has moved from {before} to {now}: run `members move {node} {now}`, so that \
-             all nodes and clients store it"
-        );
-        add(Check::Address, text);
-    }
-    problems
+fn moved(report: &NodeReport, membership: &Membership) -> Option<Problem> {
+    let (node, now) = (report.node.0, &report.address);
+    let before = &membership.members.get(&report.node)?.address;
+    let text = format!(
+        "it has moved from {before} to {now}: run `members move {node} {now}`, so that all nodes \
+         and clients store it"
+    );
+    (before != now).then(|| Problem::new(Check::Address, Some(report.node), text))
 }

@@ -1,6 +1,7 @@
 //! `doctor`: looks for known problems of a cluster, and says what to do about each of them.
 
 mod elections;
+mod files;
 mod findings;
 mod links;
 mod network;
@@ -13,11 +14,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use paxos_actors::log::LockError;
-use paxos_actors::{ClusterFile, NodeConfig, StartError};
+use paxos_actors::ClusterFile;
 use paxos_core::{FrameworkVersion, Membership, NodeId, StateMachine};
-use paxos_net::Credentials;
-use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::Symptom;
+use paxos_net::client::{Client, ClientConfig, ClientError, ClusterHealth};
 use paxos_net::protocol::ChangeRecord;
 use tokio::task::JoinSet;
 
@@ -25,6 +25,7 @@ use crate::cli::exit::Exit;
 use crate::cli::options::{Common, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::versions::ClusterVersions;
+use files::LocalFiles;
 use findings::{Answer, Check, Problem, problems_of_cluster};
 use survey::{ClusterSurvey, SurveyedNode};
 
@@ -38,6 +39,9 @@ const ANSWER_ROUND_TRIPS: u32 = 8;
 #[derive(Args, Debug)]
 pub struct DoctorCommand {
     #[command(flatten)]
+    files: LocalFiles,
+
+    #[command(flatten)]
     common: Common,
 }
 
@@ -47,6 +51,7 @@ struct Answers {
     by_node: BTreeMap<NodeId, Answer>,
     /// The newest membership, if a node has sent it.
     membership: Option<Membership>,
+    health: ClusterHealth,
     versions: ClusterVersions,
     changes: BTreeMap<NodeId, Result<Vec<ChangeRecord>, ClientError>>,
     /// The longest round trip, if a node has answered.
@@ -54,7 +59,7 @@ struct Answers {
 }
 
 impl DoctorCommand {
-    /// Asks all nodes, and checks the files beside the cluster file. Prints a line for each
+    /// Asks all nodes, and checks the files of the nodes on this host. Prints a line for each
     /// problem.
     ///
     /// # Errors
@@ -85,7 +90,7 @@ impl DoctorCommand {
             problems.push(Problem::new(Check::Certificate, None, text));
             Answers::default()
         });
-        let Answers { by_node, membership, versions, round_trip, .. } = &answers;
+        let Answers { by_node, membership, health, versions, round_trip, .. } = &answers;
         versions.lines().into_iter().for_each(|line| output.message(line));
         if round_trip.is_none() && self.common.timeout < ClientConfig::TIMEOUT {
             output.message("warning: no node has answered; distant nodes need a longer --timeout");
@@ -93,13 +98,19 @@ impl DoctorCommand {
         for (node, text) in versions.outdated() {
             problems.push(Problem::new(Check::Version, Some(node), text));
         }
+        // `explain` says more about a node that is down.
+        let is_silent = |node| by_node.get(&node).is_some_and(|answer| answer.report.is_err());
+        let findings = health.findings.iter();
+        let findings =
+            findings.filter(|it| it.symptom != Symptom::Down || !it.node.is_some_and(is_silent));
+        problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
         for (node, answer) in by_node {
-            let alarms = versions.alarms(*node).into_iter();
-            problems.extend(alarms.map(|alarm| Problem::new(Check::Data, Some(*node), alarm)));
             problems.extend(answer.report.iter().flat_map(links::small_mtus));
-            if let Err(error) = &answer.report {
+            if let Err(error) = &answer.report
+                && health.refusals(*node).is_empty()
+            {
                 let member = membership.as_ref().and_then(|it| it.members.get(node));
                 let known = [cluster.address(*node), member.map(|it| it.address.as_str())];
                 let answers_at = by_node.values().find_map(|other| other.address_of(*node));
@@ -107,26 +118,9 @@ impl DoctorCommand {
             }
         }
         // A node that answers has accepted its files.
-        let answers = |node| by_node.get(node).is_some_and(|answer| answer.report.is_ok());
-        for node in cluster.nodes.keys().filter(|node| !answers(node)) {
-            problems.extend(self.problems_of_folder(*node));
-        }
-        problems
-    }
-
-    /// Checks the data directory and the certificate of a node, if its folder is here.
-    fn problems_of_folder(&self, node: NodeId) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let config = NodeConfig::load(&self.common.cluster_path(), node, None);
-        let Some(config) = config.ok().filter(|config| config.folder.exists()) else {
-            return problems;
-        };
-        match config.inspect() {
-            Ok(_) | Err(StartError::Lock(LockError::Held { .. })) => {}
-            Err(error) => problems.push(Problem::new(Check::Data, Some(node), error)),
-        }
-        if let Err(error) = Credentials::load(&config.folder) {
-            problems.push(Problem::new(Check::Certificate, Some(node), error));
+        let answers = |node: &NodeId| by_node.get(node).is_some_and(|it| it.report.is_ok());
+        for node in self.files.nodes(cluster, output).iter().filter(|node| !answers(node)) {
+            problems.extend(self.files.problems(&self.common.cluster_path(), *node));
         }
         problems
     }
@@ -150,12 +144,10 @@ impl DoctorCommand {
             if let Some(membership) = &membership {
                 nodes = membership.members.keys().copied().collect();
             }
-            let (by_node, versions, changes) = tokio::join!(
-                ask_all(client, nodes),
-                ClusterVersions::ask(client),
-                client.changes()
-            );
-            Ok(Answers { by_node, membership, versions, changes, round_trip })
+            let (by_node, health, changes) =
+                tokio::join!(ask_all(client, nodes), client.health(), client.changes());
+            let versions = ClusterVersions(health.details.clone());
+            Ok(Answers { by_node, membership, health, versions, changes, round_trip })
         })
     }
 }

@@ -1,0 +1,68 @@
+//! Checks the files of the stopped nodes on this host.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use paxos_actors::log::{LockError, OpenError};
+use paxos_actors::{ClusterFile, NodeConfig, StartError};
+use paxos_core::NodeId;
+use paxos_net::Credentials;
+
+use super::findings::{Check, Problem};
+use crate::cli::output::Output;
+
+/// Where `serve` finds its files. `--identity` names the client here, so the folder of the node has
+/// another option.
+#[derive(Args, Debug)]
+pub(super) struct LocalFiles {
+    /// The node of this host [default: all nodes with a folder beside the cluster file]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(env = "PAXOS_NODE")]
+    node: Option<u64>,
+
+    /// That node's folder, as in `serve --identity` [default: node-N/ beside the cluster file]
+    #[arg(long, value_name = "DIR", env = "PAXOS_NODE_FOLDER")]
+    node_folder: Option<PathBuf>,
+
+    /// That node's data directory [default: data/ in the node's folder]
+    #[arg(long, value_name = "DIR", env = "PAXOS_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+impl LocalFiles {
+    /// The nodes whose files may be on this host.
+    pub(super) fn nodes(&self, cluster: &ClusterFile, output: &Output) -> Vec<NodeId> {
+        match self.node {
+            Some(node) => vec![NodeId(node)],
+            None if self.node_folder.is_some() || self.data_dir.is_some() => {
+                output.message("warning: no files are checked: name their node with --node");
+                Vec::new()
+            }
+            None => cluster.nodes.keys().copied().collect(),
+        }
+    }
+
+    /// Checks the data directory and the certificate of one of these nodes.
+    pub(super) fn problems(&self, cluster_file: &Path, node: NodeId) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let config = NodeConfig::load(cluster_file, node, self.node_folder.clone());
+        let Some(config) = config.ok().filter(|it| self.node.is_some() || it.folder.exists())
+        else {
+            return problems;
+        };
+        match self.data_dir.as_ref().map_or_else(|| config.inspect(), |it| config.inspect_in(it)) {
+            Ok(_) | Err(StartError::Lock(LockError::Held { .. })) => {}
+            Err(StartError::Open(error @ OpenError::MissingData { .. }))
+                if self.data_dir.is_none() =>
+            {
+                let text = format!("{error}. If `serve` has --data-dir, give it to `doctor` too");
+                problems.push(Problem::new(Check::Data, Some(node), text));
+            }
+            Err(error) => problems.push(Problem::new(Check::Data, Some(node), error)),
+        }
+        if let Err(error) = Credentials::load(&config.folder) {
+            problems.push(Problem::new(Check::Certificate, Some(node), error));
+        }
+        problems
+    }
+}

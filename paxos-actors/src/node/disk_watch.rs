@@ -1,0 +1,69 @@
+//! Stops a node whose files a restart would not find, and notices a hung disk without a command.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use rustix::io::Errno;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::log::{DiskError, DiskOperation, LOCK, OwnFiles};
+use crate::runtime::failure::Failure;
+use crate::runtime::router::{Router, SharedRouter};
+
+/// The pause between two checks of the files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// After this time without a sync, a check also tries the disk.
+const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Watches a data directory until its node stops.
+pub(super) fn start(data: PathBuf, files: OwnFiles, router: &SharedRouter) {
+    actix_rt::spawn(watch(data, files, Arc::downgrade(router)));
+}
+
+async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<()> {
+    let running = || router.upgrade().filter(|it| !it.load.stopping.load(Ordering::Relaxed));
+    let mut synced_at = Instant::now();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        synced_at = running()?.load.written_at().map_or(synced_at, |at| at.max(synced_at));
+        let is_idle = synced_at.elapsed() >= IDLE_SYNC_INTERVAL;
+        if is_idle {
+            synced_at = Instant::now();
+        }
+        let (files, lock) = (files.clone(), data.join(LOCK));
+        let mut check = spawn_blocking(move || match files.find_change() {
+            Some((path, change)) => Some(Failure::FilesChanged { path, change }),
+            None => is_idle.then(|| try_disk(&lock))?,
+        });
+        let failure = loop {
+            match timeout(CHECK_INTERVAL, &mut check).await {
+                Ok(checked) => break checked.unwrap_or(Some(Failure::Actor("check of the files"))),
+                // In steps, so that a pause of the whole process does not count.
+                Err(_) => *running()?.load.check_stall.lock() += CHECK_INTERVAL,
+            }
+        };
+        let router = running()?;
+        *router.load.check_stall.lock() = Duration::ZERO;
+        if let Some(failure) = failure {
+            router.fail(failure);
+            // The program may never ask for the failure, and the log could still write.
+            router.abort_actors();
+        }
+    }
+}
+
+/// Writes and syncs only the date of the lock file, which needs no space.
+fn try_disk(lock: &Path) -> Option<Failure> {
+    let file = File::open(lock).ok()?;
+    let is_fault =
+        |error: &io::Error| matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::ROFS));
+    let results = [file.set_modified(SystemTime::now()), file.sync_all()];
+    let error = results.into_iter().filter_map(Result::err).find(is_fault)?;
+    Some(Failure::Log(DiskError::new(DiskOperation::Sync, lock, error).into()))
+}

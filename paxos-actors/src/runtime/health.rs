@@ -1,0 +1,66 @@
+//! What a node knows about its own health, beyond its status report.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions};
+
+use crate::log::DiskSpace;
+use crate::runtime::lag::Lag;
+use crate::runtime::router::Router;
+
+/// A disk has stalled if one operation takes this long.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// A node cannot serve if its disk, its replica or an election takes this long. That is twice the
+/// default timeout of a client.
+const UNREADY_AFTER: Duration = Duration::from_secs(10);
+
+/// The details with the fields that [`HealthFinding::of_node`] reads.
+pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
+    let mut details = NodeDetails::new(Versions::of_this_program(service_version));
+    details.alarms = router.alarms();
+    details.elects_after = router.elects_after();
+    let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
+    let found = [fork, stall(router), space(router), lag(router), no_leader(router)];
+    let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
+    details.findings = found.into_iter().flatten().map(finding).collect();
+    details
+}
+
+fn stall(router: &Router) -> Option<(Symptom, String)> {
+    let stall = Some(router.load.disk_stall()).filter(|stall| *stall >= STALLED_AFTER)?;
+    let symptom = if stall < UNREADY_AFTER { Symptom::DiskStalled } else { Symptom::DiskHung };
+    let seconds = stall.as_secs();
+    Some((
+        symptom,
+        format!("its disk has not answered for {seconds} s: check the disk and its mount"),
+    ))
+}
+
+fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
+    let (symptom, text) = if load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8 {
+        (Symptom::DiskFull, "its disk is full, so its log cannot grow")
+    } else if load.is_database(DiskSpace::Full) {
+        (Symptom::DiskFull, "its disk is full, so its database cannot commit")
+    } else if load.is_database(DiskSpace::Short) {
+        (Symptom::DiskShort, "its disk is nearly full, so as the leader it refuses to add data")
+    } else {
+        return None;
+    };
+    Some((symptom, format!("{text}: free some space")))
+}
+
+fn lag(router: &Router) -> Option<(Symptom, String)> {
+    let applied = router.upkeep.status().replica?.next;
+    let lag = router.load.lag.lock().at(router.clock.now(), applied);
+    let symptom = if lag < UNREADY_AFTER { Symptom::Behind } else { Symptom::FarBehind };
+    let advice = "wait until it has caught up, or read its log";
+    let text = || format!("it is behind the leader by {} s or more: {advice}", lag.as_secs());
+    (lag >= Lag::NOTABLE).then(|| (symptom, text()))
+}
+
+fn no_leader(router: &Router) -> Option<(Symptom, String)> {
+    let text = "it knows no leader: wait for an election, or read `leader history`";
+    router.load.lacks_leader_for(UNREADY_AFTER).then(|| (Symptom::NoLeader, text.to_owned()))
+}

@@ -1,0 +1,196 @@
+//! The health of a cluster: its findings, and the failures that it survives.
+
+mod node;
+mod survival;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use paxos_core::roles::election::peers::MAX_LAG;
+use paxos_core::{Membership, NodeId, RoleKind};
+
+use super::cluster_status::ClusterStatus;
+use super::error::ClientError;
+use crate::wire::extension::NodeDetails;
+use crate::wire::finding::{HealthFinding, Severity, Symptom};
+use crate::wire::protocol::{MembersReport, NodeReport, Unavailable};
+
+pub use self::survival::StopRisk;
+
+/// What the nodes of a cluster report, and what follows from it. See
+/// [`Client::health`](super::Client::health).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ClusterHealth {
+    /// The leader and the nodes.
+    pub status: ClusterStatus,
+    /// What is wrong, the most severe first.
+    pub findings: Vec<HealthFinding>,
+    /// The report of each node, or why there is none.
+    pub reports: BTreeMap<NodeId, Result<NodeReport, ClientError>>,
+    /// The details of the nodes that have answered.
+    pub details: BTreeMap<NodeId, NodeDetails>,
+    /// The newest membership that one of them knows.
+    pub members: Option<MembersReport>,
+}
+
+/// What one node has answered.
+pub(super) struct NodeAnswers {
+    pub(super) report: NodeReport,
+    pub(super) details: NodeDetails,
+    pub(super) members: MembersReport,
+}
+
+pub(super) type AnswersByNode = BTreeMap<NodeId, Result<NodeAnswers, ClientError>>;
+
+impl ClusterHealth {
+    pub(super) fn new(answers: AnswersByNode, addresses: &BTreeMap<NodeId, String>) -> Self {
+        let members = newest_members(&answers).cloned();
+        let mut health = ClusterHealth { members, ..ClusterHealth::default() };
+        for (node, answers) in answers {
+            let report = answers.map(|NodeAnswers { report, details, .. }| {
+                health.details.insert(node, details);
+                report
+            });
+            health.reports.insert(node, report);
+        }
+        health.status = ClusterStatus::new(&health.reports, addresses);
+        let nodes = health.reports.keys().filter(|node| !health.is_removed(**node));
+        let of_nodes = nodes.flat_map(|node| health.findings_of(*node));
+        health.findings = of_nodes.chain(health.findings_of_cluster()).collect();
+        HealthFinding::sort(&mut health.findings);
+        health.correct_status();
+        health
+    }
+
+    /// Whether all findings are only warnings.
+    pub fn is_healthy(&self) -> bool {
+        self.findings.iter().all(|finding| finding.severity == Severity::Warning)
+    }
+
+    /// The running peers that refuse a node, with their reasons.
+    pub fn refusals(&self, node: NodeId) -> BTreeMap<NodeId, String> {
+        let reason = |peer: &NodeId, details: &NodeDetails| {
+            let Some(own) = self.details.get(&node) else {
+                return details.refuses.get(&node).cloned();
+            };
+            // A node of release 056cc99 does not report its refusals.
+            let required = details.versions.cluster_framework.protocol();
+            let too_old = (own.versions.protocol < required).then(|| {
+                format!("the cluster has switched to protocol {required}: upgrade the program")
+            });
+            too_old.or_else(|| own.refused_by.get(peer).cloned())
+        };
+        self.details.iter().filter_map(|(peer, it)| Some((*peer, reason(peer, it)?))).collect()
+    }
+
+    fn findings_of(&self, node: NodeId) -> Vec<HealthFinding> {
+        let finding = |symptom, text| HealthFinding::new(symptom, Some(node), text);
+        let refusals = self.refusals(node);
+        let refused = |(NodeId(peer), reason): (&NodeId, &String)| {
+            finding(Symptom::Refused, format!("node {peer} refuses node {}: {reason}", node.0))
+        };
+        let mut findings: Vec<_> = refusals.iter().map(refused).collect();
+        let report = match &self.reports[&node] {
+            Ok(report) => report,
+            Err(error) if refusals.is_empty() => {
+                return vec![finding(Symptom::Down, error.reason())];
+            }
+            // Another start would end in the same way.
+            Err(_) => return findings,
+        };
+        findings.extend(HealthFinding::of_node(report, &self.details[&node]));
+        for (peer, link) in report.links.iter().filter(|(_, link)| !link.up) {
+            if self.report(*peer).is_some()
+                && !self.is_removed(*peer)
+                && !refusals.contains_key(peer)
+            {
+                let mut text = format!("no connection to node {}", peer.0);
+                text.extend(link.last_error.iter().map(|error| format!(": {error}")));
+                findings.push(finding(Symptom::LinkDown, text));
+            }
+        }
+        // Nodes of earlier releases do not measure their lag.
+        let leader = self.status.leader.and_then(|leader| self.report(NodeId(leader)));
+        let lag = leader.map_or(0, |leader| leader.status.next.0.saturating_sub(report.next.0));
+        let is_explained = findings.iter().any(|it| it.severity >= Severity::Unreliable);
+        if lag > MAX_LAG && report.hosts.contains(&RoleKind::Learner) && !is_explained {
+            let text = format!("it is {lag} slots behind the leader: wait until it has caught up");
+            findings.push(finding(Symptom::Behind, text));
+        }
+        findings
+    }
+
+    fn findings_of_cluster(&self) -> Vec<HealthFinding> {
+        let mut findings = Vec::new();
+        let mut add = |symptom, text: &str| findings.push(HealthFinding::new(symptom, None, text));
+        let reaches = self.reports.values().flatten().map(|it| Unavailable::of(&it.status));
+        let (Some(reach), Some(members)) = (reaches.max_by_key(|it| it.reached), &self.members)
+        else {
+            return findings;
+        };
+        let phase1 = members.membership.quorums.phase1();
+        if self.status.leader.is_none() {
+            match reach.reached < reach.needed {
+                true => add(Symptom::NoLeader, &reach.to_string()),
+                false => add(Symptom::NoLeader, "the cluster has no leader"),
+            }
+        } else if (reach.needed..phase1).contains(&reach.reached) {
+            let text = format!(
+                "the leader works, but no other could be elected: that needs {phase1} votes, and \
+                 the nodes reach {}. Start the missing nodes",
+                reach.reached
+            );
+            add(Symptom::NoElection, &text);
+        }
+        let cannot_lead = |node| self.report(node).is_some() && !self.can_lead(node);
+        if members.membership.candidates().all(cannot_lead) {
+            let advice = "set `leads = true` in settings.toml of a voter, and restart it";
+            add(Symptom::NoElection, &format!("no node can lead: {advice}"));
+        }
+        if !members.settled {
+            add(Symptom::Changing, "a change of the membership is not complete: stop no node yet");
+        }
+        findings
+    }
+
+    /// Adds to the status what only the findings show.
+    fn correct_status(&mut self) {
+        for line in &mut self.status.nodes {
+            for finding in self.findings.iter().filter(|it| it.node == Some(NodeId(line.node))) {
+                match finding.symptom {
+                    Symptom::Forked => line.state = "stopped",
+                    Symptom::Refused if !line.up => line.why = Some(finding.text.clone()),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn report(&self, node: NodeId) -> Option<&NodeReport> {
+        self.reports.get(&node)?.as_ref().ok()
+    }
+
+    fn membership(&self) -> Option<&Membership> {
+        self.members.as_ref().map(|members| &members.membership)
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.membership().is_some_and(|membership| membership.has_removed(node))
+    }
+
+    fn hosts(&self, node: NodeId, role: RoleKind) -> bool {
+        self.report(node).is_some_and(|report| report.hosts.contains(&role))
+    }
+
+    /// Its settings can keep a voter from leading.
+    fn can_lead(&self, node: NodeId) -> bool {
+        let member = self.membership().and_then(|membership| membership.members.get(&node));
+        member.is_some_and(|member| member.role.leads()) && self.hosts(node, RoleKind::Proposer)
+    }
+}
+
+pub(super) fn newest_members(answers: &AnswersByNode) -> Option<&MembersReport> {
+    answers.values().flatten().map(|it| &it.members).max_by_key(|it| (it.from, it.settled))
+}

@@ -1,0 +1,82 @@
+//! The findings that need the answers of only one node.
+
+use std::time::SystemTime;
+
+use paxos_core::Status;
+use paxos_core::encoding::marks::printable;
+use paxos_core::upkeep::UpkeepStatus;
+
+use crate::wire::extension::NodeDetails;
+use crate::wire::finding::{HealthFinding, Severity, Symptom};
+use crate::wire::protocol::{NodeReport, Unavailable};
+
+/// A disk is slow if a write to the log takes longer on average, in microseconds.
+const WRITE_US_MAX: u64 = 50_000;
+
+impl HealthFinding {
+    /// The findings about a node of any release, the most severe first.
+    pub fn of_node(report: &NodeReport, details: &NodeDetails) -> Vec<Self> {
+        let node = Some(report.node);
+        let own = |it: &Self| HealthFinding { node, text: printable(&it.text), ..*it };
+        let mut findings: Vec<_> = details.findings.iter().map(own).collect();
+        let mut add = |symptom, text: &str| findings.push(Self::new(symptom, node, text));
+        for alarm in &details.alarms {
+            if alarm == UpkeepStatus::BLOCKED {
+                add(Symptom::Blocked, alarm);
+            } else if details.findings.iter().all(|finding| finding.text != *alarm) {
+                add(Symptom::Alarm, alarm);
+            }
+        }
+        if report.status.alarms > details.alarms.len() as u64 {
+            add(Symptom::Alarm, "it has raised an alarm that only its log describes");
+        }
+        if is_cut_off(report) {
+            add(Symptom::CutOff, &Unavailable::of(&report.status).to_string());
+        }
+        if let Some(seconds) = details.elects_after.map(|rest| rest.as_millis().div_ceil(1000)) {
+            let text = format!(
+                "it has just started, and votes in no election for {seconds} s more: wait before \
+                 you stop another node"
+            );
+            add(Symptom::Starting, &text);
+        }
+        if let Some(warning) = report.certificate.warning(SystemTime::now()) {
+            let advice = "run `certs renew`, or replace its authority if `certs show` names that";
+            add(Symptom::Certificate, &format!("its certificate {warning}: {advice}"));
+        }
+        if report.write_us > WRITE_US_MAX {
+            let text = format!(
+                "writes to its disk take {} ms on average, and every command waits for them: use a \
+                 faster disk, or find what else uses it",
+                report.write_us / 1000
+            );
+            add(Symptom::DiskSlow, &text);
+        }
+        prefer_causes(&mut findings);
+        Self::sort(&mut findings);
+        findings
+    }
+}
+
+fn is_cut_off(report: &NodeReport) -> bool {
+    let Status { leader, reached, reached_weight, total_weight, needed_weight, .. } =
+        &report.status;
+    // A witness counts only the first members, so it may follow a leader without a quorum.
+    let follows = leader.is_some_and(|it| it.node != report.node && reached.contains(&it.node));
+    !follows && (*total_weight == 0 || reached_weight < needed_weight)
+}
+
+/// The remedy for an effect would mislead.
+fn prefer_causes(findings: &mut Vec<HealthFinding>) {
+    let symptoms: Vec<_> = findings.iter().map(|finding| finding.symptom).collect();
+    let has = |symptom| symptoms.contains(&symptom);
+    findings.retain(|finding| match finding.symptom {
+        Symptom::NoLeader => !has(Symptom::Forked) && !has(Symptom::CutOff),
+        Symptom::CutOff | Symptom::Behind | Symptom::FarBehind => !has(Symptom::Forked),
+        _ => true,
+    });
+    if has(Symptom::DiskStalled) || has(Symptom::DiskHung) {
+        // A database waits for the same disk, and so would a new process.
+        findings.iter_mut().for_each(|it| it.severity = it.severity.min(Severity::Unready));
+    }
+}

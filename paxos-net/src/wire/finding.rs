@@ -1,0 +1,151 @@
+//! What can be wrong with a node or a cluster. `status`, `doctor`, the probes, the displays and the
+//! metrics all read these findings, and differ only in the [`Severity`] at which they fail.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use paxos_core::NodeId;
+use paxos_core::encoding::marks::printable;
+use serde::{Deserialize, Serialize};
+
+/// A problem, and what to do about it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HealthFinding {
+    /// The kind of the problem.
+    pub symptom: Symptom,
+    /// What follows from it.
+    pub severity: Severity,
+    /// The node that has it; `None`: the whole cluster.
+    pub node: Option<NodeId>,
+    /// The problem and its remedy, without control characters.
+    pub text: String,
+}
+
+/// What follows from a finding. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// `doctor` fails.
+    Warning,
+    /// `status --check` fails.
+    Fault,
+    /// The cluster cannot count on the node if another one fails.
+    Unreliable,
+    /// The node cannot serve: `/readyz` fails.
+    Unready,
+    /// A restart would help: `/livez` fails.
+    Stuck,
+}
+
+/// The kind of a finding. Among equally severe ones, causes come before their effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Symptom {
+    /// The node does not answer.
+    Down,
+    /// A peer refuses the node.
+    Refused,
+    /// The node has stopped serving, because histories have forked.
+    Forked,
+    /// A disk operation has lasted 10 s.
+    DiskHung,
+    /// A disk operation has lasted 2 s.
+    DiskStalled,
+    /// The log or the database has no space.
+    DiskFull,
+    /// The database has too little space for more data.
+    DiskShort,
+    /// Writes to the log take over 50 ms on average.
+    DiskSlow,
+    /// A call into the service does not return.
+    Blocked,
+    /// The node reaches neither a quorum nor a leader.
+    CutOff,
+    /// The node has no connection to a running member.
+    LinkDown,
+    /// The cluster could not elect a leader.
+    NoElection,
+    /// The cluster has no leader, or the node has known none for 10 s or since its start.
+    NoLeader,
+    /// The replica is 10 s behind the leader.
+    FarBehind,
+    /// The replica is 2 s behind the leader, or has yet to catch up after an absence.
+    Behind,
+    /// The node has just started, and gives no vote until a lease has passed.
+    Starting,
+    /// The node has raised another alarm, such as replicas that differ.
+    Alarm,
+    /// The certificate of the node expires soon.
+    Certificate,
+    /// A change of the membership is not complete.
+    Changing,
+    /// A symptom of a later release.
+    #[serde(other)]
+    Other,
+}
+
+impl HealthFinding {
+    /// A finding with the usual severity of its symptom.
+    pub fn new(symptom: Symptom, node: Option<NodeId>, text: impl fmt::Display) -> Self {
+        HealthFinding { symptom, severity: symptom.severity(), node, text: printable(text) }
+    }
+
+    /// Puts the most severe findings first.
+    pub(crate) fn sort(findings: &mut [Self]) {
+        findings.sort_by_key(|it| (Reverse(it.severity), it.symptom, it.node));
+    }
+}
+
+impl fmt::Display for HealthFinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = &self.text;
+        let Some(NodeId(node)) = self.node else { return f.write_str(text) };
+        match (self.symptom, text.strip_prefix("it ")) {
+            (Symptom::Refused | Symptom::Forked, _) => f.write_str(text),
+            (Symptom::CutOff, _) => write!(f, "node {node} is cut off: {text}"),
+            (_, Some(rest)) => write!(f, "node {node} {rest}"),
+            (_, None) => write!(f, "node {node}: {text}"),
+        }
+    }
+}
+
+impl Symptom {
+    /// The symptoms that a node can find alone.
+    pub const OF_NODE: &[Symptom] = &[
+        Self::Forked,
+        Self::DiskHung,
+        Self::DiskStalled,
+        Self::DiskFull,
+        Self::DiskShort,
+        Self::DiskSlow,
+        Self::Blocked,
+        Self::CutOff,
+        Self::NoLeader,
+        Self::FarBehind,
+        Self::Behind,
+        Self::Starting,
+        Self::Alarm,
+        Self::Certificate,
+    ];
+
+    fn severity(self) -> Severity {
+        use Symptom::*;
+        match self {
+            DiskSlow | Certificate | Changing => Severity::Warning,
+            Refused | DiskShort | LinkDown | NoElection | Alarm | Other => Severity::Fault,
+            DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
+            Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,
+            Blocked => Severity::Stuck,
+        }
+    }
+}
+
+/// Its name in JSON and in metrics.
+impl fmt::Display for Symptom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
