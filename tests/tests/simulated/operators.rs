@@ -133,8 +133,15 @@ impl OperatedCluster {
         let role = self.members.members[&node].role;
         let others = self.cluster.nodes().into_iter().filter(|other| *other != node);
         match self.random.below(6) {
-            0 if role.accepts() => self.cluster.stall_disk(node, 3600 * SECOND),
-            1 if role.accepts() => assert!(self.cluster.fill_disk(node, true)),
+            0 => self.cluster.stall_disk(node, 3600 * SECOND),
+            1 => {
+                // The segments that the log has prepared must fill too.
+                self.cluster.fill_disk(node, true);
+                for _ in 0..16 {
+                    self.write(leader, PaddedAdd::new(1, 10_000)).await;
+                }
+                tokio::time::sleep(SECOND).await;
+            }
             2 => others.for_each(|other| self.cluster.cut(other, node)),
             3 => others.for_each(|other| self.cluster.cut(node, other)),
             4 if role.learns() => {
@@ -142,12 +149,14 @@ impl OperatedCluster {
                 let bottleneck = Some(Bottleneck { bits_per_second: 64_000, queue: SECOND });
                 let slow = LinkProfile { round_trip: MS, bottleneck, ..LinkProfile::default() };
                 others.for_each(|other| self.cluster.set_link(node, other, slow));
-                let client = self.cluster.client_with_timeout(0, Some(leader), 60 * SECOND);
-                let large = PaddedAdd::new(1, 1_000_000);
-                client.unwrap().execute_as::<PaddedSum>(&large).await.unwrap();
+                self.write(leader, PaddedAdd::new(1, 1_000_000).stored()).await;
             }
             _ => self.cluster.crash(node),
         }
+    }
+
+    async fn write(&self, via: NodeId, command: PaddedAdd) {
+        self.cluster.local_client(via).unwrap().execute_as::<PaddedSum>(&command).await.unwrap();
     }
 
     fn draw_member(&mut self) -> NodeId {

@@ -261,7 +261,7 @@ impl RequestTable {
         match effect {
             Effect::Proposed { ticket, slot } => {
                 self.batches.set_slot(ticket, slot);
-                self.probe.iter_mut().for_each(|probe| probe.set_slot(ticket, slot));
+                self.probe.iter_mut().for_each(|probe| probe.add_slot(now, ticket, slot));
             }
             Effect::Refuse { ticket, .. } => {
                 // Nothing was logged. The requests wait for a new leader.

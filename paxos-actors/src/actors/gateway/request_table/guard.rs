@@ -4,7 +4,7 @@
 //! disk may hang unnoticed. So the leader proposes an empty batch, the probe. It counts only the
 //! members that then report that they have synced and learned this slot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,12 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// until the deadline of its request.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
+/// While a change waits, members must keep up with the copies of the probe that are this old.
+const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// A learner syncs nothing for the probe. Within this time it reports a write that hangs.
+const STALL_NOTICE: Duration = Duration::from_millis(1750);
+
 /// What the leader knows about its cluster.
 #[derive(Debug)]
 pub(crate) struct ClusterEvidence {
@@ -44,14 +50,15 @@ pub(super) struct ChangeProbe {
     ticket: u64,
     began: Time,
     repeat_at: Time,
-    /// The slot of its first copy.
-    slot: Option<Slot>,
+    /// The times and slots of its copies. Members must report the first of them.
+    slots: VecDeque<(Time, Slot)>,
 }
 
 impl ChangeProbe {
-    pub(super) fn set_slot(&mut self, ticket: u64, slot: Slot) {
+    pub(super) fn add_slot(&mut self, now: Time, ticket: u64, slot: Slot) {
         if ticket == self.ticket {
-            self.slot.get_or_insert(slot);
+            self.slots.retain(|(at, _)| now < at.after(LAG_MAX));
+            self.slots.push_back((now, slot));
         }
     }
 }
@@ -81,7 +88,7 @@ impl RequestTable {
         let pending = self.queues.first_change()?;
         let probe = self.probe.as_ref().filter(|it| it.request == pending.key())?;
         // With the probe, this node has applied all changes that preceded the request.
-        let slot = probe.slot.filter(|slot| *slot < evidence.next)?;
+        let (_, slot) = *probe.slots.front().filter(|(_, slot)| *slot < evidence.next)?;
         let Call::Reconfigure { base, membership } = &pending.call else { return None };
         let change = Reconfigure {
             base: *base,
@@ -97,18 +104,19 @@ impl RequestTable {
         let readiness =
             Readiness::new(present, |node, role| evidence.condition(self.me, node, role, slot));
         let verdict = readiness.check(membership);
-        let is_final = verdict.is_ok()
-            || pending.deadline <= now
-            || (probe.began.after(SILENCE_MAX) <= now
-                && readiness.after_catching_up().check(membership).is_err());
-        is_final.then_some(verdict)
+        let waited = now.since(probe.began);
+        let is_certain = match verdict {
+            Ok(()) => waited >= STALL_NOTICE || !readiness.relies_on_learner(membership),
+            Err(_) => waited >= SILENCE_MAX && !readiness.suffices_after_catching_up(membership),
+        };
+        (is_certain || pending.deadline <= now).then_some(verdict)
     }
 
     fn probe_members(&mut self, now: Time) {
         let Some(request) = self.queues.first_change().map(|it| it.key()) else { return };
         let mut probe = self.probe.take().filter(|it| it.request == request).unwrap_or_else(|| {
             let ticket = self.next_ticket();
-            ChangeProbe { request, ticket, began: now, repeat_at: now, slot: None }
+            ChangeProbe { request, ticket, began: now, repeat_at: now, slots: VecDeque::new() }
         });
         if probe.repeat_at <= now {
             probe.repeat_at = now.after(PROBE_INTERVAL);

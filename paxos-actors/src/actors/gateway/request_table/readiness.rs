@@ -37,24 +37,35 @@ impl<'a> Readiness<'a> {
         Readiness { present, conditions }
     }
 
-    /// The same members, once the slow ones are ready.
-    pub(super) fn after_catching_up(&self) -> Self {
-        Self::new(self.present, |node, _| match self.conditions[&node] {
-            MemberCondition::Lagging | MemberCondition::Unsynced => MemberCondition::Ready,
-            other => other,
-        })
-    }
-
     /// Checks that the ready members can run `next`. Fails with the text for the operator.
     pub(super) fn check(&self, next: &Membership) -> Result<(), String> {
+        self.shortfall(next).map_or(Ok(()), |shortfall| Err(self.explain(next, shortfall)))
+    }
+
+    /// Whether the members can run `next` once the slow ones are ready.
+    pub(super) fn suffices_after_catching_up(&self, next: &Membership) -> bool {
+        let later = Self::new(self.present, |node, _| match self.conditions[&node] {
+            MemberCondition::Lagging | MemberCondition::Unsynced => MemberCondition::Ready,
+            other => other,
+        });
+        later.shortfall(next).is_none()
+    }
+
+    /// Whether `next` could not run if the disks of the learners stalled.
+    pub(super) fn relies_on_learner(&self, next: &Membership) -> bool {
+        let stalled = Self::new(self.present, |node, role| match role {
+            MemberRole::Learner => MemberCondition::CannotLead,
+            _ => self.conditions[&node],
+        });
+        stalled.shortfall(next).is_some()
+    }
+
+    fn shortfall(&self, next: &Membership) -> Option<Shortfall> {
         let working = self.conditions.keys().copied().filter(|node| self.can_vote(*node));
         let working: Vec<_> = working.chain(self.awaited_acceptor(next)).collect();
         let can_lead = |node| self.conditions.get(&node) == Some(&MemberCondition::Ready);
-        match next.shortfall(&working) {
-            Some(shortfall) => Err(self.explain(next, shortfall)),
-            None if next.candidates().any(can_lead) => Ok(()),
-            None => Err(self.explain(next, Shortfall::Candidate)),
-        }
+        let lacks_candidate = !next.candidates().any(can_lead);
+        next.shortfall(&working).or(lacks_candidate.then_some(Shortfall::Candidate))
     }
 
     fn can_vote(&self, node: NodeId) -> bool {
@@ -111,10 +122,10 @@ impl<'a> Readiness<'a> {
         let number = node.0;
         match self.conditions[&node] {
             MemberCondition::Lagging => format!("wait until node {number} has caught up"),
-            _ => format!(
-                "bring node {number} back, or run `members replace {number} HOST:PORT` or \
-                 `members remove {number}`"
-            ),
+            _ if self.present.without(node).is_ok_and(|rest| self.shortfall(&rest).is_none()) => {
+                format!("bring node {number} back, or run `members remove {number}`")
+            }
+            _ => format!("bring node {number} back"),
         }
     }
 }
