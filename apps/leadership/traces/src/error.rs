@@ -30,3 +30,8 @@ pub(crate) fn quote(text: &str) -> String {
     let start: String = text.chars().take(QUOTE_MAX).collect();
     format!("{start:?}{}", if start.len() < text.len() { "..." } else { "" })
 }
+
+/// The note for a last line that has no line end, and is not understood.
+pub(crate) fn incomplete(line: usize) -> String {
+    format!("Line {line} is incomplete, and was left out.")
+}

@@ -7,7 +7,7 @@ pub(crate) const MILLISECOND: f64 = 1e3;
 pub(crate) const SECOND: f64 = 1e6;
 
 /// The latest time, in microseconds: the year 2286 as a Unix time.
-const TIME_MAX: f64 = 1e16;
+pub(crate) const TIME_MAX: f64 = 1e16;
 
 /// The longest round trip, in microseconds: an hour.
 const ROUND_TRIP_MAX: i64 = 3_600_000_000;
@@ -32,26 +32,36 @@ pub(crate) fn round_trip(text: &str, unit: f64) -> Result<i64, String> {
     }
 }
 
-/// A date in RFC 3339, or a Unix time since 2001 in any unit from seconds to nanoseconds. Returns
-/// microseconds.
-pub(crate) fn date(text: &str) -> Result<i64, String> {
-    let micros = match number(text) {
-        Some(number) => [SECOND, MILLISECOND, 1.0, 1e-3]
-            .into_iter()
-            .map(|unit| (number * unit).round())
-            .find(|micros| (1e15..TIME_MAX).contains(micros)),
-        None => {
-            let date = text.parse().or_else(|_| format!("{text}Z").parse::<jiff::Timestamp>());
-            date.ok().map(|date| date.as_microsecond() as f64)
-        }
-    };
-    micros.filter(|micros| (0.0..TIME_MAX).contains(micros)).map(|it| it as i64).ok_or_else(|| {
-        format!(
-            "{} is neither a Unix time nor a date in RFC 3339: for other times, name the column \
-             with its unit, such as sent_ms",
-            quote(text)
-        )
-    })
+/// A Unix time since 2001, in any unit from seconds to nanoseconds, as microseconds.
+pub(crate) fn unix_time(number: f64) -> Option<i64> {
+    let times = [SECOND, MILLISECOND, 1.0, 1e-3].map(|unit| (number * unit).round());
+    times.into_iter().find(|micros| (1e15..TIME_MAX).contains(micros)).map(|micros| micros as i64)
+}
+
+/// The microseconds in a unit with this name, in any case.
+pub(crate) fn unit(name: &str) -> Option<f64> {
+    let units: [(&[&str], f64); 4] = [
+        (&["ms", "msec", "msecs", "mseg", "millis", "millisecond", "milliseconds"], MILLISECOND),
+        (&["s", "sec", "secs", "second", "seconds"], SECOND),
+        (&["us", "µs", "μs", "usec", "micros", "microseconds"], 1.0),
+        (&["ns", "nsec", "nanos", "nanoseconds"], 1e-3),
+    ];
+    let unit = units.into_iter().find(|(names, _)| is_among(name, names)).map(|(_, unit)| unit);
+    unit.or_else(|| ["мс", "мсек", "毫秒", "ミリ秒"].contains(&name).then_some(MILLISECOND))
+}
+
+/// Whether a text is one of these words, in any case.
+pub(crate) fn is_among(text: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| text.eq_ignore_ascii_case(word))
+}
+
+pub(crate) fn has_digit(text: &str) -> bool {
+    text.bytes().any(|byte| byte.is_ascii_digit())
+}
+
+/// The digits at the start of a text, and its rest.
+pub(crate) fn split_digits(text: &str) -> (&str, &str) {
+    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
 pub(crate) fn sequence(text: &str) -> Result<u64, String> {
@@ -72,7 +82,7 @@ pub(crate) fn may_have_thousands(text: &str) -> bool {
     are_digits && (1..=3).contains(&high.len()) && !high.starts_with('0') && low.len() == 3
 }
 
-fn number(text: &str) -> Option<f64> {
+pub(crate) fn number(text: &str) -> Option<f64> {
     let parsed = text.parse().or_else(|_| text.replacen(',', ".", 1).parse::<f64>());
     parsed.ok().filter(|number| number.is_finite())
 }

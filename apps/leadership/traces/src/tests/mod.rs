@@ -1,11 +1,16 @@
 //! Files as programs write them, and as people change them.
 
+mod limits;
+mod monitors;
+mod pings;
+
 use std::fmt::Write;
 use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use crate::median::median;
 use crate::{Trace, TraceCounts};
 
 const MS: Duration = Duration::from_millis(1);
@@ -40,6 +45,62 @@ fn error(text: &str) -> String {
 
 fn silences(trace: &Trace) -> Vec<u128> {
     trace.silences().map(|silence| silence.as_millis()).collect()
+}
+
+/// The round trip of each request in ms; `None` for a loss.
+type Requests = [Option<u64>];
+
+/// The first requests and the last one have replies, so that all of them count.
+fn requests() -> impl Strategy<Value = Vec<Option<u64>>> {
+    let middle = prop::collection::vec(prop::option::weighted(0.8, 5..400_u64), 20..40);
+    middle.prop_map(|middle| [&[Some(12), Some(9), Some(14)], &middle[..], &[Some(11)]].concat())
+}
+
+/// Checks a file against its requests, which were sent once a second.
+fn assert_reads(bytes: &[u8], requests: &Requests) {
+    let text = String::from_utf8_lossy(bytes);
+    let trace = Trace::parse(bytes, None).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    let arrival = |(second, millis): (u64, &Option<u64>)| Some(1000 * second + (*millis)?);
+    let arrivals: Vec<_> = (0..).zip(requests).filter_map(arrival).collect();
+    let (sent, lost) = (requests.len() as u64, (requests.len() - arrivals.len()) as u64);
+    assert_eq!(trace.counts, TraceCounts { sent, lost, ..TraceCounts::default() }, "{text}");
+    let expected: Vec<_> = arrivals.windows(2).map(|it| u128::from(it[1] - it[0])).collect();
+    assert_eq!(silences(&trace), expected, "{text}");
+    let mut times: Vec<_> = requests.iter().flatten().map(|it| *it as u32 * MS).collect();
+    times.sort();
+    assert_eq!(trace.round_trip, Some(times[(times.len() - 1) / 2]), "{text}");
+}
+
+/// Writes a file for these requests. `samples/README.md` describes the template.
+fn render(template: &str, requests: &Requests) -> String {
+    let part = |mark: char| -> String {
+        let lines = template.lines().filter_map(|line| line.strip_prefix(mark));
+        lines.map(|line| format!("{}\n", line.strip_prefix(' ').unwrap_or(line))).collect()
+    };
+    let (mut text, reply, loss) = (part('^'), part('+'), part('-'));
+    for (place, millis) in requests.iter().enumerate() {
+        text += &if millis.is_some() { &reply } else { &loss }
+            .replace("{0}", &place.to_string())
+            .replace("{1}", &(place + 1).to_string())
+            .replace("{ss}", &format!("{place:02}"))
+            .replace("{ms}", &millis.unwrap_or(0).to_string())
+            .replace("{mmm}", &format!("{:03}", millis.unwrap_or(0)));
+    }
+    let received = requests.iter().flatten().count();
+    text + &part('$')
+        .replace("{sent}", &requests.len().to_string())
+        .replace("{received}", &received.to_string())
+        .replace("{lost}", &(requests.len() - received).to_string())
+        .replace("{elapsed}", &(1000 * (requests.len() - 1)).to_string())
+}
+
+/// Each template takes part in each case, so a few cases suffice.
+fn few_cases() -> ProptestConfig {
+    ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 8, ..ProptestConfig::default() }
+}
+
+fn has_note(trace: &Trace, text: &str) -> bool {
+    trace.notes.iter().any(|note| note.contains(text))
 }
 
 fn replies(numbers: impl IntoIterator<Item = u64>) -> String {
@@ -220,6 +281,15 @@ fn other_input_gets_an_error_with_its_line() {
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_median_is_the_middle_of_the_sorted_values(
+        mut values in prop::collection::vec(prop_oneof![any::<i64>(), -3000..3000_i64], 1..50),
+    ) {
+        let found = median(values.iter().copied());
+        values.sort_unstable();
+        prop_assert_eq!(found, Some(values[(values.len() - 1) / 2]));
+    }
 
     #[test]
     fn ping_and_a_table_of_the_same_replies_agree(

@@ -1,0 +1,55 @@
+//! A pass over the rows of a CSV file.
+
+use super::header::TableHeader;
+use super::splitter::{Splitter, is_comment};
+use crate::error::TraceError;
+use crate::text::Text;
+
+pub(super) struct Cells<'a> {
+    pub(super) line: usize,
+    /// The number of repeated headers before it. Files that were joined have them.
+    pub(super) part: usize,
+    /// The number of empty lines directly before it.
+    pub(super) empty_lines: usize,
+    cells: &'a Splitter,
+}
+
+impl Cells<'_> {
+    pub(super) fn cell(&self, place: usize) -> &str {
+        self.cells.cell(place)
+    }
+}
+
+/// Passes up to `most` rows to `visit`. Returns the number of an incomplete last line.
+pub(super) fn for_each(
+    text: &mut Text<'_>,
+    header: &TableHeader,
+    most: usize,
+    mut visit: impl FnMut(&Cells<'_>) -> Result<(), String>,
+) -> Result<Option<usize>, TraceError> {
+    let mut splitter = Splitter::new(header.delimiter);
+    let (width, mut rows, mut part, mut empty_lines) = (header.titles.len(), 0, 0, 0);
+    text.rewind()?;
+    while let Some(line) = text.next_line()?.filter(|_| rows < most) {
+        if line.number <= header.line || is_comment(line.text) {
+            continue;
+        }
+        splitter.split(line.text).map_err(|what| TraceError::at(line.number, what))?;
+        let count = splitter.cells().len();
+        if splitter.cells().all(str::is_empty) {
+            empty_lines += 1;
+        } else if splitter.cells().eq(header.titles.iter().map(String::as_str)) {
+            (part, empty_lines) = (part + 1, 0);
+        } else if count < width && !line.is_complete {
+            return Ok(Some(line.number));
+        } else if count < width || splitter.cells().skip(width).any(|cell| !cell.is_empty()) {
+            let what = format!("{count} fields, but the header has {width}");
+            return Err(TraceError::at(line.number, what));
+        } else {
+            let record = Cells { line: line.number, part, empty_lines, cells: &splitter };
+            visit(&record).map_err(|what| TraceError::at(line.number, what))?;
+            (rows, empty_lines) = (rows + 1, 0);
+        }
+    }
+    Ok(None)
+}
