@@ -1,11 +1,13 @@
 //! The command `replay`.
 
-use std::io::Write;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
-use leadership_traces::Trace;
+use leadership_traces::{FILE_BYTES_MAX, PackedTrace};
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::parse_seconds;
 
@@ -18,8 +20,8 @@ use crate::replay::sweep::Sweep;
 use crate::replay::text::ReplayText;
 use crate::setup::detector::Family;
 
-/// The largest trace, in MiB: about 150 hours of `ping -D -i 0.05`.
-const FILE_MIB_MAX: u64 = 1024;
+/// A longer trace from a pipe is kept in a temporary file.
+const PIPE_MEMORY_BYTES: usize = 1 << 20;
 
 const FILES: [&str; 2] = ["sweep.csv", "mistakes.svg"];
 
@@ -74,16 +76,29 @@ impl Replay {
             folder.write(figure, svg?)?;
         }
         let text = ReplayText { trace: &trace, sweep: &sweep, per_hour: self.mistakes_per_hour };
-        std::io::stdout().write_all(text.to_string().as_bytes())?;
+        io::stdout().write_all(text.to_string().as_bytes())?;
         Ok(Exit::Done)
     }
 
-    fn read(&self) -> Result<Trace, Fault> {
+    fn read(&self) -> Result<PackedTrace, Fault> {
         let path =
             if self.file.as_os_str() == "-" { "/dev/stdin".as_ref() } else { self.file.as_path() };
-        let trace = Trace::parse(&files::read(path, FILE_MIB_MAX)?, self.interval);
-        trace.map_err(|error| files::invalid(path, &error.to_string()))
+        read_trace(path, self.interval).map_err(|error| files::invalid(path, &format!("{error:#}")))
     }
+}
+
+fn read_trace(path: &Path, interval: Option<Duration>) -> anyhow::Result<PackedTrace> {
+    let file = File::open(path)?;
+    let metadata = file.metadata()?;
+    anyhow::ensure!(!metadata.is_dir(), "it is a directory");
+    if metadata.is_file() {
+        return Ok(PackedTrace::read(file, interval)?);
+    }
+    // The parser passes over its input several times.
+    let mut copy = tempfile::spooled_tempfile(PIPE_MEMORY_BYTES);
+    io::copy(&mut file.take(FILE_BYTES_MAX + 1), &mut copy)
+        .context("cannot copy it to a temporary file in TMPDIR")?;
+    Ok(PackedTrace::read(copy, interval)?)
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {

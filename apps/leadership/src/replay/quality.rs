@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leadership_traces::{Arrival, Trace};
+use leadership_traces::{Arrival, PackedTrace};
 use paxos_core::{Detector, LinkMeasurement, NodeId, Time};
 
 use crate::setup::detector::{Family, Tuned};
@@ -32,15 +32,15 @@ pub struct Quality {
 }
 
 impl Quality {
-    pub fn of(detector: Tuned, trace: &Trace) -> Self {
+    pub fn of(detector: Tuned, trace: &PackedTrace) -> Self {
         let observed = trace.duration();
         let mut mistakes = vec![0; PERIODS];
         let (mut elapsed, mut mistaken) = (0, Duration::ZERO);
         let period = observed.as_micros() as u64 / PERIODS as u64 + 1;
         let (mut area, mut exposure) = (0.0, 0.0);
-        for series in &trace.series {
+        for series in trace.series() {
             let mut was_suspected = false;
-            for ((beat, deadline), next) in deadlines(&detector, series).zip(&series[1..]) {
+            for (beat, deadline, next) in deadlines(&detector, series) {
                 let is_suspected = deadline < next.arrived;
                 // A heartbeat that restores no trust continues a mistake.
                 if is_suspected && !(was_suspected && deadline <= beat.arrived) {
@@ -87,21 +87,23 @@ impl Quality {
     }
 }
 
-/// Each heartbeat, and when a node would suspect its sender without a further one. Empty for the
-/// oracle.
-pub fn deadlines<'a>(
-    tuned: &'a Tuned,
-    series: &'a [Arrival],
-) -> impl Iterator<Item = (&'a Arrival, Time)> {
+/// Each heartbeat, when a node would suspect its sender without a further one, and the next
+/// heartbeat. Empty for the oracle.
+pub fn deadlines(
+    tuned: &Tuned,
+    mut series: impl Iterator<Item = Arrival>,
+) -> impl Iterator<Item = (Arrival, Time, Arrival)> {
     let mut detector = tuned.build();
     let follows_link = tuned.family == Family::Adaptive;
-    series.iter().map_while(move |beat| {
-        let mut deadline = deadline_after(detector.as_deref_mut()?, beat);
+    let mut last = series.next();
+    series.map_while(move |next| {
+        let beat = last.replace(next)?;
+        let mut deadline = deadline_after(detector.as_deref_mut()?, &beat);
         if follows_link {
             let gap = LinkMeasurement::of_round_trip(beat.timeout).heartbeat_gap(tuned.interval);
             deadline = deadline.max(beat.arrived.after(gap));
         }
-        Some((beat, deadline))
+        Some((beat, deadline, next))
     })
 }
 
@@ -121,17 +123,17 @@ mod tests {
     use leadership_traces::Probe;
 
     /// Heartbeats every 50 ms for 5 s, without these. Each takes half of the round trip.
-    fn trace(round_trip_ms: i64, lost: &[u64]) -> Trace {
+    fn trace(round_trip_ms: i64, lost: &[u64]) -> PackedTrace {
         let probe = |sequence: u64| {
             let (sent, round_trip) = (sequence as i64 * 50_000, round_trip_ms * 1000);
             let arrived = sent + round_trip / 2;
             Probe { sequence, sent, arrived, round_trip: Some(round_trip), timeout: None }
         };
-        Trace::new(vec![(0..=100).filter(|it| !lost.contains(it)).map(probe).collect()], None)
+        PackedTrace::new(vec![(0..=100).filter(|it| !lost.contains(it)).map(probe).collect()], None)
             .unwrap()
     }
 
-    fn quality(family: Family, trace: &Trace) -> Quality {
+    fn quality(family: Family, trace: &PackedTrace) -> Quality {
         Quality::of(family.tuned(120.0, trace.interval), trace)
     }
 

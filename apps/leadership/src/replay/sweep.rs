@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leadership_traces::Trace;
+use leadership_traces::PackedTrace;
 use paxos_core::ElectionOptions;
 
 use super::quality::Quality;
@@ -40,7 +40,7 @@ pub struct Curve {
 
 impl Sweep {
     /// Leaves out the oracle, and the adaptive detector if the trace has no round trips.
-    pub fn of(families: &[Family], trace: &Trace, jobs: Jobs, noun: &str) -> Self {
+    pub fn of(families: &[Family], trace: &PackedTrace, jobs: Jobs, noun: &str) -> Self {
         let default = if trace.round_trip.is_some() { Family::Adaptive } else { Family::Fixed };
         let limit = millis(default_limit(trace.interval));
         let default = Quality::of(default.tuned(limit, trace.interval), trace);
@@ -121,7 +121,7 @@ pub fn default_limit(interval: Duration) -> Duration {
 }
 
 /// Values with equal ratios if all are positive, and otherwise with equal steps.
-fn values(family: &Family, trace: &Trace) -> Vec<Tuned> {
+fn values(family: &Family, trace: &PackedTrace) -> Vec<Tuned> {
     let round_trip = trace.round_trip.unwrap_or_default();
     let (low, high) = family.values(trace.interval, round_trip).into_inner();
     let value = |step: u32| match f64::from(step) / f64::from(VALUES - 1) {
@@ -135,7 +135,7 @@ fn values(family: &Family, trace: &Trace) -> Vec<Tuned> {
 }
 
 /// Bisects between the two points around this detection time.
-fn nearest(points: &[Quality], detection_ms: f64, trace: &Trace) -> Quality {
+fn nearest(points: &[Quality], detection_ms: f64, trace: &PackedTrace) -> Quality {
     let above = points.iter().position(|point| point.detection_ms >= detection_ms);
     let above = above.unwrap_or(points.len() - 1);
     let (mut low, mut high) = (points[above.saturating_sub(1)].clone(), points[above].clone());

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use leadership_traces::{Probe, Trace, TraceError};
+use leadership_traces::{PackedTrace, Probe, TraceError};
 use paxos_core::{ElectionOptions, Random};
 use paxos_virtual::LinkProfile;
 
@@ -15,11 +15,11 @@ pub fn interval() -> Duration {
 }
 
 /// A trace of this length, with an equal part for each link.
-pub fn of_network(network: &NetworkModel, length: Duration) -> Result<Trace, TraceError> {
+pub fn of_network(network: &NetworkModel, length: Duration) -> Result<PackedTrace, TraceError> {
     let part = length / network.links.len() as u32;
     let links = (0..).zip(network.links.values());
     let series = links.map(|(seed, link)| probes(*link, seed, Duration::ZERO..part));
-    Trace::new(series.collect(), Some(interval()))
+    PackedTrace::new(series.collect(), Some(interval()))
 }
 
 /// The heartbeats that are sent in a period and arrive. Each measures a round trip, unless a

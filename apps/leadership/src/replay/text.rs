@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use leadership_traces::{Trace, TraceCounts};
+use leadership_traces::{PackedTrace, TraceCounts};
 use paxos_core::{CampaignOrder, format_duration};
 
 use super::advice;
@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 8;
 
 /// The description of a trace, its sweeps, the recommended lines, and the limits of the result.
 pub struct ReplayText<'a> {
-    pub trace: &'a Trace,
+    pub trace: &'a PackedTrace,
     pub sweep: &'a Sweep,
     /// The tolerated mistakes per hour.
     pub per_hour: f64,
@@ -42,13 +42,13 @@ impl ReplayText<'_> {
     }
 
     fn write_trace(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Trace { counts, series, interval, round_trip, notes, .. } = self.trace;
+        let PackedTrace { counts, interval, round_trip, notes, .. } = self.trace;
         let TraceCounts { sent, lost, reordered, duplicates } = *counts;
         let (length, interval) = (length(self.trace.duration()), format_duration(*interval));
         writeln!(
             f,
             "{sent} heartbeats in {} series, one every {interval}, {length} in all",
-            series.len()
+            self.trace.series().len()
         )?;
         let share = rounded(100.0 * lost as f64 / sent as f64);
         writeln!(f, "{lost} lost ({share} %), {reordered} reordered, {duplicates} duplicates")?;
@@ -94,7 +94,7 @@ impl ReplayText<'_> {
     }
 
     fn limits(&self) -> Vec<String> {
-        let Trace { interval, round_trip, is_echo, .. } = *self.trace;
+        let PackedTrace { interval, round_trip, is_echo, .. } = *self.trace;
         let duration = self.trace.duration();
         let resolution = rate(0, duration.as_secs_f64() / 3600.0).high;
         let mut limits = vec![format!(

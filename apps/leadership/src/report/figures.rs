@@ -116,7 +116,7 @@ fn draw_distribution(area: &Area<'_>, results: &NetworkResults<'_>, families: &[
 
 /// Draws each silence as a share of the time that the detector would have tolerated.
 fn draw_suspicion(area: &Area<'_>, tuned: &Tuned, series: &[Arrival], color: RGBColor) -> Drawn {
-    let peaks = deadlines(tuned, series).zip(&series[1..]).map(|((beat, deadline), next)| {
+    let peaks = deadlines(tuned, series.iter().copied()).map(|(beat, deadline, next)| {
         let tolerated = deadline.since(beat.arrived).max(Duration::from_micros(1));
         let share = next.arrived.since(beat.arrived).div_duration_f64(tolerated);
         (next.arrived.since(series[0].arrived).as_secs_f64(), share.min(SUSPICION_MAX))
