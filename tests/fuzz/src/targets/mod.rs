@@ -8,6 +8,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chat::Chat;
@@ -84,9 +85,13 @@ pub fn peer_frames(input: &[u8]) -> bool {
         | read_frames::<VersionEnvelope<ExtendedMessage>>(input, PEER_FRAME_MAX)
 }
 
-/// The output of `ping`, or a CSV file. The heartbeats of each series must be in order.
+/// The output of `ping`, or a CSV file. The heartbeats of each series must be in order, and
+/// agree with the counts.
 pub fn heartbeat_trace(input: &[u8]) -> bool {
-    let Ok(trace) = Trace::parse(input, None) else { return false };
+    let with_interval = |_| Trace::parse(input, Some(Duration::from_secs(1)));
+    let Ok(trace) = Trace::parse(input, None).or_else(with_interval) else { return false };
+    let arrivals = trace.series.iter().flatten().count() as u64;
+    assert!(arrivals + trace.counts.lost <= trace.counts.sent);
     for pair in trace.series.iter().flat_map(|series| series.windows(2)) {
         assert!(pair[0].sequence < pair[1].sequence && pair[0].arrived <= pair[1].arrived);
     }

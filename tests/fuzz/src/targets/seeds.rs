@@ -30,13 +30,21 @@ use super::{CLUSTER, NODE, SEGMENT, SNAPSHOT, apply, membership, new_log, open_l
 const BALLOT: Ballot = Ballot { round: 3, node: NodeId(2), incarnation: 1 };
 const ORIGIN: Origin = Origin { node: NodeId(2), incarnation: 1, number: 7 };
 
-const HEARTBEAT_TRACES: [&str; 4] = [
+const HEARTBEAT_TRACES: [&str; 9] = [
     "PING h (h) 56(84) bytes of data.\n64 bytes from h: icmp_seq=65535 ttl=64 time=1.5 ms\n\
      no answer yet for icmp_seq=0\n64 bytes from h: icmp_seq=1 ttl=64 time=2 ms (DUP!)\n\
      3 packets transmitted, 2 received, time 100ms\n",
     "[17.5] 64 bytes from h: icmp_seq=1 time=1 ms\n[17.6] 64 bytes from h: icmp_seq=2 time=1 ms\n",
     "from,sequence,sent_ms,received_ms,link_timeout_ms\n1,7,50,900,3\n1,9,150,1001,4\n",
     "time;rtt\r\n2026-01-01T00:00:00Z;1,5\r\n1767225601;lost\r\n1767225602000;2\r\n",
+    "Ping h:\nОтвет h: байт=32 время<1мс TTL=9\nНет.\nОтвет h: байт=32 время=2мс TTL=9\n\
+     h:\n a = 3, b = 2, c = 1\n",
+    "Jan 1 23:59:59.5 UTC 2026: 16 bytes from ::1, icmp_seq=0 hlim=9 time=1 ms\n\
+     Request timeout for icmp_seq 1\n00:00:01.5 16 bytes from ::1, icmp_seq=2 time=1 ms\n",
+    "Title\nDay,At,Address,Status,Ping\n1/2/26,1:00:00 PM,h,a,9 ms\n1/2/26,1:00:01 PM,,b,0\n\
+     1/2/26,1:00:02 PM,h,a,<1\n",
+    "clock|avg_ms|loss|error\n1767225601|9|0 %|\n1767225602|0|100|x\n1767225603|8|0|\n",
+    "r\0t\0t\0\n\x001\0\n\0\n\x002\0\n\0",
 ];
 
 /// The seeds of a target.
