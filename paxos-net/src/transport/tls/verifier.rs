@@ -44,11 +44,10 @@ impl ChainVerifier {
         let authorities = Certificate::parse_all(credentials.authorities());
         let known: Vec<_> = authorities.iter().collect();
         let mut anchors = RootCertStore::empty();
-        anchors.add_parsable_certificates(credentials.authorities().iter().cloned().filter(
-            |der| {
-                Certificate::parse(der).is_none_or(|it| !revocations.block_all_paths(&it, &known))
-            },
-        ));
+        let valid = credentials.authorities().iter().filter(|der| {
+            Certificate::parse(der).is_none_or(|it| !revocations.block_all_paths(&it, &known))
+        });
+        anchors.add_parsable_certificates(valid.cloned());
         let anchors = Arc::new(anchors);
         let algorithms = provider.signature_verification_algorithms;
         let clients = WebPkiClientVerifier::builder_with_provider(anchors.clone(), provider);
