@@ -12,9 +12,10 @@ use paxos_core::{Membership, NodeId, RoleKind};
 
 use super::cluster_status::ClusterStatus;
 use super::error::ClientError;
+use crate::transport::dial::DialError;
 use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
-use crate::wire::protocol::{MembersReport, NodeReport, Unavailable};
+use crate::wire::protocol::{LinkReport, MembersReport, NodeReport, Unavailable};
 
 pub use self::survival::StopRisk;
 
@@ -101,12 +102,14 @@ impl ClusterHealth {
             Err(_) => return findings,
         };
         findings.extend(HealthFinding::of_node(report, &self.details[&node]));
-        for (peer, link) in report.links.iter().filter(|(_, link)| !link.up) {
+        for (peer, link) in report.links.iter().filter(|(_, link)| !link.up || has_small_mtu(link))
+        {
             if self.report(*peer).is_some()
                 && !self.is_removed(*peer)
                 && !refusals.contains_key(peer)
             {
-                let mut text = format!("no connection to node {}", peer.0);
+                let fault = if link.up { "only small messages reach" } else { "no connection to" };
+                let mut text = format!("{fault} node {}", peer.0);
                 text.extend(link.last_error.iter().map(|error| format!(": {error}")));
                 findings.push(finding(Symptom::LinkDown, text));
             }
@@ -189,6 +192,12 @@ impl ClusterHealth {
         let member = self.membership().and_then(|membership| membership.members.get(&node));
         member.is_some_and(|member| member.role.leads()) && self.hosts(node, RoleKind::Proposer)
     }
+}
+
+/// Heartbeats keep such a link open, but values do not arrive.
+fn has_small_mtu(link: &LinkReport) -> bool {
+    let address = link.address.as_ref().and_then(|address| address.parse().ok());
+    address.is_some_and(|it| link.last_error == Some(DialError::SmallMtu(it).to_string()))
 }
 
 pub(super) fn newest_members(answers: &AnswersByNode) -> Option<&MembersReport> {

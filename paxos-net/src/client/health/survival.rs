@@ -6,7 +6,7 @@ use paxos_core::membership::Shortfall;
 use paxos_core::{Membership, NodeId, RoleKind};
 use thiserror::Error;
 
-use super::ClusterHealth;
+use super::{ClusterHealth, has_small_mtu};
 use crate::wire::finding::Severity;
 
 /// Why nodes cannot be stopped now.
@@ -76,8 +76,11 @@ impl ClusterHealth {
 
     /// Nodes that cannot lead need no link to each other.
     fn are_apart(&self, one: NodeId, other: NodeId) -> bool {
-        let hears =
-            |node, peer| self.report(node).is_some_and(|it| it.status.reached.contains(&peer));
+        let hears = |node, peer| {
+            self.report(node).is_some_and(|it| {
+                it.status.reached.contains(&peer) && !it.links.get(&peer).is_some_and(has_small_mtu)
+            })
+        };
         (self.can_lead(one) || self.can_lead(other)) && !(hears(one, other) && hears(other, one))
     }
 }

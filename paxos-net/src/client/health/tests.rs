@@ -150,6 +150,17 @@ fn followers_that_do_not_hear_each_other_need_their_leader() {
 }
 
 #[test]
+fn a_link_with_a_small_mtu_counts_as_down() {
+    let address = "192.0.2.2:7400";
+    let last_error = Some(DialError::SmallMtu(address.parse().unwrap()).to_string());
+    let link =
+        LinkReport { up: true, address: Some(address.into()), last_error, ..LinkReport::default() };
+    let narrow = || three().with(3, |it| it.report.links = [(NodeId(2), link.clone())].into());
+    assert_eq!(narrow().symptoms(), [Symptom::LinkDown]);
+    narrow().assert_survives(0, &[2, 3]);
+}
+
+#[test]
 fn no_node_can_be_stopped_during_a_change_of_the_membership() {
     let changing = three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
     changing.assert_survives(0, &[]);

@@ -1,11 +1,9 @@
-//! Finds links that lose packets or have a small MTU, and a leader that is far from its quorum.
+//! Finds links that lose packets, and a leader that is far from its quorum.
 
 use std::time::Duration;
 
 use paxos_core::NodeId;
 use paxos_net::CongestionControl;
-use paxos_net::dial::DialError;
-use paxos_net::protocol::{LinkReport, NodeReport};
 
 use super::findings::{Check, Problem};
 use super::survey::{ClusterSurvey, SurveyedNode};
@@ -47,17 +45,6 @@ pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
         problems.push(Problem::new(Check::Loss, Some(*id), text));
     }
     problems
-}
-
-/// The open links of a node whose MTU has become too small. Heartbeats keep such a link open.
-pub(super) fn small_mtus(report: &NodeReport) -> Vec<Problem> {
-    let problem = |(peer, link): (&NodeId, &LinkReport)| {
-        let error = DialError::SmallMtu(link.address.as_ref()?.parse().ok()?).to_string();
-        let text = format!("only small messages reach node {}: {error}", peer.0);
-        let problem = Problem::new(Check::Network, Some(report.node), text);
-        (link.last_error == Some(error)).then_some(problem)
-    };
-    report.links.iter().filter_map(problem).collect()
 }
 
 pub(super) fn badly_placed_leader(survey: &ClusterSurvey) -> Option<Problem> {

@@ -107,7 +107,6 @@ impl DoctorCommand {
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
         for (node, answer) in by_node {
-            problems.extend(answer.report.iter().flat_map(links::small_mtus));
             if let Err(error) = &answer.report
                 && health.refusals(*node).is_empty()
             {
