@@ -28,6 +28,11 @@ pub struct Jobs {
 }
 
 impl Jobs {
+    /// The same with an upper limit.
+    pub fn at_most(self, threads: usize) -> Self {
+        Jobs { jobs: NonZero::new(self.threads().min(threads)) }
+    }
+
     /// The result of each task, in order. The progress on stderr calls the tasks `noun`.
     pub fn map<T: Display + Sync, R: Send>(
         self,
@@ -35,8 +40,7 @@ impl Jobs {
         tasks: &[T],
         run: impl Fn(&T) -> R + Sync,
     ) -> Vec<R> {
-        let jobs = self.jobs.or_else(|| std::thread::available_parallelism().ok());
-        let jobs = jobs.map_or(1, NonZero::get).min(tasks.len());
+        let jobs = self.threads().min(tasks.len());
         let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
         name_panicking_task();
         std::thread::scope(|scope| {
@@ -56,6 +60,10 @@ impl Jobs {
         let mut results = results.into_inner();
         results.sort_unstable_by_key(|(number, _)| *number);
         results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    fn threads(self) -> usize {
+        self.jobs.or_else(|| std::thread::available_parallelism().ok()).map_or(1, NonZero::get)
     }
 }
 

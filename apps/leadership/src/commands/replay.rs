@@ -23,6 +23,9 @@ use crate::setup::detector::Family;
 /// A longer trace from a pipe is kept in a temporary file.
 const PIPE_MEMORY_BYTES: usize = 1 << 20;
 
+/// Each thread takes some of the 100 MiB that a replay may use beyond the size of its file.
+const THREADS_MAX: usize = 32;
+
 const FILES: [&str; 2] = ["sweep.csv", "mistakes.svg"];
 
 const EXAMPLES: &str = "\
@@ -61,7 +64,7 @@ impl Replay {
         let families = self.detectors.select(families)?;
         let trace = self.read()?;
         let folder = self.out.as_ref().map(|out| OutputFolder::prepare(out, &FILES)).transpose()?;
-        let sweep = Sweep::of(&families, &trace, self.jobs, "replays");
+        let sweep = Sweep::of(&families, &trace, self.jobs.at_most(THREADS_MAX), "replays");
         if sweep.curves.is_empty() {
             return Err(
                 Fault::usage("none of --detectors works on a trace without round trips").into()

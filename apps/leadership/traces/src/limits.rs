@@ -16,7 +16,7 @@ const NAME_BYTES_MAX: usize = 512;
 pub(crate) const BEAT_BYTES: u64 = 32;
 
 /// A file can have this many lines, however short they are.
-const LINES_FREE: u64 = 2_000_000;
+const LINES_FREE: u64 = 1_500_000;
 
 pub(crate) fn check_size(bytes: u64) -> Result<(), TraceError> {
     if bytes > FILE_BYTES_MAX {

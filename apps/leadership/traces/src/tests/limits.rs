@@ -29,7 +29,7 @@ impl Seek for EmptyLines {
 fn a_file_beyond_a_limit_is_not_read_to_its_end() {
     for (size, read_max, expected) in [
         (FILE_BYTES_MAX + 1, 0, "it has more than 1024 MiB"),
-        (200_000_000, 9_000_000, "it has more than 8250000 lines"),
+        (200_000_000, 9_000_000, "it has more than 7750000 lines"),
     ] {
         let mut file = EmptyLines { size, read: 0 };
         let error = PackedTrace::read(&mut file, None).unwrap_err();
