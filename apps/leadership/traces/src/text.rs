@@ -115,7 +115,7 @@ fn utf16_of(head: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     let units = head.as_chunks::<2>().0;
     let has_zeros = |half: usize| {
         let is_ascii = |unit: &&[u8; 2]| unit[half] == 0 && unit[1 - half] != 0;
-        units.iter().filter(is_ascii).count() > units.len() / 2
+        units.iter().filter(is_ascii).count() > units.len() / 8
     };
     match head {
         [0xff, 0xfe, ..] => Some(u16::from_le_bytes),

@@ -77,7 +77,7 @@ struct Run {
     /// The sender of its first reply.
     source: String,
     /// The first line since the last reply that is not understood. It matters only if another reply
-    /// follows, so a prompt or a title does no harm.
+    /// or the summary follows, so a prompt or a title does no harm.
     unknown: Option<TraceError>,
     /// The first remark since the last reply.
     remark: Option<usize>,
@@ -111,6 +111,7 @@ impl Parser {
             PingLine::Header => self.end_run(None, None)?,
             PingLine::Summary(PingSummary { requests, replies, step }) => {
                 if self.run.replies > 0 {
+                    self.run.unknown.take().map_or(Ok(()), Err)?;
                     self.findings.missing += replies.unwrap_or(0).saturating_sub(self.run.replies);
                 }
                 self.end_run(Some(requests), step)?;

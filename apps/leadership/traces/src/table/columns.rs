@@ -106,9 +106,16 @@ impl Columns {
         key.clear();
         key.extend((record.part as u32).to_be_bytes().map(char::from));
         for place in &self.keys {
-            key.push_str(record.cell(*place));
+            // As in DNS, the case and a final dot do not matter.
+            let name = record.cell(*place).trim_end_matches('.');
+            key.extend(name.chars().map(|it| it.to_ascii_lowercase()));
             key.push('\0');
         }
+    }
+
+    /// Whether a row leaves one of its keys empty, as a request without a reply can.
+    pub(super) fn lacks_key(&self, record: &Cells<'_>) -> bool {
+        self.keys.iter().any(|place| record.cell(*place).is_empty())
     }
 
     /// The time of sending, with its date.

@@ -133,12 +133,15 @@ impl<'a> Table<'a> {
             // In a file with one column, an empty value is an empty line.
             let empty = if header.titles.len() == 1 { record.empty_lines as u64 } else { 0 };
             places[link.number] += empty + 1;
-            if let Some(beat) = reader.read(record, places[link.number], link.is_zero_lost())? {
+            let owner = previous.filter(|it| self.is_stray(link, it));
+            let is_zero_lost =
+                link.is_zero_lost() || (owner.is_some() && columns.lacks_key(record));
+            if let Some(beat) = reader.read(record, places[link.number], is_zero_lost)? {
                 all[spans[link.number].end] = beat;
                 spans[link.number].end += 1;
                 previous = Some(link);
-            } else if let Some(previous) = previous.filter(|it| self.is_stray(link, it)) {
-                places[previous.number] += 1;
+            } else if let Some(owner) = owner {
+                places[owner.number] += 1;
             }
             Ok(())
         })?;

@@ -143,7 +143,7 @@ pub(super) fn duration(record: &Cells<'_>, column: Column) -> Result<Option<i64>
         None => match fate_of(text) {
             Some(Fate::Lost) => true,
             Some(Fate::Reply) => false,
-            Some(Fate::Open) | None => !fields::has_digit(text),
+            Some(Fate::Open) | None => !text.contains(char::is_numeric),
         },
     };
     if is_lost {

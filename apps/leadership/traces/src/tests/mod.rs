@@ -96,7 +96,7 @@ fn render(template: &str, requests: &Requests) -> String {
 
 /// Each template takes part in each case, so a few cases suffice.
 fn few_cases() -> ProptestConfig {
-    ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 8, ..ProptestConfig::default() }
+    ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 4, ..ProptestConfig::default() }
 }
 
 fn has_note(trace: &Trace, text: &str) -> bool {

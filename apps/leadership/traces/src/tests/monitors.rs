@@ -16,6 +16,7 @@ fn a_round_trip_of_zero_is_a_loss_only_by_its_status_or_on_a_slow_link() {
         ("status,rtt", "ok,0 ok,0 timeout,0 ok,1 ok,0", 1, "mark a loss: \"timeout\""),
         ("remark,rtt", ",0 ,0 timeout,0 ,1 ,0", 1, "count as losses: \"timeout\""),
         ("status,rtt", "ok,20 ok,21 ok,0 ok,20", 0, "0 count as replies"),
+        ("address,rtt", "h,9 H,9 ,0 h.,9 h,9", 1, "count as losses: \"0\""),
         ("rtt", "1 0 0 1 2", 0, "0 count as replies"),
         ("rtt", "20 21 0 20 22", 1, "count as losses: \"0\""),
     ] {
@@ -79,6 +80,7 @@ fn an_ambiguous_table_is_refused() {
         ("a_ms,b_ms", "9,8 8,9", "name one of them rtt_ms"),
         ("avg_ms,loss", "9,0 8,25", "line 3: this row sums up several pings"),
         ("jitter_ms", "9 8 9", "\"jitter_ms\" is no time of a single ping"),
+        ("rtt", "9 ８ 9", "is not a number"),
         ("temperature", "9 8 9", "nor a CSV header"),
     ] {
         let error = error(&table(titles, rows));
