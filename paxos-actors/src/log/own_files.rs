@@ -10,7 +10,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use paxos_core::Slot;
+
 use super::frame::HEADER;
+use super::snapshot_file;
 
 /// The file that names the cluster and the node of a data directory.
 pub(crate) const IDENTITY: &str = "identity.json";
@@ -71,7 +74,10 @@ impl OwnFiles {
         let files = locked.clone();
         locked.values_mut().for_each(|file| file.checked_frame = file.last_frame);
         drop(locked);
-        files.into_iter().find_map(|(path, before)| {
+        // A start reads only the newest snapshot.
+        let newest = files.keys().filter_map(|path| snapshot_end(path)).max();
+        let is_needed = |path: &Path| snapshot_end(path).is_none_or(|end| Some(end) == newest);
+        files.into_iter().filter(|(path, _)| is_needed(path)).find_map(|(path, before)| {
             before.change_at(&path)?;
             // The node itself may have changed the path meanwhile.
             let locked = self.lock();
@@ -124,4 +130,8 @@ impl FrameStart {
             .and_then(|file| file.read_exact_at(&mut found, self.offset))
             .is_ok_and(|()| found != self.header)
     }
+}
+
+fn snapshot_end(path: &Path) -> Option<Slot> {
+    snapshot_file::end_of(path.file_name()?.to_str()?)
 }

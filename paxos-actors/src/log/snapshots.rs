@@ -474,7 +474,11 @@ impl Snapshots {
             self.stored.drain(..surplus).partition(|old| Some(old.end) == read);
         self.stored.splice(..0, stay);
         for old in old {
-            self.disk.remove(&name_of(old.end))?;
+            match self.disk.remove(&name_of(old.end)) {
+                // An operator may have deleted it to free space.
+                Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
         let newest = self.stored.last().map(|newest| newest.end);
         let passed = |partial: &mut Partial| Some(partial.manifest().end) <= newest;

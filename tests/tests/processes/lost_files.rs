@@ -60,6 +60,26 @@ fn a_node_stops_if_one_file_is_deleted_or_overwritten() {
 }
 
 #[test]
+fn a_node_continues_without_an_older_snapshot() {
+    let mut cluster = Cluster::started();
+    let snapshot = |cluster: &Cluster| {
+        cluster.incr("hits", 1);
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+    };
+    snapshot(&cluster);
+    let older = find(&data(&cluster, 1), ".snap").unwrap();
+    snapshot(&cluster);
+    fs::remove_file(older).unwrap();
+    // All nodes check their files at the same interval.
+    remove(&cluster, 2, "identity.json");
+    until("node 2 notices", || cluster.node(2).has_exited().then_some(()));
+    for count in 3..=4 {
+        assert_eq!(cluster.incr("hits", 1), count);
+        cluster.run_as_admin(&["snapshot", "now", "--node", "1"]).assert_ok();
+    }
+}
+
+#[test]
 fn a_node_stops_if_its_database_or_a_part_of_it_is_deleted() {
     for (program, part) in [("disk_kv", "/1/tables/"), ("sql", "data.sqlite-wal")] {
         let cluster = Cluster::started_app(program);
