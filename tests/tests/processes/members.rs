@@ -129,9 +129,10 @@ fn a_change_that_needs_a_dead_node_is_refused_unless_it_is_forced() {
     assert!(!cluster.node_folder(4).exists());
     assert_eq!(fs::read_to_string(cluster.file()).unwrap(), file);
     assert_eq!(cluster.incr("hits", 1), 2);
+    let admin = cluster.folder().join("admin");
     until("the forced change is made", || {
         let forced =
-            cluster.run_as_admin(&["members", "demote", "2", "--force", "--timeout", "2s"]);
+            cluster.run(&["members", "demote", "2", "--force", "--identity", path_text(&admin)]);
         (forced.code == Some(0) || forced.stderr.contains("already a learner")).then_some(())
     });
     cluster.start(3);

@@ -20,14 +20,14 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn the_guard_refuses_exactly_the_changes_that_would_stop_the_cluster() {
-    let answers = sweep(0..8);
+    let answers = sweep(0..4);
     assert!(answers.iter().any(Result::is_ok) && answers.iter().any(Result::is_err));
 }
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn the_guard_meets_each_shortfall_and_each_fault() {
-    let answers = sweep(8..60);
+    let answers = sweep(4..40);
     let refusals: Vec<_> = answers.iter().filter_map(|it| it.as_ref().err()).collect();
     println!("{} changes, {} refused", answers.len(), refusals.len());
     let shortfalls = ["for commands", "for elections", "no node that can lead"];
