@@ -13,12 +13,13 @@ groups:
         annotations:
           summary: "The cluster has no leader, so commands fail: run `status` and `doctor`"
       - alert: PaxosNoQuorum
-        expr: paxos_finding{symptom="cut_off"} == 1
+        # Here and in the next rule, the second part covers nodes of earlier releases.
+        expr: paxos_finding{symptom="cut_off"} == 1 or ignoring(symptom) paxos_reached_weight < paxos_needed_weight
         for: 30s
         annotations:
           summary: "{{ $labels.instance }} reaches no quorum: its log names the missing nodes"
       - alert: PaxosDiskFull
-        expr: paxos_finding{symptom=~"disk_full|disk_short"} == 1
+        expr: paxos_finding{symptom=~"disk_full|disk_short"} == 1 or ignoring(symptom) paxos_log_has_space == 0
         for: 1m
         annotations:
           summary: "The disk of {{ $labels.instance }} is almost full: free some space"

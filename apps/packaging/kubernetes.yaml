@@ -117,6 +117,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            # A node needs 10 s to find that it is far behind.
+            initialDelaySeconds: 15
             periodSeconds: 2
             timeoutSeconds: 3
           resources:

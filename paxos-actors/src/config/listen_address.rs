@@ -6,7 +6,7 @@ use std::thread;
 
 use paxos_core::NodeId;
 use rustix::io::Errno;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::start_error::StartError;
@@ -51,7 +51,10 @@ pub(crate) fn choose(cluster: &ClusterFile, me: NodeId) -> Result<SocketAddr, St
             return Ok(own);
         }
     }
-    info!(target: LOG_TARGET, "listening on all interfaces: {address} resolves to {found:?}");
+    warn!(
+        target: LOG_TARGET,
+        "listening on all interfaces: {address} resolves to {found:?}; --bind restricts this"
+    );
     let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, own.port()));
     Ok(try_bind(both).map_or((Ipv4Addr::UNSPECIFIED, own.port()).into(), |()| both))
 }
