@@ -79,7 +79,8 @@ impl OperatedCluster {
             let expected = operated.works_with(&next) || operated.only_adds_a_vote(&next);
             let admin = operated.cluster.admin().unwrap();
             let answer = match admin.reconfigure(base, next.clone()).await {
-                Ok(_) => Ok(()),
+                // A leader that is promoted restarts before it answers.
+                Ok(_) | Err(ClientError::ChangeOutcomeUnknown(_)) => Ok(()),
                 Err(ClientError::Refused(Refused::UnsafeChange { why })) => Err(why),
                 Err(other) => panic!("{other}"),
             };
@@ -215,6 +216,7 @@ impl OperatedCluster {
         }
         let admin = self.cluster.admin().unwrap();
         admin.execute_as::<PaddedSum>(&PaddedAdd::new(1, 0)).await.unwrap();
+        assert_eq!(admin.members().await.unwrap().membership, self.members);
     }
 }
 
