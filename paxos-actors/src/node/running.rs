@@ -300,7 +300,9 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
     if leader() != router.me.0 || !router.peers.get().is_some_and(Peers::has_successor) {
         return;
     }
-    let timeout = router.upkeep.slowest_link().timeout();
+    // A successor may need the vote of a promoted node, which it gives only after its restart.
+    let is_promoted = router.peers.get().is_some_and(Peers::is_promoted);
+    let timeout = if is_promoted { Duration::ZERO } else { router.upkeep.slowest_link().timeout() };
     let has_moved = || leader() != router.me.0 && leader() != 0;
     let until = Instant::now() + TRANSFER_TIMEOUT.max(8 * timeout);
     while !has_moved() && Instant::now() < until {

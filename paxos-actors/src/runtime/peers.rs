@@ -74,6 +74,11 @@ impl Peers {
         self.membership_status.lock()
     }
 
+    /// Whether this node needs an acceptor that its process does not host.
+    pub(crate) fn is_promoted(&self) -> bool {
+        !self.hosted.suits(self.me, &self.membership_status().configurations)
+    }
+
     /// The memberships that this node knows.
     pub fn known(&self) -> MembershipStatus {
         self.membership_status().clone()
