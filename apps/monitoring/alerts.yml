@@ -28,6 +28,12 @@ groups:
         for: 30s
         annotations:
           summary: "The disk of {{ $labels.instance }} does not answer: check the disk and its mount"
+      - alert: PaxosLinkDown
+        # One node cannot tell `link_down` and `refused` from `down`.
+        expr: paxos_link_up == 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to node {{ $labels.peer }}: run `status`"
       - alert: PaxosFinding
         # All symptoms without a rule of their own.
         expr: >-

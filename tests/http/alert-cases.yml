@@ -29,3 +29,14 @@ tests:
           - {labels: '{alertname="PaxosDiskHangs", instance="1"}', value: 1}
           - {labels: '{alertname="PaxosDiskFull", instance="2"}', value: 1}
           - {labels: '{alertname="PaxosFinding", instance="3"}', value: 1}
+  - interval: 15s
+    input_series:
+      - {series: 'paxos_link_up{instance="1", peer="2"}', values: 0+0x60}
+      - {series: 'paxos_link_up{instance="3", peer="2"}', values: 1+0x60}
+      - {series: 'paxos_log_has_space{instance="0.2.0"}', values: 0+0x60}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing", instance!=""})
+        exp_samples:
+          - {labels: '{alertname="PaxosLinkDown", instance="1"}', value: 1}
+          - {labels: '{alertname="PaxosDiskFull", instance="0.2.0"}', value: 1}
