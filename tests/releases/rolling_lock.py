@@ -9,6 +9,7 @@ from rolling_chat import service_version
 
 # The first version of the service in which a new leader does not renew a session without limit.
 BOUNDED_SINCE = 3
+SNAPSHOT_HEADER = 32
 
 
 def roll_lock(old: Path, new: Path, folder: Path) -> None:
@@ -47,11 +48,14 @@ def roll_lock(old: Path, new: Path, folder: Path) -> None:
 
 
 def snapshots_agree(cluster: Deployment, new: Path) -> bool:
-    """Whether all nodes take a snapshot in the same slot, with the same bytes."""
+    """Whether all nodes take a snapshot in the same slot, with the same state."""
     cluster.attempt(f"snapshot now {ADMIN}", new)
     folders = [cluster.folder / f"node-{node}" / "data" / "snapshots" for node in NODES]
     newest = [max(one.glob("snapshot-*.snap"), default=None) for one in folders]
     try:
-        return len({path and path.read_bytes() for path in newest}) == 1 and None not in newest
+        bodies = [path.read_bytes()[SNAPSHOT_HEADER:] for path in newest if path]
     except FileNotFoundError:
         return False
+    # For an older version of its service, a program ends with a zero in place of the state's types.
+    state = min(bodies, key=len, default=b"").removesuffix(b"\0")
+    return len(bodies) == len(NODES) and all(body.startswith(state) for body in bodies)
