@@ -1,4 +1,4 @@
-//! Stops a node whose files a restart would not find, and notices a hung disk without a command.
+//! Stops the node if a restart would not find its files. Also notices a hung disk while idle.
 
 use std::fs::File;
 use std::io;

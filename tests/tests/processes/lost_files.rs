@@ -11,7 +11,7 @@ fn data(cluster: &Cluster, node: u64) -> PathBuf {
     cluster.node_folder(node).join("data")
 }
 
-/// The last file below a folder whose path contains this text.
+/// Searches a folder for the last file with this text in its path.
 fn find(folder: &Path, text: &str) -> Option<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let files = paths.filter_map(|path| if path.is_dir() { find(&path, text) } else { Some(path) });
