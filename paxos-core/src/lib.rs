@@ -46,6 +46,7 @@
 //! - **slot**: a position in the log
 //! - **value**: the content of a slot: a batch of client commands, a no-op or a membership change
 //! - **ballot**: a numbered attempt to lead: round, node, incarnation
+//! - **life**: the time of a node on one data directory; a *rejoin* begins the next one
 //! - **promise**: an acceptor's agreement to reject lower ballots; a **nack** is its answer to a
 //!   ballot that is too low
 //! - **quorum**: enough acceptors for a phase, by number or by weight
@@ -125,7 +126,7 @@ pub use {
     base::duration::{format_duration, parse_duration},
     base::ids::{ClusterId, IdempotencyKey, Manifest, Origin, SessionId},
     base::random::Random,
-    base::{FrameworkVersion, VersionEnvelope},
+    base::{FrameworkVersion, Life, VersionEnvelope},
     base::{duration, ids, payload, random},
     cluster::membership::hosted_roles::HostedRoles,
     cluster::membership::{

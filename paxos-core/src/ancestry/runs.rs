@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::life::Life;
 use crate::protocol::record::{PeerRun, Synced};
 
 /// The number of runs that a node remembers.
@@ -48,9 +49,18 @@ impl RunAncestry {
         self.0.is_empty()
     }
 
+    /// The life of these runs.
+    pub fn life(&self) -> Life {
+        self.0.back().map_or(Life::FIRST, |run| Life::of(run.incarnation))
+    }
+
     /// What the node has lost of a run that a peer knows, if anything. A run that it has not
-    /// stored is no evidence: an earlier release or a full disk stores none.
+    /// stored is no evidence: an earlier release or a full disk stores none. Neither is a run of
+    /// another life.
     pub fn lost_since(&self, known: &PeerRun) -> Option<LostData> {
+        if self.life() != Life::of(known.incarnation) {
+            return None;
+        }
         let same = self.0.iter().find(|run| run.incarnation == known.incarnation);
         if same.is_some_and(|run| run.nonce != known.nonce) {
             return Some(LostData::Run);

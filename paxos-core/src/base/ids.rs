@@ -125,7 +125,8 @@ pub struct Ballot {
     pub round: u64,
     /// The node that leads under this ballot.
     pub node: NodeId,
-    /// How many times that node has started.
+    /// How many times that node has started, counted on from the beginning of its
+    /// [`Life`](crate::Life).
     pub incarnation: u64,
 }
 

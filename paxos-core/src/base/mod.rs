@@ -2,8 +2,10 @@
 
 pub mod duration;
 pub mod ids;
+pub(crate) mod life;
 pub mod payload;
 pub mod random;
 pub(crate) mod version;
 
+pub use life::Life;
 pub use version::{FrameworkVersion, VersionEnvelope};

@@ -1,8 +1,10 @@
 //! The members of a cluster, and the slots in which each membership is in effect.
 
 pub mod hosted_roles;
+mod rejoins;
 mod shortfall;
 
+pub(crate) use rejoins::Rejoins;
 pub use shortfall::Shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,6 +190,9 @@ pub enum ChangeError {
         /// The member.
         node: NodeId,
     },
+    /// It is an invalid rejoin.
+    #[error("only a member can rejoin, at most 65,535 times, and without any other change")]
+    Rejoin,
 }
 
 /// The maximum number of members of a cluster.
@@ -430,9 +435,20 @@ impl Membership {
 
 /// The newest membership and the one before it, each with its first slot. Older ones are never
 /// needed, because a membership changes only after it has taken effect. Cloning is cheap.
+///
+/// The serialized form is frozen, and lacks the [lives](Self::life_at) of the members. The snapshot
+/// of a replica stores them in a part of their own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<(Slot, Membership)>")]
-pub struct Configurations(Arc<Vec<(Slot, Membership)>>);
+pub struct Configurations(Arc<Chain>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(transparent)]
+struct Chain {
+    memberships: Vec<(Slot, Membership)>,
+    #[serde(skip)]
+    rejoins: Rejoins,
+}
 
 impl TryFrom<Vec<(Slot, Membership)>> for Configurations {
     type Error = &'static str;
@@ -440,7 +456,7 @@ impl TryFrom<Vec<(Slot, Membership)>> for Configurations {
     fn try_from(memberships: Vec<(Slot, Membership)>) -> Result<Self, Self::Error> {
         match memberships.is_empty() {
             true => Err("there is no membership"),
-            false => Ok(Configurations(Arc::new(memberships))),
+            false => Ok(Configurations::new(memberships, Rejoins::new())),
         }
     }
 }
@@ -448,12 +464,16 @@ impl TryFrom<Vec<(Slot, Membership)>> for Configurations {
 impl Configurations {
     /// The initial membership of a cluster.
     pub fn genesis(membership: Membership) -> Self {
-        Configurations(Arc::new(vec![(Slot::FIRST, membership)]))
+        Configurations::new(vec![(Slot::FIRST, membership)], Rejoins::new())
+    }
+
+    fn new(memberships: Vec<(Slot, Membership)>, rejoins: Rejoins) -> Self {
+        Configurations(Arc::new(Chain { memberships, rejoins }))
     }
 
     /// The membership in effect in `slot`.
     pub fn at(&self, slot: Slot) -> &Membership {
-        let found = self.0.iter().rev().find(|(from, _)| *from <= slot);
+        let found = self.0.memberships.iter().rev().find(|(from, _)| *from <= slot);
         &found.unwrap_or_else(|| self.oldest()).1
     }
 
@@ -473,12 +493,17 @@ impl Configurations {
         }
         change.membership.check_change_from(newest)?;
         let next = (slot.plus(newest.alpha), change.membership.clone());
-        Ok(Configurations(Arc::new(vec![(*from, newest.clone()), next])))
+        let rejoins = self.rejoins_with(change, next.0)?;
+        Ok(Configurations::new(vec![(*from, newest.clone()), next], rejoins))
     }
 
     /// All members of these memberships.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
-        self.0.iter().flat_map(|(_, membership)| membership.members.keys().copied()).collect()
+        self.0
+            .memberships
+            .iter()
+            .flat_map(|(_, membership)| membership.members.keys().copied())
+            .collect()
     }
 
     /// The window in slots. It is the same in every membership.
@@ -488,17 +513,17 @@ impl Configurations {
 
     /// The newest membership and its first slot, which may not be reached yet.
     pub fn newest(&self) -> &(Slot, Membership) {
-        self.0.last().expect("a node has at least one membership, by construction")
+        self.0.memberships.last().expect("a node has at least one membership, by construction")
     }
 
     fn oldest(&self) -> &(Slot, Membership) {
-        self.0.first().expect("a node has at least one membership, by construction")
+        self.0.memberships.first().expect("a node has at least one membership, by construction")
     }
 
     /// The memberships in effect in `slot` or later, oldest first.
     pub fn from(&self, slot: Slot) -> impl Iterator<Item = &Membership> {
-        let first = self.0.iter().rposition(|(from, _)| *from <= slot).unwrap_or(0);
-        self.0[first..].iter().map(|(_, membership)| membership)
+        let first = self.0.memberships.iter().rposition(|(from, _)| *from <= slot).unwrap_or(0);
+        self.0.memberships[first..].iter().map(|(_, membership)| membership)
     }
 }
 
@@ -527,7 +552,8 @@ pub struct Reconfigure {
     pub membership: Membership,
     /// Identifies the change, so that its gateway recognises it when it is applied.
     pub origin: Origin,
-    /// The identity that requested it, from its certificate, or [`Self::BY_CLUSTER`].
+    /// The identity that requested it, from its certificate, or [`Self::BY_CLUSTER`], or
+    /// [`Self::by_rejoin_of`].
     pub by: String,
 }
 

@@ -1,10 +1,12 @@
 //! The records of the log on disk, and the state that they restore.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot};
+use crate::base::life::Life;
 use crate::protocol::value::Value;
 
 /// One record of the log on disk.
@@ -71,7 +73,8 @@ pub struct PeerRun {
     /// A random number for this run. Two runs with the same incarnation and different numbers are
     /// two processes with the same identity.
     pub nonce: u64,
-    /// The highest synced state that the peer has reported, in this run or an earlier one.
+    /// The highest synced state that the peer has reported, in this run or an earlier one of the
+    /// same [`Life`].
     pub synced: Synced,
     /// The address from which the peer connected last, as `ip:port`; empty if it is unknown.
     pub address: String,
@@ -181,7 +184,11 @@ impl Recovered {
             self.peers.insert(node, run);
             return;
         };
-        let synced = known.synced.raised(run.synced);
+        let synced = match Life::of(run.incarnation).cmp(&Life::of(known.incarnation)) {
+            Ordering::Less => known.synced,
+            Ordering::Equal => known.synced.raised(run.synced),
+            Ordering::Greater => run.synced,
+        };
         let is_same_run = (run.incarnation, run.nonce) == (known.incarnation, known.nonce);
         if is_same_run || run.incarnation > known.incarnation {
             *known = run;

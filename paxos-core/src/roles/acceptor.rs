@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::life::Life;
 use crate::cluster::status::Status;
 use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Persist, Role};
 use crate::protocol::local::LocalMessage;
@@ -62,9 +63,13 @@ impl Default for AcceptorOptions {
 ///
 /// Invariant: a promise or a vote leaves only inside a [`Persist`], so it is sent after its record
 /// is synced.
+///
+/// Invariant: each promise, vote and confirmation has the [mark](Life::mark) of its life.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acceptor {
     me: NodeId,
+    #[serde(default)]
+    life: Life,
     options: AcceptorOptions,
     promised: Ballot,
     trimmed: Slot,
@@ -128,6 +133,7 @@ impl Acceptor {
         let lease = GrantedLease::at_start(options.lease, now);
         Acceptor {
             me,
+            life: Life::of(recovered.incarnation),
             options,
             promised: recovered.promised,
             trimmed: recovered.trimmed,
@@ -213,6 +219,7 @@ impl Acceptor {
                     self.promised = ballot;
                     self.accepted.insert(slot, (ballot, value));
                 }
+                let ballot = self.life.mark(ballot);
                 let vote = Message::Learner(LearnerMessage::Accepted { ballot, slot });
                 self.answer(from, record, vote)
             }
@@ -222,6 +229,7 @@ impl Acceptor {
                 let granted = self.lease.grant(now, ballot, length);
                 let RoundId(round) = RoundId(round).answer();
                 self.blocked = self.blocked.filter(|_| !granted);
+                let ballot = self.life.mark(ballot);
                 AcceptorReply::Now(Unsynced::Confirmed { to: from, ballot, round, granted })
             }
             AcceptorMessage::Trim { below } if !self.options.beside_replica => self.trim(below),
@@ -256,7 +264,8 @@ impl Acceptor {
             let (slot, ballot, value) = (*slot, *ballot, value.clone());
             accepted.push(AcceptedValue { slot, ballot, value });
         }
-        Promise { ballot: self.promised, first, next, trimmed: self.trimmed, accepted }
+        let ballot = self.life.mark(self.promised);
+        Promise { ballot, first, next, trimmed: self.trimmed, accepted }
     }
 
     /// How far the log reaches once all records created so far are synced.

@@ -61,6 +61,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Time};
+use crate::base::life::Life;
 use crate::cluster::membership::Membership;
 use crate::cluster::quorums::Quorums;
 
@@ -120,7 +121,7 @@ impl GrantedLease {
     ///   would allow its next campaign, although the lease of the first leader is still valid.
     pub(crate) fn grant(&mut self, now: Time, ballot: Ballot, length: Duration) -> bool {
         let is_kept = |(holder, until): (Ballot, Time)| {
-            now <= until && (holder > ballot || holder.node != ballot.node)
+            now <= until && (holder > ballot || !has_same_owner(holder, ballot))
         };
         let stored = self.length.min(self.storing.unwrap_or(Duration::MAX));
         if length.is_zero() || length > stored || self.granted.is_some_and(is_kept) {
@@ -135,7 +136,7 @@ impl GrantedLease {
     /// removed: [`Self::blocks`] allowed the campaign, so that lease has expired, or its holder
     /// gave it up in a leadership transfer.
     pub(crate) fn on_promise(&mut self, ballot: Ballot) {
-        self.granted = self.granted.filter(|(holder, _)| holder.node == ballot.node);
+        self.granted = self.granted.filter(|(holder, _)| has_same_owner(*holder, ballot));
     }
 
     /// Whether the acceptor must not answer the `Prepare` of a campaign yet. For one lease length
@@ -146,7 +147,7 @@ impl GrantedLease {
     pub(crate) fn blocks(&self, now: Time, campaign: Ballot, after: Option<Ballot>) -> bool {
         let silent = self.silent_until > Time(0) && now <= self.silent_until;
         let blocks = |(holder, until): (Ballot, Time)| {
-            now <= until && holder.node != campaign.node && after != Some(holder)
+            now <= until && !has_same_owner(holder, campaign) && after != Some(holder)
         };
         silent || self.granted.is_some_and(blocks)
     }
@@ -160,6 +161,11 @@ impl GrantedLease {
     fn last_moment(&self) -> Time {
         self.granted.map_or(Time(0), |(_, until)| until).max(self.silent_until)
     }
+}
+
+/// A node that campaigns again has given up its lease. Its former life may still run and use one.
+fn has_same_owner(one: Ballot, other: Ballot) -> bool {
+    one.node == other.node && Life::of(one.incarnation) == Life::of(other.incarnation)
 }
 
 /// The lease that acceptors granted to a leader in one `Confirm` round. It belongs to one ballot
@@ -214,6 +220,17 @@ mod tests {
         assert!(!blocks(ballot(6, 1), None) && !blocks(ballot(6, 2), Some(ballot(5, 1))));
         assert!(lease.blocks(Time(1210), ballot(6, 2), None));
         assert!(!lease.blocks(Time(1211), ballot(6, 2), None));
+    }
+
+    #[test]
+    fn the_lease_of_a_former_life_binds_the_next_one() {
+        let incarnation = Life::FIRST.next().unwrap().initial_incarnation() + 1;
+        let rejoined = Ballot { incarnation, ..ballot(6, 1) };
+        let mut lease = GrantedLease::at_start(LENGTH, Time(0));
+        assert!(lease.grant(Time(1000), ballot(5, 1), LENGTH));
+        assert!(lease.blocks(Time(1210), rejoined, None));
+        assert!(!lease.grant(Time(1210), rejoined, LENGTH));
+        assert!(!lease.blocks(Time(1211), rejoined, None));
     }
 
     #[test]

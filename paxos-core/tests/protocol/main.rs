@@ -15,6 +15,7 @@ mod measurements;
 mod priorities;
 mod quorums;
 mod random_messages;
+mod rejoins;
 mod released;
 mod scenarios;
 mod single_decree;

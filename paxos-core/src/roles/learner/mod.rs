@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::life::Life;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
 use crate::protocol::effect::{Effect, ExtendedInput, Input, MembershipStatus, Persist, Role};
@@ -55,7 +56,7 @@ impl Default for LearnerOptions {
 /// Invariant: it reports a slot as chosen only in one of these cases:
 ///
 /// - A phase 2 quorum of the slot's membership has voted for a ballot of this node, and the learner
-///   has the value.
+///   has the value. Only the [`Life`] that is the member in that slot counts.
 /// - The learner on the ballot's node has announced the slot with `Chosen`, and this learner has a
 ///   value with that ballot or a higher one.
 /// - A peer has sent the value in a `Fill`.
@@ -256,6 +257,7 @@ impl Learner {
     }
 
     fn on_vote(&mut self, from: NodeId, ballot: Ballot, slot: Slot) {
+        let ballot = self.configurations.life_at(from, slot).unmark(ballot);
         let open = self.next..self.next.plus(self.configurations.alpha());
         if ballot.node != self.me || !open.contains(&slot) {
             return;
@@ -315,7 +317,7 @@ impl Learner {
             self.chosen.insert(slot, (ballot, value.clone()));
             self.next = slot.next();
             if let Some(changed) = after_value(&self.configurations, slot, &value) {
-                self.configurations = changed;
+                self.set_configurations(changed);
                 changes = true;
             }
             out.push(Effect::Apply { slot, value });
@@ -328,6 +330,16 @@ impl Learner {
         if changes {
             out.push(Effect::MembershipChanged(self.membership_status()));
         }
+    }
+
+    /// A peer that has rejoined no longer has the values and snapshots that it has reported.
+    fn set_configurations(&mut self, configurations: Configurations) {
+        let rejoined = configurations.lives_after(self.configurations.newest().0);
+        for (peer, _) in rejoined.filter(|(node, _)| *node != self.me) {
+            self.peers.remove(&peer);
+            self.snapshot_ends.remove(&peer);
+        }
+        self.configurations = configurations;
     }
 
     fn on_message(
@@ -370,7 +382,7 @@ impl Learner {
         self.next = next;
         self.clock = self.clock.max(clock);
         let changes = self.configurations != configurations;
-        self.configurations = configurations;
+        self.set_configurations(configurations);
         self.ahead = self.ahead.split_off(&next);
         self.chosen.clear();
         self.chosen_from = next;
@@ -408,7 +420,9 @@ impl Role for Learner {
             Input::Message(from, Message::Election(ElectionMessage::Heartbeat(heartbeat))) => {
                 self.update_peer(from, heartbeat.next);
                 let known = self.snapshot_ends.entry(from).or_default();
-                if heartbeat.snapshot_end > *known {
+                let is_former =
+                    Life::of(heartbeat.incarnation) < self.configurations.newest_life(from);
+                if heartbeat.snapshot_end > *known && !is_former {
                     *known = heartbeat.snapshot_end;
                     self.on_snapshots_changed(out);
                 }

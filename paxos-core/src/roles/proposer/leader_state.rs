@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
+use crate::base::life::Life;
 use crate::cluster::membership::Configurations;
 use crate::cluster::quorums::Quorums;
 use crate::protocol::message::Promise;
@@ -132,6 +133,13 @@ impl LeaderState {
         }
     }
 
+    /// The next life of an acceptor is the member now. It has promised and granted nothing. The
+    /// values that the former life has reported stay: they are genuine proposals.
+    pub(crate) fn forget_former_life(&mut self, now: Time, acceptor: NodeId) {
+        self.promises.remove(&acceptor);
+        self.rounds.drop_lease(now);
+    }
+
     /// An acceptor has sent `Nack` or `Confirmed`.
     pub(crate) fn on_answer(&mut self, from: NodeId, quorums: &Quorums) {
         if self.refused_since.is_some() && self.needs_fewer_than_an_election(quorums) {
@@ -216,7 +224,8 @@ pub(crate) struct Rounds {
     /// The lease from the newest round in which a quorum granted one.
     pub(crate) lease: HeldLease,
     /// Rounds sent up to this time grant no lease. The local clock stopped at some moment before
-    /// this time, so it does not show the true age of these rounds.
+    /// this time, so it does not show the true age of these rounds. Or a former life may have
+    /// answered them.
     distrusted: Option<Time>,
 }
 
@@ -242,7 +251,7 @@ impl Rounds {
         Rounds { open, last: 0, confirmed: now, due: now, lease, distrusted: None }
     }
 
-    /// Drops the lease. The local clock has stopped, so the lease may have expired unnoticed.
+    /// Drops the lease, and takes none from the rounds that are open.
     pub(crate) fn drop_lease(&mut self, now: Time) {
         self.lease = HeldLease::default();
         self.distrusted = Some(now);
@@ -316,6 +325,11 @@ impl Rounds {
         let answered = std::mem::replace(&mut self.open, newer);
         let reads = answered.into_values().flat_map(|round| round.reads);
         reads.map(|read| (read, next)).collect()
+    }
+
+    /// The life of an acceptor that counts in a round, if that round is open.
+    pub(crate) fn life_in(&self, id: RoundId, acceptor: NodeId) -> Option<Life> {
+        self.open.get(&id.number()).map(|round| round.configurations.life_at(acceptor, round.next))
     }
 
     /// When the newest open round with reads was sent.

@@ -81,6 +81,9 @@ impl Default for ProposerOptions {
 /// reported the slot.
 ///
 /// Invariant: for one slot and one ballot, it proposes only one value.
+///
+/// Invariant: its promises and its lease come from the [lives](crate::Life) that are members in
+/// slot `next`. It proposes nothing for a slot in which other lives are members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
     me: NodeId,
@@ -236,8 +239,9 @@ impl Proposer {
     }
 
     fn on_promise(&mut self, now: Time, from: NodeId, page: Promise, out: &mut Vec<Effect>) {
+        let ballot = self.configurations.life_at(from, self.next).unmark(page.ballot);
         let Some(leadership) =
-            self.leadership.as_mut().filter(|leadership| leadership.ballot == page.ballot)
+            self.leadership.as_mut().filter(|leadership| leadership.ballot == ballot)
         else {
             return;
         };
@@ -274,7 +278,9 @@ impl Proposer {
     fn propose_ready(&mut self, now: Time, out: &mut Vec<Effect>) {
         let retransmit = self.retransmit();
         let Some(leadership) = &mut self.leadership else { return };
-        let window = self.next..self.next.plus(self.configurations.alpha());
+        let new_lives = self.configurations.lives_after(self.next).map(|(_, from)| from);
+        let end = new_lives.fold(self.next.plus(self.configurations.alpha()), Slot::min);
+        let window = self.next..end;
         let mut slot = leadership.next_to_propose.max(self.next).max(leadership.trimmed);
         let mut accepts = Vec::new();
         while window.contains(&slot) && leadership.in_flight.len() < self.options.in_flight_max {
@@ -462,12 +468,16 @@ impl Proposer {
         if next <= self.next {
             return;
         }
-        self.next = next;
+        let before = std::mem::replace(&mut self.next, next);
         self.clock = self.clock.max(clock);
-        let changed = self.configurations != configurations;
+        let mut changed = self.configurations != configurations;
         self.configurations = configurations;
         let Some(leadership) = &mut self.leadership else { return };
         leadership.remove_below(next);
+        for (node, _) in self.configurations.lives_after(before).filter(|(_, from)| *from <= next) {
+            leadership.forget_former_life(now, node);
+            changed = true;
+        }
         if leadership.trimmed <= next {
             leadership.behind_since = None;
         }

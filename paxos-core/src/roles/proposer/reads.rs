@@ -121,11 +121,12 @@ impl Proposer {
         (ballot, round, granted): (Ballot, u64, bool),
         out: &mut Vec<Effect>,
     ) {
-        let Some(leadership) =
-            self.leadership.as_mut().filter(|leadership| leadership.ballot == ballot)
-        else {
+        let Some(leadership) = &mut self.leadership else { return };
+        let life = leadership.rounds.life_in(RoundId(round), from);
+        let life = life.unwrap_or_else(|| self.configurations.life_at(from, self.next));
+        if life.unmark(ballot) != leadership.ballot {
             return;
-        };
+        }
         leadership.on_answer(from, &self.configurations.at(self.next).quorums);
         let level = ReadLevel::Linearizable;
         for (ticket, next) in leadership.rounds.answer(now, from, RoundId(round), granted) {
