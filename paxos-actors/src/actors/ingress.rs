@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, LocalMessage,
-    LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
+    ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, Life,
+    LocalMessage, LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
@@ -27,6 +27,7 @@ use crate::runtime::failure::Failure;
 use crate::runtime::health;
 use crate::runtime::messages::{GatewayInput, LogInput};
 use crate::runtime::peers::Peers;
+use crate::runtime::rejoins;
 use crate::runtime::router::{LogCapacity, SharedRouter};
 use crate::runtime::upkeep::ForUpkeep;
 
@@ -82,7 +83,13 @@ impl Ingress {
         let Hello { node, incarnation, nonce, synced, .. } = *hello;
         let address = from.to_string();
         let mut runs = self.runs.lock();
-        let run = match runs.get(&node).map(|(known, _)| known.clone()) {
+        let life = Life::of(incarnation);
+        let known = runs.get(&node).map(|(known, _)| known.clone());
+        // A new life has none of the data of the former one, and needs none.
+        let run = match known.filter(|known| Life::of(known.incarnation) >= life) {
+            Some(known) if Life::of(known.incarnation) > life => {
+                return Err(PeerRefusal::FormerLife { node });
+            }
             Some(known) if incarnation < known.incarnation => {
                 let known = known.incarnation;
                 return Err(PeerRefusal::OlderIncarnation { node, known, found: incarnation });
@@ -146,6 +153,17 @@ impl Ingress {
         details
     }
 
+    fn life_of(&self, node: NodeId, peers: &Peers) -> ExtendedResponse {
+        let known = peers.known();
+        match rejoins::obstacle(&self.router, &known, node) {
+            Some(why) => ExtendedResponse::Refused(Refused::Rejoin { why }),
+            None => ExtendedResponse::Life {
+                from: known.configurations.newest().0,
+                life: known.configurations.newest_life(node),
+            },
+        }
+    }
+
     /// A refused peer may exit, so only this node can tell an operator the reason.
     fn note_refusal(&self, node: NodeId, refusal: &PeerRefusal) {
         let mut refusals = self.refusals.lock();
@@ -166,11 +184,14 @@ impl Ingress {
     }
 
     /// Records how far the log of a peer is synced, so that an older copy of its disk is refused.
-    fn note_synced(&self, node: NodeId, synced: Synced) {
+    fn note_synced(&self, node: NodeId, heartbeat: &Heartbeat) {
         let now = self.router.clock.now();
         let mut runs = self.runs.lock();
         let Some((run, written)) = runs.get_mut(&node) else { return };
-        run.synced = run.synced.raised(synced);
+        if Life::of(heartbeat.incarnation) != Life::of(run.incarnation) {
+            return;
+        }
+        run.synced = run.synced.raised(heartbeat.synced);
         let is_due =
             run.synced != written.synced && written.at.after(SYNCED_RECORD_INTERVAL) <= now;
         if is_due && self.router.log_capacity() == LogCapacity::Open {
@@ -233,7 +254,7 @@ impl Service for Ingress {
     fn messages(&self, from: NodeId, messages: Vec<Message>) {
         for message in &messages {
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
-                self.note_synced(from, heartbeat.synced);
+                self.note_synced(from, heartbeat);
                 if let Some(peers) = self.router.peers.get() {
                     peers.heartbeats.lock().insert(from, heartbeat.clone());
                 }
@@ -270,6 +291,7 @@ impl Service for Ingress {
                 let page = self.heartbeats.lock().page(self.router.clock.now(), first);
                 ExtendedResponse::Heartbeats(page)
             }
+            ExtendedCall::Life(node) => self.life_of(node, peers),
             _ => ExtendedResponse::Refused(Refused::Unsupported),
         }
     }
@@ -316,6 +338,7 @@ impl Service for Ingress {
                 | PeerRefusal::IdentityTaken { .. }
                 | PeerRefusal::OlderData { .. }
                 | PeerRefusal::OldProgram { .. }
+                | PeerRefusal::FormerLife { .. }
                 | PeerRefusal::Removed { .. }
         ) {
             self.router.fail(Failure::Refused { by, refusal });

@@ -33,6 +33,8 @@ pub struct NodeSettings {
     /// The node does not agree to a higher version of the framework or the service. So all nodes
     /// can run a new release and still go back. Default: false.
     pub hold_upgrade: bool,
+    /// See [`NodeBuilder::rejoin`](crate::NodeBuilder::rejoin). Default: false.
+    pub rejoin: bool,
     /// Whether the node leads if its role allows it. Default: it does, unless it had
     /// `leads = false` in the cluster file of release 24bdc03 when its data was migrated.
     pub leads: Option<bool>,

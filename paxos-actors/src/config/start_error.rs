@@ -124,6 +124,9 @@ pub enum StartError {
     /// The host does not have the address for HTTP, or not yet.
     #[error("cannot serve HTTP on {0}: it is not an address of this host; choose one with --http")]
     HttpAddressMissing(SocketAddr),
+    /// The node has lost its data, and needs an operator for this reason.
+    #[error("the node does not rejoin: {0}")]
+    Rejoin(String),
 }
 
 impl StartError {
@@ -144,6 +147,24 @@ impl StartError {
             StartError::Address { .. }
                 | StartError::Bind(BindError::OtherHost { .. })
                 | StartError::HttpAddressMissing(_)
+        )
+    }
+
+    /// Whether data of the node is certainly missing or damaged. An error of the system, a foreign
+    /// directory or a wrong program is no such proof.
+    pub(crate) fn is_lost_data(&self) -> bool {
+        matches!(
+            self,
+            StartError::Open(
+                OpenError::MissingData { .. }
+                    | OpenError::NoIdentity { .. }
+                    | OpenError::DamagedIdentity { .. }
+                    | OpenError::MissingSegment { .. }
+                    | OpenError::Damaged { .. }
+            ) | StartError::Snapshot(SnapshotError::Damaged { .. } | SnapshotError::Missing { .. })
+                | StartError::Database(
+                    DatabaseError::Behind { .. } | DatabaseError::Foreign { .. }
+                )
         )
     }
 

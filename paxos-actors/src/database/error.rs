@@ -47,7 +47,7 @@ pub enum DatabaseError {
     #[error(
         "the database in {} is missing or too old: it ends before slot {}, and the log begins with \
          slot {}. Put the right one back, or copy that of another node while it is stopped. \
-         Otherwise replace this node with `members replace`",
+         Otherwise replace this node with `members replace`, or start it with `--rejoin`",
         path.display(), next.0, trimmed.0
     )]
     Behind {

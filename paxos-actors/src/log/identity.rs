@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use paxos_core::{
-    Ballot, ClusterId, Fork, FrameworkVersion, MemberRole, Membership, NodeId, Record, RunAncestry,
-    Slot,
+    Ballot, ClusterId, Fork, FrameworkVersion, Life, MemberRole, Membership, NodeId, Record,
+    RunAncestry, Slot,
 };
 use serde::{Deserialize, Serialize};
 
@@ -100,12 +100,42 @@ pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), Format
     if let Some(found) = disk.list()?.into_iter().find(|name| name != LOCK) {
         return Err(FormatError::NotEmpty { path: disk.path().to_owned(), found });
     }
+    write_first_files(disk, identity, Life::FIRST, FrameworkVersion::V1)
+}
+
+/// Like [`format()`], for a life that [`Client::rejoin`](paxos_net::Client::rejoin) has just
+/// returned. Never use a life twice. The directory may have files that belong to no log.
+///
+/// # Errors
+/// See [`format()`].
+pub fn format_for_rejoin(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    life: Life,
+) -> Result<(), FormatError> {
+    if let Some(found) = disk.list()?.into_iter().find(|name| belongs_to_log(name)) {
+        return Err(FormatError::NotEmpty { path: disk.path().to_owned(), found });
+    }
+    write_first_files(disk, identity, life, FrameworkVersion::V3)
+}
+
+/// Whether this name in a data directory is that of the identity, a segment or the snapshots.
+pub(crate) fn belongs_to_log(name: &str) -> bool {
+    [IDENTITY, TEMPORARY, SNAPSHOTS].contains(&name) || segment::is_log_file(name)
+}
+
+fn write_first_files(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    life: Life,
+    version: FrameworkVersion,
+) -> Result<(), FormatError> {
     let checksum = Checksum::new(identity.cluster, identity.node);
     let mut first = vec![0; segment::FRAMES_FROM];
-    first.extend(first_frame(checksum));
+    first.extend(first_frame(checksum, life));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let text = encode(identity, &DirectoryState::new(FrameworkVersion::V1));
+    let text = encode(identity, &DirectoryState::new(version));
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
@@ -246,11 +276,11 @@ fn crc(identity: &DataIdentity, state: &DirectoryState) -> u32 {
     })
 }
 
-fn first_frame(checksum: Checksum) -> Vec<u8> {
+fn first_frame(checksum: Checksum, life: Life) -> Vec<u8> {
     let head = Record::Head {
         promised: Ballot::ZERO,
         trimmed: Slot::default(),
-        incarnation: 0,
+        incarnation: life.initial_incarnation(),
         peers: Default::default(),
     };
     let mut bytes = Vec::new();

@@ -13,6 +13,7 @@ use super::Node;
 use super::address_wait;
 use super::config::NodeConfig;
 use super::handle::NodeHandle;
+use super::rejoin;
 use super::running::{Launch, RunningNode};
 use super::supervisor;
 use crate::config::settings::NodeSettings;
@@ -41,9 +42,23 @@ impl<S: StateMachine> NodeBuilder<S> {
     }
 
     /// Uses this data directory instead of `data` in the folder of the node. Move that directory
-    /// there first: a node never creates one.
+    /// there first: a node creates one only to [rejoin](Self::rejoin).
     pub fn data_dir(self, data: impl Into<PathBuf>) -> Self {
         self.with(|launch| launch.data = Some(data.into()))
+    }
+
+    /// If the data directory is missing, empty or damaged, the node asks its cluster to replace it
+    /// under the same id, and starts without data. Damaged files move to a folder in the directory.
+    ///
+    /// The start then waits until the other nodes have a quorum. Drop its future to stop waiting.
+    pub fn rejoin(self) -> Self {
+        self.with(|launch| launch.rejoin = true)
+    }
+
+    /// Calls `report` with the reason after each attempt to [rejoin](Self::rejoin) that the node
+    /// has to repeat. The node logs each new reason anyway.
+    pub fn on_rejoin_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.with(|launch| launch.on_rejoin_wait = Some(Arc::new(report)))
     }
 
     /// Listens on this address instead of the one in the cluster file.
@@ -120,7 +135,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn spawn(self) -> Result<NodeHandle, StartError> {
-        supervisor::spawn(self.launch?).await
+        rejoin::start(self.launch?, supervisor::spawn).await
     }
 
     /// Starts the node on the current actix `System`, as [`Node::start`] does.
@@ -128,7 +143,7 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Node<S>, StartError> {
-        Ok(Node::of(RunningNode::start(self.launch?).await?))
+        Ok(Node::of(rejoin::start(self.launch?, RunningNode::start).await?))
     }
 
     fn with(mut self, change: impl FnOnce(&mut Launch)) -> Self {

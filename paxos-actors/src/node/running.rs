@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Everything that is needed to start a node in its folder, as often as necessary.
 #[derive(Clone)]
 pub(super) struct Launch {
-    service: AnyService,
+    pub(super) service: AnyService,
     #[cfg(feature = "http")]
     calls: ServiceCalls,
     pub(super) config: NodeConfig,
@@ -61,8 +61,12 @@ pub(super) struct Launch {
     pub(super) detector: Option<ElectionChange<Election>>,
     pub(super) policy: Option<ElectionChange<Box<dyn Role>>>,
     pub(super) observer: Option<Observer>,
+    /// Whether the node may rejoin, whatever its settings say.
+    pub(super) rejoin: bool,
+    pub(super) on_rejoin_wait: Option<WaitReport>,
 }
 
+type WaitReport = Arc<dyn Fn(&str) + Send + Sync>;
 type ElectionChange<R> = Arc<dyn Fn(Election) -> R + Send + Sync>;
 
 impl Launch {
@@ -78,6 +82,8 @@ impl Launch {
             detector: None,
             policy: None,
             observer: None,
+            rejoin: false,
+            on_rejoin_wait: None,
         }
     }
 
@@ -88,8 +94,20 @@ impl Launch {
         self
     }
 
+    pub(super) fn data_directory(&self) -> PathBuf {
+        self.data.clone().unwrap_or_else(|| self.config.folder.join(DATA))
+    }
+
+    pub(super) fn may_rejoin(&self) -> Result<bool, StartError> {
+        Ok(self.load_settings()?.rejoin || self.rejoin)
+    }
+
+    fn load_settings(&self) -> Result<NodeSettings, StartError> {
+        self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)
+    }
+
     fn environment(&self) -> Result<Environment, StartError> {
-        let Launch { config, data, detector, policy, observer, .. } = self.clone();
+        let Launch { config, detector, policy, observer, .. } = self.clone();
         config.address()?;
         if detector.is_some() && config.cluster.election.policy == ElectionPolicy::External {
             return Err(StartError::TwoDetectors);
@@ -103,8 +121,7 @@ impl Launch {
                 None => Box::new(election),
             }
         });
-        let data = data.unwrap_or_else(|| config.folder.join(DATA));
-        let environment = Environment::of_folders(&config.folder, &data)?;
+        let environment = Environment::of_folders(&config.folder, &self.data_directory())?;
         Ok(Environment { network: config.network, observer, election, ..environment })
     }
 }
@@ -128,8 +145,8 @@ impl RunningNode {
             }
             let environment = launch.environment()?;
             let credentials = environment.credentials.clone();
-            let Launch { service, opener, config, settings, .. } = launch.clone();
-            let settings = settings.map_or_else(|| NodeSettings::load(&config.folder), Ok)?;
+            let Launch { service, opener, config, .. } = launch.clone();
+            let settings = launch.load_settings()?;
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
             let mut node = Self::start_on(service, opener, environment, config, settings.clone())?;

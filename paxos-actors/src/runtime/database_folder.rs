@@ -29,6 +29,11 @@ const CONVERTED: &str = "database.converted";
 /// An export or an import leaves this many bytes of the disk free, or 5 % if that is less.
 const RESERVE_BYTES: u64 = 256 << 20;
 
+/// Whether this name in a data directory is that of a database.
+pub(crate) fn is_database(name: &str) -> bool {
+    [LIVE, CONVERTED].contains(&name) || name.starts_with(TEMPORARY)
+}
+
 /// The database of a node.
 #[derive(Clone)]
 pub(crate) struct DatabaseFolder {

@@ -95,7 +95,8 @@ pub enum Failure {
     /// Another program has changed the files of the node, so a restart would not find its writes.
     #[error(
         "{} {change} while the node was running. Put the original back, and start the node. A copy \
-         may lack votes: without the original, use `members replace`", path.display()
+         may lack votes: without the original, use `members replace`, or empty the data \
+         directory and use `serve --rejoin`", path.display()
     )]
     #[non_exhaustive]
     FilesChanged {
@@ -104,6 +105,9 @@ pub enum Failure {
         /// What has happened to it.
         change: String,
     },
+    /// The log shows that the node has rejoined with another data directory.
+    #[error("{}", PeerRefusal::FormerLife { node: *.0 })]
+    FormerLife(NodeId),
 }
 
 impl Failure {
@@ -119,6 +123,7 @@ impl Failure {
             | Failure::Types(_)
             | Failure::OldProgram { .. }
             | Failure::Refused { .. }
+            | Failure::FormerLife(_)
             | Failure::Removed { .. } => 78,
             Failure::Promoted { .. } => 75,
             Failure::Actor(_) | Failure::Panicked(_) => 70,

@@ -7,6 +7,7 @@ use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
+use crate::runtime::rejoins;
 use crate::runtime::router::Router;
 
 /// A disk has stalled if one operation takes this long.
@@ -22,7 +23,8 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
-    let found = [fork, stall(router), space(router), lag(router), no_leader(router)];
+    let found =
+        [fork, stall(router), space(router), lag(router), no_leader(router), rejoin(router)];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
     details
@@ -63,4 +65,10 @@ fn lag(router: &Router) -> Option<(Symptom, String)> {
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {
     let text = "it knows no leader: wait for an election, or read `leader history`";
     router.load.lacks_leader_for(UNREADY_AFTER).then(|| (Symptom::NoLeader, text.to_owned()))
+}
+
+fn rejoin(router: &Router) -> Option<(Symptom, String)> {
+    let node = rejoins::incomplete(router)?.0;
+    let text = format!("the rejoin of node {node} is not complete: stop no node yet");
+    Some((Symptom::Rejoining, text))
 }

@@ -13,6 +13,7 @@ pub(crate) mod leadership;
 pub(crate) mod load;
 pub mod messages;
 pub(crate) mod peers;
+pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
 mod system;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::roles::election::successor::successors;
-use paxos_core::{Heartbeat, HostedRoles, MembershipStatus, NodeId, PeerRun, Slot};
+use paxos_core::{Heartbeat, HostedRoles, Life, MembershipStatus, NodeId, PeerRun, Slot};
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{AddressSource, Links};
 
@@ -128,13 +128,16 @@ impl Peers {
     /// Checks whether a peer may take part.
     ///
     /// # Errors
-    /// [`PeerRefusal::Removed`] and [`PeerRefusal::OldProgram`].
+    /// [`PeerRefusal::Removed`], [`PeerRefusal::FormerLife`] and [`PeerRefusal::OldProgram`].
     pub fn check_peer(&self, hello: &Hello) -> Result<(), PeerRefusal> {
         let (node, supports) = (hello.node, hello.service_version);
         let membership_status = self.membership_status();
         let newest = &membership_status.configurations.newest().1;
         if membership_status.settled && newest.has_removed(node) {
             return Err(PeerRefusal::Removed { node });
+        }
+        if Life::of(hello.incarnation) < membership_status.configurations.newest_life(node) {
+            return Err(PeerRefusal::FormerLife { node });
         }
         let runs = newest.service_version;
         if runs > supports {

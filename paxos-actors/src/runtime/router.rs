@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::{
-    AcceptorMessage, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
+    AcceptorMessage, Envelope, ExtendedInput, LearnerMessage, Life, LocalMessage, Membership,
     MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
@@ -308,6 +308,9 @@ impl Router {
 
     /// Handles a change of the memberships, or that the newest one has settled.
     pub fn update_membership(&self, status: MembershipStatus) {
+        if status.configurations.newest_life(self.me) > Life::of(self.incarnation) {
+            self.fail(Failure::FormerLife(self.me));
+        }
         let updated = self.peers.get().map(|peers| peers.update_membership(status));
         if let Some(Err(failure)) = updated {
             self.fail(failure);

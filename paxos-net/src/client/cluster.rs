@@ -141,7 +141,7 @@ impl Client {
         self.change_members(call.forced()).await
     }
 
-    async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
+    pub(super) async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
         match self.ask(&call, self.deadline()).await {
             Ok((Response::Done(Outcome::Reconfigured(from)), _)) => Ok(from),
             // An earlier attempt of this call may have made the change that caused the rejection.

@@ -18,6 +18,7 @@ mod observer;
 mod overview;
 mod pool;
 mod read;
+mod rejoin;
 mod renewal;
 mod sessions;
 mod setting;
@@ -68,6 +69,7 @@ pub use self::local::LocalNode;
 pub use self::observer::ClusterObserver;
 pub use self::overview::Overview;
 pub use self::read::{Read, ReadSource};
+pub use self::rejoin::RejoinPlan;
 pub use self::watcher::{Watched, Watcher};
 
 /// Time limit for closing sessions, or four round trips if that is longer. Sessions that are not

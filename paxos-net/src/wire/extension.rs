@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use paxos_core::{
-    ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Measurements,
+    ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Life, Measurements,
     NodeId, Slot, Time, VersionEnvelope,
 };
 use serde::de::DeserializeOwned;
@@ -35,6 +35,8 @@ pub enum ExtendedCall {
     Heartbeats(u64),
     /// Propose a change of the limits on idempotency keys, with the rules of `ChangeLease`.
     ChangeKeyLimits(KeyLimitsChange),
+    /// Return the life of a member, or why it cannot rejoin.
+    Life(NodeId),
 }
 
 impl ExtendedCall {
@@ -45,6 +47,7 @@ impl ExtendedCall {
             | ExtendedCall::ChangeLease(_)
             | ExtendedCall::Heartbeats(_)
             | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
+            ExtendedCall::Life(_) => FrameworkVersion::V3,
         }
     }
 }
@@ -61,6 +64,13 @@ pub enum ExtendedResponse {
     Proposed,
     /// The answer to [`ExtendedCall::Heartbeats`].
     Heartbeats(HeartbeatPage),
+    /// The answer to [`ExtendedCall::Life`].
+    Life {
+        /// The first slot of the newest membership.
+        from: Slot,
+        /// The life that is a member of it.
+        life: Life,
+    },
 }
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks

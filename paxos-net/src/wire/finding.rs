@@ -70,6 +70,8 @@ pub enum Symptom {
     NoElection,
     /// The cluster has no leader, or the node has known none for 10 s or since its start.
     NoLeader,
+    /// The rejoin of this node or another one is not complete.
+    Rejoining,
     /// The replica is 10 s behind the leader.
     FarBehind,
     /// The replica is 2 s behind the leader, or has yet to catch up after an absence.
@@ -124,6 +126,7 @@ impl Symptom {
         Self::Blocked,
         Self::CutOff,
         Self::NoLeader,
+        Self::Rejoining,
         Self::FarBehind,
         Self::Behind,
         Self::Starting,
@@ -135,7 +138,9 @@ impl Symptom {
         use Symptom::*;
         match self {
             DiskSlow | Certificate | Changing => Severity::Warning,
-            Refused | DiskShort | LinkDown | NoElection | Alarm | Other => Severity::Fault,
+            Refused | DiskShort | LinkDown | NoElection | Rejoining | Alarm | Other => {
+                Severity::Fault
+            }
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,
             Blocked => Severity::Stuck,

@@ -130,8 +130,8 @@ pub enum ClusterCommand {
     Init(InitCommand),
     /// Run a node
     ///
-    /// The same command serves for the first start and for every restart. It never creates a data
-    /// directory. A node that has lost its data must join again as a new member with a new number.
+    /// The same command serves for the first start and for every restart. A node that has lost its
+    /// data does not start, unless it may rejoin.
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(ServeCommand),
     /// Show the leader, the progress of each node, and how many failures the cluster survives

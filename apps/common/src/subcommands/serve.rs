@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use paxos_actors::http::Routes;
 use paxos_actors::{NodeBuilder, NodeHandle, StartError};
 use paxos_core::StateMachine;
@@ -28,7 +29,7 @@ pub use crate::compat::in_serve::*;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_app::serve";
 
-/// After the wait for addresses, systemd leaves at least this time for the rest of the start.
+/// After a wait, systemd leaves at least this time for the rest of the start.
 const START_TIME: Duration = Duration::from_secs(90);
 
 /// The arguments of `serve`.
@@ -48,6 +49,10 @@ pub struct ServeCommand {
     /// Wait this long for the node's name to resolve, and for the host to have its addresses
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds, default_value = "120s")]
     address_timeout: Duration,
+
+    /// If the data directory is missing, empty or damaged, return to the cluster without it
+    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_REJOIN")]
+    rejoin: bool,
 
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
     #[arg(long, hide = true)]
@@ -90,7 +95,7 @@ impl ServeCommand {
         let started = runtime.block_on(async {
             let node = self.node.with_data_dir(setup.node(config));
             match self.wait_for_addresses(node, &mut signals).await? {
-                Some(node) => node.spawn().await.map(Some),
+                Some(node) => self.spawn(node, &mut signals).await,
                 None => Ok(None),
             }
         });
@@ -125,6 +130,41 @@ impl ServeCommand {
             node = node.wait_for_addresses(self.address_timeout, on_wait) => Some(node?),
             _ = signals.next() => None,
             () = orphaned, if self.until_stdin_closes => None,
+        };
+        if waiting.initialized() {
+            notify_systemd(&[NotifyState::Status("")]);
+        }
+        Ok(node)
+    }
+
+    /// Returns `None` if the process has to stop while the node waits to rejoin.
+    async fn spawn<S: StateMachine>(
+        &self,
+        node: NodeBuilder<S>,
+        signals: &mut Signals,
+    ) -> Result<Option<NodeHandle>, StartError> {
+        let waiting = Arc::new(SetOnce::new());
+        let reported = waiting.clone();
+        let node = if self.rejoin { node.rejoin() } else { node };
+        let node = node.on_rejoin_wait(move |reason| {
+            reported.set(()).ok();
+            notify_systemd(&[
+                NotifyState::Status(&format!("waiting to rejoin: {reason}")),
+                NotifyState::ExtendTimeoutUsec(START_TIME.as_micros() as u32),
+            ]);
+        });
+        let stopped = async {
+            waiting.wait().await;
+            tokio::select! {
+                biased;
+                _ = signals.next() => {}
+                () = stdin_closed(), if self.until_stdin_closes => {}
+            }
+        };
+        let node = tokio::select! {
+            biased;
+            node = node.spawn() => Some(node?),
+            () = stopped => None,
         };
         if waiting.initialized() {
             notify_systemd(&[NotifyState::Status("")]);

@@ -45,6 +45,7 @@ use crate::runtime::messages::{
     ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, WatchRequest,
 };
 use crate::runtime::peers::Peers;
+use crate::runtime::rejoins;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::SetPaths;
 
@@ -159,8 +160,11 @@ impl GatewayActor {
         if self.request_table.has_change_to_guard()
             && let Some(peers) = self.router.peers.get()
         {
+            let known = peers.known();
+            let obstacle = |node| rejoins::obstacle(&self.router, &known, node);
             let evidence = ClusterEvidence {
-                configurations: peers.known().configurations,
+                rejoin_obstacle: self.request_table.rejoining_node().and_then(obstacle),
+                configurations: known.configurations,
                 next: self.next,
                 reached: self.reached.clone(),
                 heartbeats: peers.heartbeats.lock().clone(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use paxos_core::{NodeId, ReadLevel, Time};
+use paxos_core::{NodeId, ReadLevel, Reconfigure, Time};
 use paxos_net::protocol::{Call, ClientRequest, Forwarded, Refused, Response, Unavailable};
 use paxos_net::{Caller, is_admin};
 
@@ -60,6 +60,21 @@ impl Pending {
     /// that a peer relays is forged.
     pub(super) fn is_from_admin(&self) -> bool {
         matches!(self.source, Source::Client(_)) && is_admin(&self.identity)
+    }
+
+    /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
+    pub(super) fn recognise_rejoin(&mut self) {
+        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|it| it.parse().ok())
+            && self.call.take_rejoin()
+        {
+            self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();
+        }
+    }
+
+    /// The node that asks for its rejoin. Like the request of an admin, this is never relayed.
+    pub(super) fn rejoining_node(&self) -> Option<NodeId> {
+        Reconfigure::rejoining_node(&self.identity)
+            .filter(|_| self.needs_guard() && !self.is_from_peer())
     }
 
     /// Whether the gateway of another node has relayed the request.

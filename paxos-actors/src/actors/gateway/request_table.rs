@@ -50,6 +50,7 @@ use relays::{RelayBuilder, Relays};
 use transfers::Transfers;
 
 /// The lower bits of a ticket count within a run of the node, the bits above hold the run.
+/// They wrap around in later lives. The runs of two successive lives stay over 6 million apart.
 const RUN_SHIFT: u32 = 40;
 
 /// Maximum waiting time of a request in ms.
@@ -407,11 +408,15 @@ impl RequestTable {
             return self.reply(source, id, Response::Refused(Refused::TooLarge { size, limit }));
         }
         let deadline = now.after(Duration::from_millis(timeout_ms.min(TIMEOUT_MAX_MS)));
-        let pending =
+        let mut pending =
             Pending { source, connection, id, identity, call, deadline, may_be_logged: false };
+        pending.recognise_rejoin();
         match pending.call {
             Call::Ping => return self.answer(pending, Response::Pong),
-            _ if pending.call.needs_admin() && !pending.is_from_admin() => {
+            _ if pending.call.needs_admin()
+                && !pending.is_from_admin()
+                && pending.rejoining_node().is_none() =>
+            {
                 let identity = pending.identity.to_string();
                 return self.answer(pending, Response::Refused(Refused::NotAllowed { identity }));
             }

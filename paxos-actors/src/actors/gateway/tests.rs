@@ -609,3 +609,20 @@ fn a_command_that_expired_during_a_pause_is_not_sent_before_the_next_tick() {
     let actions = table.actions();
     assert!(matches!(actions[..], [GatewayAction::Reply(..)]), "{actions:?}");
 }
+
+#[test]
+fn only_a_node_can_ask_for_a_rejoin_and_only_for_its_own() {
+    let rejoining = |identity: &str, base| {
+        let mut table = table(GatewayOptions::default());
+        let call = Call::Reconfigure { base: Slot(base), membership: Box::new(membership()) };
+        let caller = Caller { identity: identity.into(), ..caller() };
+        table.requests(Time(0), caller, vec![ClientRequest { id: 1, timeout_ms: 1000, call }]);
+        (table.rejoining_node(), table.waiting())
+    };
+    let (rejoin, forced) = (1 << 62, 1 << 63);
+    assert_eq!(rejoining("peer/3", 1 | rejoin), (Some(NodeId(3)), 1));
+    assert_eq!(rejoining("peer/3", 1), (None, 0));
+    assert_eq!(rejoining("peer/3", 1 | rejoin | forced), (None, 0));
+    assert_eq!(rejoining("client/3", 1 | rejoin), (None, 0));
+    assert_eq!(rejoining("admin/3", 1 | rejoin).0, None);
+}

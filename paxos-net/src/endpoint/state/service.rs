@@ -44,8 +44,8 @@ pub trait Service: Send + Sync + 'static {
     fn port_closed(&self, peer: NodeId);
 
     /// A peer refused this node. After [`PeerRefusal::OlderIncarnation`],
-    /// [`PeerRefusal::IdentityTaken`], [`PeerRefusal::OlderData`], [`PeerRefusal::OldProgram`] or
-    /// [`PeerRefusal::Removed`], this node must stop.
+    /// [`PeerRefusal::IdentityTaken`], [`PeerRefusal::OlderData`], [`PeerRefusal::OldProgram`],
+    /// [`PeerRefusal::FormerLife`] or [`PeerRefusal::Removed`], this node must stop.
     fn refused(&self, by: NodeId, refusal: PeerRefusal);
 
     /// The runs of this node, which it sends with its hello. Default: none.

@@ -127,6 +127,9 @@ pub enum Call {
 /// [`Call`] is frozen, so a forced change has this bit in its base. No log reaches such a slot.
 const FORCED: u64 = 1 << 63;
 
+/// Likewise for a rejoin.
+const REJOIN: u64 = 1 << 62;
+
 impl Call {
     /// The same membership change, which the leader proposes even if it stops the cluster. Only
     /// nodes of [`FrameworkVersion::V3`](paxos_core::FrameworkVersion::V3) and later accept it.
@@ -150,6 +153,23 @@ impl Call {
     /// Whether it is a [forced](Self::forced) membership change.
     pub fn is_forced(&self) -> bool {
         matches!(self, Call::Reconfigure { base, .. } if base.0 & FORCED != 0)
+    }
+
+    /// The call with which a node asks for its own next life.
+    pub(crate) fn rejoin(base: Slot, membership: Membership) -> Self {
+        Call::Reconfigure { base: Slot(base.0 | REJOIN), membership: Box::new(membership) }
+    }
+
+    /// Whether it comes from [`Client::rejoin`](crate::Client::rejoin). If so, removes that mark.
+    /// A rejoin cannot be forced.
+    pub fn take_rejoin(&mut self) -> bool {
+        match self {
+            Call::Reconfigure { base, .. } if base.0 & (REJOIN | FORCED) == REJOIN => {
+                base.0 &= !REJOIN;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Whether only an admin may call it.
@@ -365,6 +385,12 @@ pub enum Refused {
     #[error("the membership change is refused: {why}. `--force` overrides this check")]
     UnsafeChange {
         /// The nodes that do not work, and the safe order of steps.
+        why: String,
+    },
+    /// The node cannot rejoin now.
+    #[error("{why}")]
+    Rejoin {
+        /// The obstacle, and what to do.
         why: String,
     },
 }

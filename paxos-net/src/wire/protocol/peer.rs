@@ -157,6 +157,16 @@ pub enum PeerRefusal {
     /// The node cannot decide at the moment.
     #[error("the node cannot accept peers now because it is starting or stopping: try again")]
     NotReady,
+    /// The node has rejoined since it last used this data directory.
+    #[error(
+        "node {} has rejoined with another data directory, so this one belongs to a former life: \
+         use the newer directory. If that is lost, move this one away and use `serve --rejoin`",
+        node.0
+    )]
+    FormerLife {
+        /// The refused node.
+        node: NodeId,
+    },
 }
 
 /// Messages between gateways: requests forwarded to the leader, and their responses.

@@ -41,6 +41,8 @@ pub(crate) struct ClusterEvidence {
     pub(crate) reached: BTreeSet<NodeId>,
     /// The last heartbeat of each peer.
     pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
+    /// Why [`RequestTable::rejoining_node`] cannot rejoin, even if all others work.
+    pub(crate) rejoin_obstacle: Option<String>,
 }
 
 /// The probe for the first waiting change.
@@ -71,6 +73,11 @@ impl RequestTable {
             && self.proposals.is_log_open()
     }
 
+    /// The node that rejoins by the first waiting change.
+    pub(crate) fn rejoining_node(&self) -> Option<NodeId> {
+        self.queues.first_change()?.rejoining_node()
+    }
+
     /// Probes the members for the first waiting change, and then queues or refuses it. Call it
     /// before each tick, which would refuse an expired request without the reason.
     pub(crate) fn guard_change(&mut self, now: Time, evidence: &ClusterEvidence) {
@@ -79,6 +86,9 @@ impl RequestTable {
         self.probe = None;
         match verdict {
             Ok(()) => self.queues.commands().push_back(pending),
+            Err(why) if pending.rejoining_node().is_some() => {
+                self.finish(pending, Response::Refused(Refused::Rejoin { why }));
+            }
             Err(why) => self.finish(pending, Response::Refused(Refused::UnsafeChange { why })),
         }
     }
@@ -96,6 +106,10 @@ impl RequestTable {
             origin: Origin { node: self.me, incarnation: self.incarnation, number: 0 },
             by: pending.identity.to_string(),
         };
+        let rejoining = pending.rejoining_node();
+        if let Some(why) = rejoining.and_then(|node| evidence.refuse_rejoin(self.me, node)) {
+            return Some(Err(why));
+        }
         // The replicas reject an invalid change, with their own reason.
         if evidence.configurations.changed(*base, &change).is_err() {
             return Some(Ok(()));
@@ -103,7 +117,10 @@ impl RequestTable {
         let present = &evidence.configurations.newest().1;
         let readiness =
             Readiness::new(present, |node, role| evidence.condition(self.me, node, role, slot));
-        let verdict = readiness.check(membership);
+        let verdict = match rejoining {
+            Some(_) => readiness.check_rejoin(),
+            None => readiness.check(membership),
+        };
         let waited = now.since(probe.began);
         let is_certain = match verdict {
             Ok(()) => waited >= STALL_NOTICE || !readiness.relies_on_learner(membership),
@@ -128,6 +145,13 @@ impl RequestTable {
 }
 
 impl ClusterEvidence {
+    /// A second process with a wrong data directory must not displace a node that works.
+    fn refuse_rejoin(&self, me: NodeId, node: NodeId) -> Option<String> {
+        let runs = node == me || self.reached.contains(&node);
+        let text = || format!("node {} still runs as another process: stop one of them", node.0);
+        self.rejoin_obstacle.clone().or_else(|| runs.then(text))
+    }
+
     fn condition(
         &self,
         me: NodeId,

@@ -42,6 +42,16 @@ impl<'a> Readiness<'a> {
         self.shortfall(next).map_or(Ok(()), |shortfall| Err(self.explain(next, shortfall)))
     }
 
+    /// Checks that the ready members can continue while one that is down rejoins. Its new life does
+    /// not count in advance: that life is lost if the answer to its request is.
+    pub(super) fn check_rejoin(&self) -> Result<(), String> {
+        let Some(shortfall) = self.shortfall(self.present) else { return Ok(()) };
+        let unready = self.conditions.iter().filter(|(_, it)| **it != MemberCondition::Ready);
+        let causes: Vec<_> =
+            unready.map(|(node, _)| format!("node {} {}", node.0, self.cause(*node))).collect();
+        Err(format!("there is {shortfall}, because {}", causes.join(" and ")))
+    }
+
     /// Whether the members can run `next` once the slow ones are ready.
     pub(super) fn suffices_after_catching_up(&self, next: &Membership) -> bool {
         let later = Self::new(self.present, |node, _| match self.conditions[&node] {
@@ -158,6 +168,19 @@ mod tests {
         assert!(refusal(&two, &[Ready; 2], &replaced).contains("as a learner"));
         let why = refusal(&three, &[Ready, Ready, Unreachable], &with_voter(&three));
         assert!(why.contains("node 3 is down") && why.contains("`members remove 3`"), "{why}");
+    }
+
+    #[test]
+    fn a_rejoin_needs_both_quorums_of_the_others() {
+        let mut five = voters(5);
+        five.quorums = paxos_core::Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
+        let check = |ready| {
+            Readiness::new(&five, |node, _| if node.0 <= ready { Ready } else { Unreachable })
+                .check_rejoin()
+        };
+        assert_eq!(check(4), Ok(()));
+        let why = check(3).unwrap_err();
+        assert!(why.contains("no quorum for elections") && why.contains("node 4 is down"), "{why}");
     }
 
     #[test]

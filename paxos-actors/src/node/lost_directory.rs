@@ -1,0 +1,138 @@
+//! The data directory of a node that has lost its data.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use paxos_core::{ClusterId, Life, NodeId};
+
+use crate::config::start_error::StartError;
+use crate::log::{
+    DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FormatError, IDENTITY,
+    LOCK, OpenError, belongs_to_log, format_for_rejoin, read_identity,
+};
+use crate::runtime::database_folder::is_database;
+
+/// The name of this module in the log and in `RUST_LOG`.
+const LOG_TARGET: &str = "paxos_actors::rejoin";
+
+/// Damaged files move to a folder with this name and a number. It lies inside the data directory,
+/// which can be a mount point.
+const DAMAGED: &str = "damaged-";
+
+/// The maximum number of such folders. A disk that fails more often needs an operator.
+const DAMAGED_MAX: u32 = 8;
+
+/// A locked data directory that is empty or damaged.
+pub(super) struct LostDirectory {
+    path: PathBuf,
+    lock: DirectoryLock,
+    /// The files and folders of the node in it, the identity first.
+    remains: Vec<String>,
+    /// The life of these files, if their identity is readable.
+    life: Option<Life>,
+}
+
+impl LostDirectory {
+    /// Creates the directory if it is missing. Fails if an operator must look at it first.
+    pub(super) fn open(path: PathBuf, cluster: ClusterId, me: NodeId) -> Result<Self, StartError> {
+        if !path.exists() {
+            Directory::create(&path).map_err(OpenError::Disk)?;
+        }
+        let lock = DirectoryLock::acquire(&path)?;
+        let life = match read_identity(&mut Directory::new(&path), cluster, me) {
+            Ok((_, state)) => match state.ancestry.forks.iter().find(|fork| fork.node == me) {
+                Some(fork) => return Err(StartError::Rejoin(fork.to_string())),
+                None => Some(state.ancestry.runs.life()),
+            },
+            Err(OpenError::NoIdentity { .. }) => refuse_foreign_files(&path).map(|()| None)?,
+            Err(OpenError::MissingData { .. } | OpenError::DamagedIdentity { .. }) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let remains = remains(&path).map_err(OpenError::Disk)?;
+        Ok(LostDirectory { path, lock, remains, life })
+    }
+
+    /// Whether it has the files of a life before this one.
+    pub(super) fn precedes(&self, life: Life) -> bool {
+        self.life.is_some_and(|own| own < life)
+    }
+
+    /// Whether files have come or gone, for example because a volume was mounted late.
+    pub(super) fn has_changed_since(&self, loss: &StartError) -> bool {
+        let lacked_identity = matches!(
+            loss,
+            StartError::Open(OpenError::MissingData { .. } | OpenError::NoIdentity { .. })
+        );
+        (lacked_identity && self.life.is_some())
+            || self.lock.files.find_change().is_some()
+            || !remains(&self.path).is_ok_and(|found| found == self.remains)
+    }
+
+    /// Moves all files of the node into a new folder.
+    ///
+    /// Invariant: the identity moves first, so no node starts on the rest after a crash.
+    pub(super) fn move_aside(&mut self) -> Result<(), StartError> {
+        if self.remains.is_empty() {
+            return Ok(());
+        }
+        let mut folders = (1..=DAMAGED_MAX).map(|it| self.path.join(format!("{DAMAGED}{it}")));
+        let Some(folder) = folders.find(|folder| !folder.exists()) else {
+            return Err(StartError::Rejoin(format!(
+                "{} has {DAMAGED_MAX} folders with damaged data: check the disk, and delete them",
+                self.path.display()
+            )));
+        };
+        self.move_to(&folder).map_err(|error| OpenError::Log(error.into()))?;
+        tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
+        self.remains.clear();
+        self.life = None;
+        Ok(())
+    }
+
+    /// Creates the log of a new life, and unlocks the directory.
+    pub(super) fn format(self, identity: &DataIdentity, life: Life) -> Result<(), StartError> {
+        match format_for_rejoin(&mut Directory::new(&self.path), identity, life) {
+            Err(FormatError::Disk(error)) => Err(OpenError::Log(error.into()).into()),
+            other => other.map_err(|error| StartError::Rejoin(error.to_string())),
+        }
+    }
+
+    fn move_to(&self, folder: &Path) -> Result<(), DiskError> {
+        let mut aside = Directory::create(folder)?;
+        for name in &self.remains {
+            let from = self.path.join(name);
+            fs::rename(&from, folder.join(name))
+                .map_err(|source| DiskError::new(DiskOperation::Rename, &from, source))?;
+            aside.sync_dir()?;
+            Directory::new(&self.path).sync_dir()?;
+        }
+        Ok(())
+    }
+}
+
+fn belongs_to_node(name: &str) -> bool {
+    belongs_to_log(name) || is_database(name)
+}
+
+fn remains(path: &Path) -> Result<Vec<String>, DiskError> {
+    let mut names = Directory::new(path).list()?;
+    names.retain(|name| belongs_to_node(name));
+    names.sort_by_key(|name| name != IDENTITY);
+    Ok(names)
+}
+
+/// Other files without an identity suggest a wrong path. A new volume can have hidden ones.
+fn refuse_foreign_files(path: &Path) -> Result<(), StartError> {
+    let is_expected = |name: &str| {
+        belongs_to_node(name)
+            || [LOCK, "lost+found"].contains(&name)
+            || name.starts_with(DAMAGED)
+            || name.starts_with('.')
+    };
+    let names = Directory::new(path).list().map_err(OpenError::Disk)?;
+    let Some(name) = names.iter().find(|name| !is_expected(name)) else { return Ok(()) };
+    Err(StartError::Rejoin(format!(
+        "{} is no data directory, because it contains {name:?}: check the path",
+        path.display()
+    )))
+}
