@@ -5,7 +5,7 @@
 //! `docs/internals/model-check.md` describes what the search covers and omits. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
 //! [`compaction`] adds snapshots, trims and removals. Leader leases have separate
-//! searches, [`leases`] and [`lease_lengths`].
+//! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`].
 
 pub mod bug;
 pub mod change;
@@ -18,6 +18,7 @@ pub mod node;
 pub mod planted;
 mod planted_changes;
 pub mod properties;
+pub mod rejoins;
 pub mod system;
 pub mod verdict;
 
@@ -30,5 +31,6 @@ pub use leases::{LeaseBug, Leases};
 pub use node::{CommandState, Node};
 pub use planted::BugSearch;
 pub use properties::{Goal, Rule};
+pub use rejoins::{RejoinBug, RejoinSearch};
 pub use system::{Action, Event, State, System};
 pub use verdict::{Verdict, Violation, check};

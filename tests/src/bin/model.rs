@@ -10,7 +10,8 @@ use std::time::Instant;
 
 use paxos_core::RoleKind;
 use paxos_model::{
-    BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, Rule, Verdict, Violation, check,
+    BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, RejoinBug, RejoinSearch, Rule,
+    Verdict, Violation, check,
 };
 // The allocator of the apps.
 use paxos_tests as _;
@@ -57,6 +58,7 @@ also       change: the membership changes through the log; shared: proposers and
 
 The configurations lease-* change the length of leases. There, rounds are the lease requests of each
 proposer, and crashes are those of all acceptors together.
+In rejoin*, an acceptor loses its disk.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
 docs/internals/model-check.md describes what is checked and what is not.
@@ -69,17 +71,19 @@ Examples:
   model --large      check larger configurations, which takes a few minutes
   model --planted    check that each planted bug is found";
 
-/// A configuration of either model.
+/// A configuration of one of the models.
 #[derive(Clone, Copy)]
 enum Search {
     Log(Configuration),
     Leases(LeaseLengths),
+    Rejoin(RejoinSearch),
 }
 
 impl Search {
     fn standard() -> Vec<Self> {
         let log = Configuration::standard().into_iter().map(Search::Log);
-        log.chain(LeaseLengths::standard().into_iter().map(Search::Leases)).collect()
+        let leases = LeaseLengths::standard().into_iter().map(Search::Leases);
+        log.chain(leases).chain(RejoinSearch::standard().into_iter().map(Search::Rejoin)).collect()
     }
 
     fn large() -> Vec<Self> {
@@ -91,6 +95,7 @@ impl Search {
         match self {
             Search::Log(configuration) => configuration.name,
             Search::Leases(bounds) => bounds.name,
+            Search::Rejoin(bounds) => bounds.name,
         }
     }
 
@@ -100,6 +105,7 @@ impl Search {
                 check(*configuration, Arc::new(NoBug), &Rule::ALL, threads)
             }
             Search::Leases(bounds) => bounds.search(None),
+            Search::Rejoin(bounds) => bounds.search(None),
         }
     }
 }
@@ -159,6 +165,7 @@ fn cells(search: &Search, verdict: &Verdict) -> Vec<String> {
     let bounds = match search {
         Search::Log(configuration) => log_cells(configuration),
         Search::Leases(bounds) => lease_cells(bounds),
+        Search::Rejoin(bounds) => rejoin_cells(bounds),
     };
     let results = [
         verdict.states.to_string(),
@@ -182,6 +189,21 @@ fn lease_cells(bounds: &LeaseLengths) -> [String; 10] {
         bounds.restarts.to_string(),
         "-".to_owned(),
         format!("lengths {}", list(bounds.lengths)),
+    ]
+}
+
+fn rejoin_cells(bounds: &RejoinSearch) -> [String; 10] {
+    [
+        bounds.name.to_owned(),
+        "2".to_owned(),
+        "1".to_owned(),
+        bounds.acceptors().to_string(),
+        format!("{} + {}", bounds.quorums.0, bounds.quorums.1),
+        bounds.slots().to_string(),
+        "1".to_owned(),
+        "-".to_owned(),
+        "-".to_owned(),
+        "lost disk".to_owned(),
     ]
 }
 
@@ -239,14 +261,17 @@ fn planted() -> bool {
         bugs.iter().map(|bug| (format!("{} ({})", bug.name, bug.configuration.name), bug.search()));
     let leases =
         LengthBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
+    let rejoins =
+        RejoinBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
+    let count = bugs.len() + LengthBug::ALL.len() + RejoinBug::ALL.len();
     let mut failed = 0;
-    for (name, verdict) in log.chain(leases) {
+    for (name, verdict) in log.chain(leases).chain(rejoins) {
         let found = if verdict.violation.is_some() { "found" } else { "MISSED" };
         let took = verdict.took.as_secs_f64();
         print(format_args!("{name}: {found} after {} states in {took:.1} s", verdict.states));
         print_trace(verdict.violation.as_ref());
         failed += usize::from(verdict.violation.is_none());
     }
-    print(format_args!("{} passed, {failed} failed", bugs.len() + LengthBug::ALL.len() - failed));
+    print(format_args!("{} passed, {failed} failed", count - failed));
     failed == 0
 }

@@ -23,6 +23,10 @@ struct Arguments {
     #[arg(long, conflicts_with = "service")]
     mixed_frameworks: bool,
 
+    /// Wipe disks at random, and let their nodes rejoin
+    #[arg(long, conflicts_with_all = ["service", "mixed_frameworks"])]
+    rejoins: bool,
+
     #[command(flatten)]
     seeds: SeedArguments,
 }
@@ -39,11 +43,19 @@ enum Kind {
     Lock,
     #[value(skip)]
     MixedFrameworks,
+    #[value(skip)]
+    Rejoins,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, service, mixed_frameworks } = Arguments::parse();
-    let kind = if mixed_frameworks { Kind::MixedFrameworks } else { service };
+    let Arguments { seeds, service, mixed_frameworks, rejoins } = Arguments::parse();
+    let kind = if mixed_frameworks {
+        Kind::MixedFrameworks
+    } else if rejoins {
+        Kind::Rejoins
+    } else {
+        service
+    };
     match seeds.seed {
         Some(seed) => run_one(seed, kind),
         None => run_range(&kind, seeds),
@@ -58,6 +70,7 @@ impl Kind {
             Kind::Chat => plan.with_service(Service::Chat),
             Kind::Lock => plan.with_service(Service::Lock),
             Kind::MixedFrameworks => plan.with_mixed_frameworks(),
+            Kind::Rejoins => plan.with_rejoins(),
         };
         plan.with_adaptation().with_late_faults()
     }
@@ -74,6 +87,7 @@ impl SeedRuns for Kind {
             Kind::Chat => &["--service", "chat"],
             Kind::Lock => &["--service", "lock"],
             Kind::MixedFrameworks => &["--mixed-frameworks"],
+            Kind::Rejoins => &["--rejoins"],
         }
     }
 
@@ -97,6 +111,10 @@ impl SeedRuns for Kind {
                  renewals, {left} waits without a grant, {late} late requests, {fenced} tokens \
                  rejected by the protected resource; "
             ),
+            Kind::Rejoins => {
+                let Counts { rejoins, rejoined_witnesses, .. } = sums.counts;
+                format!("{rejoins} rejoins, {rejoined_witnesses} of them of witnesses; ")
+            }
             Kind::MixedFrameworks => {
                 format!("{switches} clusters switched, {rollbacks} nodes went back; ")
             }

@@ -32,6 +32,7 @@ mod own_service;
 mod program;
 mod quorums;
 mod refused_starts;
+mod rejoins;
 mod requests;
 mod restores;
 mod roles;

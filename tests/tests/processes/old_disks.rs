@@ -9,6 +9,7 @@ use paxos_tests::processes::{Cluster, until};
 use serde_json::{Value, json};
 
 use crate::http_client::{send, status_of};
+use crate::rejoins::{await_log, damage_log, data};
 
 fn incr(cluster: &Cluster, node: u64, key: &str, by: u64) -> Value {
     let command = json!({"Incr": {"name": "x", "by": by}}).to_string();
@@ -82,4 +83,20 @@ fn the_alarm_ends_when_the_node_that_stopped_is_replaced() {
     cluster.start(node);
     until("the status is green", || (cluster.run(&["status", "--check"]).code? == 0).then_some(()));
     assert_eq!(cluster.get_via("x", node), 35);
+}
+
+#[test]
+fn a_node_with_an_alarm_about_its_history_does_not_rejoin() {
+    let mut cluster = forked("counter");
+    until("the alarm is stored", || {
+        let identity = fs::read_to_string(data(&cluster, 1).join("identity.json")).ok()?;
+        identity.contains("evidence").then_some(())
+    });
+    cluster.kill(1);
+    cluster.start(3);
+    damage_log(&cluster, 1);
+    let refused = cluster.serve(1, &["--rejoin"]).wait();
+    refused.assert_error(78, &["does not rejoin", "node 1 has stopped serving"]);
+    fs::remove_dir_all(data(&cluster, 1)).unwrap();
+    await_log(&cluster.serve(1, &["--rejoin"]), "an alarm about the history of node 1");
 }

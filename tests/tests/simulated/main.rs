@@ -10,6 +10,7 @@ mod model;
 mod old_disks;
 mod operators;
 mod planned_steps;
+mod rejoins;
 mod scenarios;
 mod service_commands;
 mod simulation;

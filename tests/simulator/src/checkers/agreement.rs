@@ -26,7 +26,7 @@ impl Agreement {
         &self.memberships
     }
 
-    /// A node has synced a record.
+    /// The life with this [`member_id`](super::memberships::member_id) has synced a record.
     ///
     /// # Errors
     /// A description of the violation.
@@ -40,7 +40,7 @@ impl Agreement {
             ));
         }
         voters.insert(node);
-        if !self.memberships.at(*slot).quorums.is_phase2(voters.iter()) {
+        if !self.memberships.quorums_at(*slot).is_phase2(voters.iter()) {
             return Ok(());
         }
         match self.chosen.get(slot) {

@@ -3,13 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{Configurations, Membership, Slot, Value};
+use paxos_core::{Configurations, Life, Membership, NodeId, Quorums, Reconfigure, Slot, Value};
+
+/// An id of its own for each life. With it, the checkers treat a rejoin like any replacement.
+pub fn member_id(node: NodeId, life: Life) -> NodeId {
+    NodeId(node.0 + life.initial_incarnation())
+}
 
 /// All memberships so far, by the first slot that they govern.
 #[derive(Debug)]
 pub struct Memberships {
     newest: Configurations,
     all: BTreeMap<Slot, Membership>,
+    /// Their quorums, with each acceptor under its [`member_id`].
+    quorums: BTreeMap<Slot, Quorums>,
+    /// The newest life of each node that has rejoined.
+    lives: BTreeMap<NodeId, Life>,
     /// Chosen values after the first slot that is not known to be chosen.
     waiting: BTreeMap<Slot, Option<Value>>,
     next: Slot,
@@ -20,6 +29,8 @@ impl Memberships {
     pub fn new(genesis: Membership) -> Self {
         Memberships {
             newest: Configurations::genesis(genesis.clone()),
+            quorums: BTreeMap::from([(Slot::FIRST, genesis.quorums.clone())]),
+            lives: BTreeMap::new(),
             all: BTreeMap::from([(Slot::FIRST, genesis)]),
             waiting: BTreeMap::new(),
             next: Slot::FIRST,
@@ -30,6 +41,12 @@ impl Memberships {
     pub fn at(&self, slot: Slot) -> &Membership {
         let governing = self.all.range(..=slot).next_back();
         governing.unwrap_or_else(|| self.newest()).1
+    }
+
+    /// The quorums of that membership, with each acceptor under its [`member_id`].
+    pub fn quorums_at(&self, slot: Slot) -> &Quorums {
+        let governing = self.quorums.range(..=slot.max(Slot::FIRST)).next_back();
+        governing.expect("the first membership is never removed").1
     }
 
     /// The newest membership, in effect or not, and the first slot that it governs.
@@ -57,11 +74,24 @@ impl Memberships {
                 && let Ok(changed) = self.newest.changed(self.next, &change)
             {
                 let (from, membership) = changed.newest().clone();
+                self.add_quorums(from, &change);
                 self.all.insert(from, membership);
                 self.newest = changed;
             }
             self.next = self.next.next();
         }
+    }
+
+    fn add_quorums(&mut self, from: Slot, change: &Reconfigure) {
+        if let Some(node) = Reconfigure::rejoining_node(&change.by) {
+            let life = self.lives.entry(node).or_default();
+            *life = life.next().expect("a run has few rejoins");
+        }
+        let quorums = &change.membership.quorums;
+        let id = |node| member_id(node, self.lives.get(&node).copied().unwrap_or_default());
+        let weights = quorums.acceptors().map(|node| (id(node), quorums.weight([&node])));
+        let renamed = Quorums::weighted(weights.collect(), quorums.phase1(), quorums.phase2());
+        self.quorums.insert(from, renamed.expect("other ids do not change the intersections"));
     }
 
     /// A node uses these memberships.

@@ -20,13 +20,20 @@ pub struct Snapshots {
     lost: BTreeSet<NodeId>,
     /// The first slot that the newest stored snapshot of each node does not cover.
     stored: BTreeMap<NodeId, Slot>,
+    /// The same for former lives. A leader may have counted them before their loss.
+    former: BTreeMap<NodeId, Slot>,
 }
 
 impl Snapshots {
     /// A checker for a cluster that starts with this membership.
     pub fn new(membership: Membership) -> Self {
         let memberships = BTreeMap::from([(Slot::FIRST, membership)]);
-        Snapshots { memberships, lost: BTreeSet::new(), stored: BTreeMap::new() }
+        Snapshots {
+            memberships,
+            lost: BTreeSet::new(),
+            stored: BTreeMap::new(),
+            former: BTreeMap::new(),
+        }
     }
 
     /// A new membership governs from this slot on.
@@ -37,6 +44,17 @@ impl Snapshots {
     /// The disk of a node is lost, including its snapshots.
     pub fn disk_lost(&mut self, node: NodeId) {
         self.lost.insert(node);
+    }
+
+    /// A node with a lost disk gets an empty one.
+    pub fn rejoined(&mut self, node: NodeId) {
+        let former = self.former.entry(node).or_default();
+        *former = self.stored.remove(&node).unwrap_or_default().max(*former);
+    }
+
+    /// The rejoin of a node is complete, so its loss no longer counts.
+    pub fn healed(&mut self, node: NodeId) {
+        self.lost.remove(&node);
     }
 
     /// A node reports that the members of this membership have snapshots of all slots before it.
@@ -70,7 +88,8 @@ impl Snapshots {
         let smallest = quorums.iter().map(Vec::len).min().unwrap_or_default();
         let losses = membership.quorums.acceptors().count() - smallest;
         let lost = replicas.iter().filter(|node| !has_disk(node)).count();
-        let saved = replicas.iter().filter(|node| covers(node)).count() as u64;
+        let did_cover = |node: &NodeId| self.former.get(node).is_some_and(|end| *end >= below);
+        let saved = replicas.iter().filter(|node| covers(node) || did_cover(node)).count() as u64;
         saved >= membership.snapshot_replicas
             && if quorums.iter().all(|quorum| intersects(quorum, &replicas)) {
                 possible.iter().all(|quorum| intersects(quorum, &covered))

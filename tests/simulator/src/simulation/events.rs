@@ -42,6 +42,8 @@ pub(super) enum Event {
     Fault(FaultKind),
     /// A stopped node restarts.
     Restart(NodeId),
+    /// A node without data takes the next step of its rejoin.
+    Rejoin(NodeId),
     /// An incarnation shuts down and restarts with another role.
     ChangeRoles(NodeId, u64),
     /// A network partition ends.

@@ -307,7 +307,7 @@ impl World<'_> {
 
     /// Whether the remaining undamaged nodes can make progress without this one.
     pub(super) fn can_lose(&self, node: NodeId) -> bool {
-        let remaining = |host: &&Host| !host.damaged && host.me != node;
+        let remaining = |host: &&Host| self.is_intact(host) && host.me != node;
         let remaining: Vec<_> = self.hosts.values().filter(remaining).map(|host| host.me).collect();
         // Excluded: a loss that leaves one node. Planned network faults could no longer occur.
         remaining.len() > 1
@@ -349,6 +349,7 @@ impl World<'_> {
                 host.lost = true;
                 let damaged = host.damaged;
                 self.trace(node, || format!("does not start: {message}"));
+                self.begin_rejoin(node);
                 let refusal = format!("recovery: {node} rejects an undamaged disk: {message}");
                 return if damaged { Ok(()) } else { Err(refusal) };
             }
@@ -385,7 +386,7 @@ impl World<'_> {
         for (slot, (ballot, value)) in &recovered.accepted {
             let (slot, ballot, value) = (*slot, *ballot, value.clone());
             let record = paxos_core::Record::Accepted { slot, ballot, value };
-            self.agreement.synced(node, &record)?;
+            self.agreement.synced(self.member_id(node), &record)?;
         }
         Ok(())
     }

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Envelope, LocalMessage, Message, NodeId, ProposerMessage, Slot, Time,
+    AcceptorMessage, Ballot, Envelope, Life, LocalMessage, Message, NodeId, ProposerMessage, Slot,
+    Time,
 };
 
 use super::node::Running;
 use super::situations::Situation;
 use super::world::World;
+use crate::checkers::memberships::member_id;
 
 impl World<'_> {
     /// Records a request for a lease when its message is sent.
@@ -27,12 +29,17 @@ impl World<'_> {
     }
 
     /// Checks a granted lease when its message arrives.
-    pub(super) fn check_granted_lease(&mut self, envelope: &Envelope) -> Result<(), String> {
+    pub(super) fn check_granted_lease(
+        &mut self,
+        envelope: &Envelope,
+        life: Life,
+    ) -> Result<(), String> {
+        let from = member_id(envelope.from, life);
         if let Message::Proposer(ProposerMessage::Promise(page)) = &envelope.message
             && page.next.is_none()
             && page.ballot.node == envelope.to
         {
-            self.leases.promised(envelope.from, page.ballot);
+            self.leases.promised(from, page.ballot);
         }
         let Message::Proposer(ProposerMessage::Confirmed { ballot, round, granted: true }) =
             envelope.message
@@ -53,9 +60,9 @@ impl World<'_> {
         let memberships = self.agreement.memberships();
         let quorums_of = |node: NodeId, least: Slot| {
             let next = running.get(&node).and_then(Running::next).unwrap_or_default();
-            (next >= least).then(|| memberships.at(next).quorums.clone())
+            (next >= least).then(|| memberships.quorums_at(next).clone())
         };
-        self.leases.granted(envelope.from, ballot, round, clock_of, quorums_of)?;
+        self.leases.granted(from, ballot, round, clock_of, quorums_of)?;
         if self.leases.has_ignored_an_overlap() {
             self.situations.record(Situation::SecondLeaseLacksPromises);
         }

@@ -65,7 +65,7 @@ impl World<'_> {
         let (base, newest) = membership_status.configurations.newest();
         let Ok(next) = self.draw_change(newest) else { return false };
         let mut remaining: Vec<_> =
-            self.hosts.values().filter(|host| !host.damaged).map(|host| host.me).collect();
+            self.hosts.values().filter(|host| self.is_intact(host)).map(|host| host.me).collect();
         remaining.extend(next.members.keys().filter(|node| !self.hosts.contains_key(node)));
         // Excluded: a membership that cannot make progress, which no checker could tell from a
         // hang. Also more members: they add messages, but no other kind of quorum.
@@ -78,11 +78,21 @@ impl World<'_> {
 
     /// The operator requests a new membership, derived from the one that applies from slot `base`.
     pub(super) fn request_membership(&mut self, node: NodeId, base: Slot, next: Membership) {
+        self.request_change(node, base, next, "admin/ada".to_owned());
+    }
+
+    pub(super) fn request_change(
+        &mut self,
+        node: NodeId,
+        base: Slot,
+        next: Membership,
+        by: String,
+    ) {
         self.trace(node, || format!("receives a request for the membership {}", members(&next)));
         let number = OPERATOR | self.random.below(1 << 20);
         let incarnation = self.running.get(&node).map_or(0, |running| running.incarnation());
         let origin = Origin { node, incarnation, number };
-        let (membership, by) = (next.clone(), "admin/ada".to_owned());
+        let membership = next.clone();
         let change = Reconfigure { base, membership, origin, by };
         self.proposed.push((base, next));
         let proposal = Proposal::Reconfigure(Box::new(change));
@@ -177,6 +187,7 @@ impl World<'_> {
         self.trace(node, || {
             format!("reports that the membership {} has settled", members(&newest))
         });
+        self.complete_rejoins(from);
         self.snapshots.settled(node, from, &newest)?;
         self.settled = self.settled.max(from);
         let erases_disks = self.random.below(2) == 0 || self.healed.is_some();

@@ -28,6 +28,7 @@ mod plan;
 mod planned_steps;
 mod planted_bug;
 mod quiet_hours;
+mod rejoins;
 mod report;
 mod requests;
 mod roles;

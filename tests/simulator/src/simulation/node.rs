@@ -12,7 +12,7 @@ use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
     Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
     Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork,
-    ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, LocalMessage, MemberRole,
+    ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, Life, LocalMessage, MemberRole,
     MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind,
     ServiceTypes, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Upkeep, Value,
 };
@@ -50,6 +50,8 @@ pub struct Host {
     pub me: NodeId,
     /// The role with which it was added.
     pub role: MemberRole,
+    /// The life of its disk.
+    pub life: Life,
     /// Its disk.
     pub disk: Arc<Mutex<MemoryDisk>>,
     /// Its clock.
@@ -68,7 +70,7 @@ pub struct Host {
     pub format: FrameworkVersion,
     /// Whether its disk was damaged or erased. The node must then refuse to start.
     pub damaged: bool,
-    /// Whether the node has stopped permanently.
+    /// Whether the node has stopped permanently, unless it rejoins.
     pub lost: bool,
     /// The end of its current pause.
     pub paused_until: Time,
@@ -86,6 +88,7 @@ impl Host {
         Host {
             me,
             role,
+            life: Life::FIRST,
             disk,
             clock,
             durable,

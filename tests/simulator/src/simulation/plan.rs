@@ -81,6 +81,8 @@ pub struct Plan {
     pub late_faults: LateFaults,
     /// Whether an operator takes a step at the end: see [`Plan::with_planned_steps`].
     pub has_planned_steps: bool,
+    /// Whether a node with a lost or damaged disk rejoins.
+    pub rejoins: bool,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -259,6 +261,7 @@ impl Plan {
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
             late_faults: LateFaults::default(),
             has_planned_steps: false,
+            rejoins: false,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,

@@ -90,6 +90,10 @@ pub struct Counts {
     pub old_disks: u64,
     /// Nodes that have stopped serving, because their histories have forked.
     pub stopped_at_forks: u64,
+    /// Nodes that have returned with an empty disk.
+    pub rejoins: u64,
+    /// The witnesses among them.
+    pub rejoined_witnesses: u64,
     /// Measurements, changes of the lease and priorities.
     pub adaptation: AdaptationCounts,
 }
@@ -131,6 +135,7 @@ impl World<'_> {
         let first = next_slots.next();
         self.clients.iter().all(|client| client.operations_left == 0)
             && self.hosts.values().all(is_up)
+            && self.all_have_rejoined()
             && self.has_settled()
             && self.is_upgraded()
             && self.has_latest_framework()

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, LocalMessage, Message,
-    NodeId, Persist, RoleKind, receivers,
+    Effect, ElectionMessage, Envelope, ExtendedEffect, ExtendedInput, Input, Life, LocalMessage,
+    Message, NodeId, Persist, RoleKind, receivers,
 };
 
 use super::events::Event;
@@ -33,12 +33,15 @@ impl World<'_> {
         envelope.hash(&mut self.hash);
         self.trace(envelope.to, || envelope.to_string());
         self.links.on_arrival(&envelope, self.now);
-        self.leadership.delivered(&envelope);
-        if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = &envelope.message {
+        let (plain, life) = self.unmarked(&envelope);
+        self.leadership.delivered(&plain);
+        if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = &envelope.message
+            && Life::of(heartbeat.incarnation) == self.hosts[&envelope.from].life
+        {
             let known = self.reported.entry(envelope.from).or_default();
             *known = known.raised(heartbeat.synced);
         }
-        self.check_granted_lease(&envelope)?;
+        self.check_granted_lease(&plain, life)?;
         if self.is_from_removed_node(&envelope) {
             return Ok(());
         }
@@ -202,7 +205,7 @@ impl World<'_> {
             return Ok(());
         }
         if let Some(host) = self.hosts.get(&envelope.from) {
-            durability::check(&envelope.message, &host.durable)?;
+            durability::check(&self.unmarked(&envelope).0.message, &host.durable)?;
         }
         if self.has_all_votes() {
             let next = self.replication.next(envelope.from);
@@ -306,7 +309,7 @@ impl World<'_> {
         };
         for record in records {
             if self.has_all_votes() {
-                self.agreement.synced(node, &record)?;
+                self.agreement.synced(self.member_id(node), &record)?;
                 self.apply_chosen_membership();
                 self.snapshots.synced(node, &record)?;
             }

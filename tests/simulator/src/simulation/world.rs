@@ -21,6 +21,7 @@ use super::old_disks::OldDisks;
 use super::plan::{FaultCounts, Plan};
 use super::planted_bug::{NoPlantedBug, PlantedBug};
 use super::quiet_hours::QuietHours;
+use super::rejoins::Rejoins;
 use super::report::{Counts, Report};
 use super::situations::{Situation, Situations};
 use super::workload::ServiceCheckers;
@@ -143,6 +144,7 @@ pub(super) struct World<'a> {
     pub(super) ancestry: Ancestry,
     pub(super) quiet_hours: QuietHours,
     pub(super) old_disks: OldDisks,
+    pub(super) rejoins: Rejoins,
     pub(super) counts: Counts,
     pub(super) faults: FaultCounts,
     pub(super) leaders: BTreeSet<paxos_core::Ballot>,
@@ -219,6 +221,7 @@ impl<'a> World<'a> {
             ancestry: Ancestry::default(),
             quiet_hours: QuietHours::default(),
             old_disks: OldDisks::default(),
+            rejoins: Rejoins::default(),
             counts: Counts::default(),
             faults: FaultCounts::default(),
             leaders: BTreeSet::new(),
@@ -383,6 +386,7 @@ impl<'a> World<'a> {
             }
             Event::Fault(fault) => self.inject_fault(fault),
             Event::Restart(node) => self.restart(node),
+            Event::Rejoin(node) => self.continue_rejoin(node),
             Event::ChangeRoles(node, incarnation) => {
                 if self.runs(node, incarnation) {
                     self.stop(node, StopKind::Shutdown);

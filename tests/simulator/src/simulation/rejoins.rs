@@ -1,0 +1,149 @@
+//! Nodes that lose their disks, and return under their ids.
+//!
+//! No peer refuses the messages of a former life, which arrive up to 60 s late.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxos_actors::log::{DataIdentity, MemoryDisk, format_for_rejoin};
+use paxos_core::{
+    Ballot, Configurations, Envelope, FrameworkVersion, LearnerMessage, Life, Message, NodeId,
+    ProposerMessage, Reconfigure, Recovered, Slot,
+};
+
+use super::events::Event;
+use super::node::{CLUSTER, Host};
+use super::plan::{FaultKind, FaultRate, Plan};
+use super::world::World;
+use crate::checkers::memberships::member_id;
+
+/// The longest time between two steps of a node that rejoins.
+const STEP_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The rejoins in progress.
+#[derive(Debug, Default)]
+pub(super) struct Rejoins {
+    /// The nodes without data, each with the life that it asks to replace.
+    waiting: BTreeMap<NodeId, Life>,
+    /// The nodes with a new disk, each with the first slot of the membership that has to settle.
+    incomplete: BTreeMap<NodeId, Slot>,
+}
+
+impl Plan {
+    /// The same plan with frequent losses of disks. A node with a lost or damaged disk rejoins.
+    pub fn with_rejoins(self) -> Self {
+        let mut plan = self.with_usual_faults();
+        let rate = FaultRate { interval: plan.fault_period / 12, duration: Duration::ZERO };
+        plan.faults.insert(FaultKind::DiskLost, rate);
+        Plan { rejoins: true, framework: FrameworkVersion::LATEST, ..plan }
+    }
+}
+
+impl World<'_> {
+    /// A node has refused to start on its disk.
+    pub(super) fn begin_rejoin(&mut self, node: NodeId) {
+        if self.plan.rejoins {
+            self.rejoins.waiting.insert(node, self.hosts[&node].life);
+            self.schedule(Duration::ZERO, Event::Rejoin(node));
+        }
+    }
+
+    /// Asks each leader for the rejoin, until one of them has applied it.
+    pub(super) fn continue_rejoin(&mut self, node: NodeId) -> Result<(), String> {
+        let Some(mut former) = self.rejoins.waiting.remove(&node) else { return Ok(()) };
+        if self.agreement.memberships().newest().1.has_removed(node) {
+            return Ok(());
+        }
+        // Excluded: the guard of the leader. Requests arrive whatever the other nodes do.
+        for (leader, known) in self.switched_leaders() {
+            let (life, (base, newest)) = (known.newest_life(node), known.newest());
+            if life == former {
+                self.request_change(leader, *base, newest.clone(), Reconfigure::by_rejoin_of(node));
+            } else if life > former && self.random.below(4) == 0 {
+                self.trace(node, || format!("misses the answer that grants {life}"));
+                former = life;
+            } else if life > former {
+                return self.start_life(node, &known);
+            }
+        }
+        self.rejoins.waiting.insert(node, former);
+        let delay = self.random_duration(STEP_INTERVAL);
+        self.schedule(delay, Event::Rejoin(node));
+        Ok(())
+    }
+
+    /// The membership that governs from this slot on has settled.
+    pub(super) fn complete_rejoins(&mut self, settled: Slot) {
+        self.rejoins.incomplete.retain(|node, from| {
+            if *from <= settled && !self.hosts[node].damaged {
+                self.snapshots.healed(*node);
+            }
+            *from > settled
+        });
+    }
+
+    /// Whether the cluster can count on this disk if it loses another one.
+    pub(super) fn is_intact(&self, host: &Host) -> bool {
+        !host.damaged && !self.rejoins.incomplete.contains_key(&host.me)
+    }
+
+    pub(super) fn all_have_rejoined(&self) -> bool {
+        self.rejoins.waiting.is_empty()
+    }
+
+    /// The id of the present life of a node, for the checkers.
+    pub(super) fn member_id(&self, node: NodeId) -> NodeId {
+        member_id(node, self.hosts[&node].life)
+    }
+
+    /// A message for the checkers, and the life that has sent it if it is an answer of an acceptor.
+    pub(super) fn unmarked<'a>(&self, envelope: &'a Envelope) -> (Cow<'a, Envelope>, Life) {
+        let (mut plain, mut life) = (Cow::Borrowed(envelope), Life::FIRST);
+        if self.plan.rejoins
+            && let Some(ballot) = marked_ballot(&mut plain.to_mut().message)
+        {
+            life = Life::of_answer(*ballot, envelope.to);
+            *ballot = life.unmark(*ballot);
+        }
+        (plain, life)
+    }
+
+    fn switched_leaders(&self) -> Vec<(NodeId, Configurations)> {
+        let leaders = self.running.iter().filter(|(_, it)| {
+            it.leads_under().is_some() && it.replica.framework_version() >= FrameworkVersion::V3
+        });
+        leaders.map(|(node, it)| (*node, it.replica.configurations().clone())).collect()
+    }
+
+    fn start_life(&mut self, node: NodeId, known: &Configurations) -> Result<(), String> {
+        let (life, (from, newest)) = (known.newest_life(node), known.newest());
+        let (role, genesis) = (newest.members[&node].role, self.plan.membership.clone());
+        self.trace(node, || format!("-- rejoins with {life}"));
+        let mut disk = MemoryDisk::new().shared();
+        format_for_rejoin(&mut disk, &DataIdentity { cluster: CLUSTER, node, genesis, role }, life)
+            .expect("a new disk has no faults");
+        if let Some(host) = self.hosts.get_mut(&node) {
+            (host.life, host.role, host.disk) = (life, role, disk);
+            (host.durable, host.stored_lease) = (Recovered::default(), None);
+            (host.damaged, host.lost) = (false, false);
+        }
+        self.counts.rejoins += 1;
+        self.counts.rejoined_witnesses += u64::from(!role.learns());
+        self.reported.remove(&node);
+        self.ancestry.rolled_back(node);
+        self.snapshots.rejoined(node);
+        self.rejoins.incomplete.insert(node, *from);
+        self.complete_rejoins(self.settled);
+        self.restart(node)
+    }
+}
+
+fn marked_ballot(message: &mut Message) -> Option<&mut Ballot> {
+    match message {
+        Message::Proposer(ProposerMessage::Promise(page)) => Some(&mut page.ballot),
+        Message::Proposer(ProposerMessage::Confirmed { ballot, .. })
+        | Message::Learner(LearnerMessage::Accepted { ballot, .. }) => Some(ballot),
+        _ => None,
+    }
+}

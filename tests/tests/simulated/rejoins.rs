@@ -1,0 +1,49 @@
+//! Lost disks and rejoins, in the model check and in the simulator.
+
+use paxos_core::{NodeId, Quorums};
+use paxos_model::{RejoinBug, RejoinSearch};
+use paxos_simulator::simulation::{Counts, Plan, run_with};
+
+#[test]
+fn the_lives_of_a_node_stay_apart_in_all_small_histories() {
+    let verdict = RejoinSearch::MAJORITY.search(None);
+    assert!(verdict.passed(), "{verdict:#?}");
+}
+
+#[test]
+fn every_planted_confusion_of_two_lives_is_found() {
+    for bug in RejoinBug::ALL {
+        let verdict = bug.bounds().search(Some(bug));
+        assert!(verdict.violation.is_some(), "{bug:?}: missed in {} states", verdict.states);
+    }
+}
+
+fn simulate(cluster: fn(Plan) -> Plan) -> Counts {
+    let mut counts = Counts::default();
+    for seed in 0..4 {
+        let report = run_with(seed, |plan| cluster(plan).with_rejoins());
+        counts += report.unwrap_or_else(|violation| panic!("seed {seed}: {violation}")).counts;
+    }
+    counts
+}
+
+#[test]
+fn three_voters_survive_more_lost_disks_than_they_have() {
+    assert!(simulate(|plan| plan.of_voters(3)).rejoins > 4 * 3);
+}
+
+#[test]
+fn witnesses_and_learners_rejoin() {
+    let counts = simulate(|plan| plan.with_separate_roles(3, 3));
+    assert!((1..counts.rejoins).contains(&counts.rejoined_witnesses), "{counts:?}");
+}
+
+#[test]
+fn nodes_rejoin_under_flexible_quorums() {
+    let flexible = |plan: Plan| {
+        let mut plan = plan.of_voters(5);
+        plan.membership.quorums = Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
+        plan
+    };
+    assert!(simulate(flexible).rejoins > 4);
+}
