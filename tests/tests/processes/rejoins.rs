@@ -122,7 +122,7 @@ fn a_lock_grants_each_token_once_while_each_node_loses_its_disk() {
 fn the_store_of_keys_appends_once_while_each_node_loses_its_disk() {
     let mut cluster = started("disk_kv", RoleLayout::Combined);
     let append = json!({"Append": {"key": "k", "value": "x"}}).to_string();
-    let count = outputs_during_losses("disk_kv", &mut cluster, &["call", &append]).len();
+    let count = outputs_during_losses("disk_kv", &mut cluster, &["command", &append]).len();
     for node in ["1", "2", "3"] {
         let get = r#"{"Get": {"key": "k"}}"#;
         let read = cluster.run(&["query", get, "--via", node, "--timeout", "60s"]);

@@ -196,7 +196,10 @@ impl Search {
         let Envelope { from, to, message } = envelope;
         let before = leader.learner.next();
         let is_new = leader.learner.configurations().life_at(from, before) > Life::FIRST;
-        let is_unmarked = matches!(&message, Message::Proposer(ProposerMessage::Promise(page)) if page.ballot.node == to);
+        let is_unmarked = match &message {
+            Message::Proposer(ProposerMessage::Promise(page)) => page.ballot.node == to,
+            _ => false,
+        };
         leader.receive(from, message, sent);
         let mut reached = self.reached.lock();
         reached.extend((is_new && is_unmarked).then_some(LATE_ANSWER));
