@@ -27,6 +27,9 @@ thread_local! {
     /// By how many bytes the memory of SQLite may still grow on this thread.
     static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
     static HAS_FAILED_WRITE: Cell<bool> = const { Cell::new(false) };
+    /// The disk seems full if this thread writes beyond this offset of a file.
+    #[cfg(test)]
+    pub(crate) static FULL_AT: Cell<i64> = const { Cell::new(i64::MAX) };
 }
 
 /// `pwrite`, with the offsets of 64 bits that SQLite is built with.
@@ -227,6 +230,8 @@ unsafe extern "C" fn free(memory: *mut c_void) {
 }
 
 unsafe extern "C" fn write_at(file: c_int, bytes: *const c_void, count: usize, at: i64) -> isize {
+    #[cfg(test)]
+    let count = if at < FULL_AT.get() { count } else { 0 };
     // SAFETY: SQLite passes what its own function expects.
     let written = WRITE.get().map_or(-1, |own| unsafe { own(file, bytes, count, at) });
     HAS_FAILED_WRITE.set(HAS_FAILED_WRITE.get() || written <= 0);

@@ -5,10 +5,11 @@
 //! calls that have succeeded, and runs them again.
 //!
 //! The result of a call must not depend on the free space of a node. So if a transaction fills the
-//! disk, it runs again in memory.
+//! disk, it runs again in memory. The migration of a large database waits for space instead.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use paxos_actors::{Context, ServiceRefusal};
 use paxos_core::SavedContext;
@@ -27,6 +28,13 @@ use crate::{checkpoints, ffi, functions};
 /// A commit is due when a repeat of the calls would take this many ticks.
 const REPEAT_TICKS_MAX: u64 = 10_000;
 
+/// A migration may run in memory if the database has at most this many times the size of the cache.
+const CACHES_PER_MIGRATION: u64 = 8;
+
+/// The pause before another try of a migration doubles, because each try fills the disk again.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
 type Repeat =
     Box<dyn Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<(), ServiceRefusal> + Send>;
 
@@ -43,6 +51,7 @@ pub(crate) struct Writer {
     must_empty_caches: bool,
     /// Whether calls write no file until the next commit.
     is_in_memory: bool,
+    cache_bytes: u64,
     file: PathBuf,
 }
 
@@ -82,6 +91,7 @@ impl Writer {
             has_changed_schema: false,
             must_empty_caches: false,
             is_in_memory: false,
+            cache_bytes,
             file: file.to_owned(),
         };
         writer.load_schema()?;
@@ -105,16 +115,23 @@ impl Writer {
         + Send
         + 'static,
     ) -> io::Result<Result<T, ServiceRefusal>> {
-        let events = context.savepoint();
-        let (result, outcome, budget) = match self.decide(context, steps_max, &call) {
-            // A migration may be larger than the memory.
-            Err(error) if error.kind() == ErrorKind::StorageFull && steps_max.is_some() => {
-                tracing::warn!("a command has filled the disk, and runs again in memory");
-                context.roll_back(events);
-                self.move_to_memory()?;
-                self.decide(context, steps_max, &call)?
+        let (events, mut pause) = (context.savepoint(), PAUSE_MIN);
+        let (result, outcome, budget) = loop {
+            match self.decide(context, steps_max, &call) {
+                Err(error) if error.kind() == ErrorKind::StorageFull => context.roll_back(events),
+                decided => break decided?,
             }
-            decided => decided?,
+            self.move_to_memory()?;
+            if steps_max.is_some()
+                || self.bytes().map_err(failed)? / CACHES_PER_MIGRATION <= self.cache_bytes
+            {
+                tracing::warn!("a call has filled the disk, and runs again in memory");
+                break self.decide(context, steps_max, &call)?;
+            }
+            tracing::warn!("a migration has filled the disk: add space; next try in {pause:?}");
+            self.set_in_memory(false)?;
+            std::thread::sleep(pause);
+            pause = PAUSE_MAX.min(2 * pause);
         };
         self.must_empty_caches |= steps_max.is_none();
         if result.is_ok() && outcome.has_written {
@@ -379,4 +396,90 @@ fn seed(context: &Context<'_>) -> u64 {
     let date = context.date().unwrap_or_default().as_micros() as u64;
     let parts = [context.slot.0, context.index.into(), context.session.0, context.time.0, date];
     XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use paxos_actors::Time;
+    use paxos_actors::service::{SessionId, Slot};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::ffi::FULL_AT;
+
+    const CACHE_BYTES: u64 = 64 << 10;
+
+    /// 4 MB, which exceed the caches of tables and of sorts.
+    const FILL: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 1000)
+                        INSERT INTO t SELECT randomblob(4000) FROM n";
+
+    fn open(folder: &TempDir) -> Writer {
+        Writer::open(&folder.path().join("data.sqlite"), CACHE_BYTES).unwrap().0
+    }
+
+    fn with_table() -> (TempDir, Writer) {
+        let folder = tempfile::tempdir().unwrap();
+        let mut writer = open(&folder);
+        migrate(&mut writer, |it| it.execute("CREATE TABLE t (x)", &[]));
+        assert!(writer.commit(b"").unwrap());
+        (folder, writer)
+    }
+
+    fn migrate(
+        writer: &mut Writer,
+        call: impl Fn(&SqlTransaction<'_>) -> rusqlite::Result<u64> + Send + 'static,
+    ) {
+        let mut events = Vec::new();
+        let mut context = Context::new(Slot(1), Time(1), SessionId(1), "", &mut events);
+        writer.run(&mut context, None, move |it, _| Ok(call(it)?)).unwrap().unwrap();
+    }
+
+    /// It needs a temporary file.
+    fn distinct_rows(reader: &SqlReader<'_>) -> Result<u32, ServiceRefusal> {
+        Ok(reader.query_row("SELECT count(DISTINCT x) FROM t", &[], |row| row.get(0))?)
+    }
+
+    #[test]
+    fn a_migration_that_fills_the_disk_stays_in_memory_until_there_is_room() {
+        let (folder, mut writer) = with_table();
+        FULL_AT.set(1 << 20);
+        migrate(&mut writer, |it| it.execute(FILL, &[]));
+        assert!(!writer.commit(b"").unwrap());
+        assert_eq!(writer.read(CallGuard::default(), distinct_rows).unwrap().unwrap(), 1000);
+        FULL_AT.set(i64::MAX);
+        assert!(writer.commit(b"").unwrap());
+        drop(writer);
+        assert_eq!(open(&folder).read_for_hook(distinct_rows).unwrap().unwrap(), 1000);
+    }
+
+    #[test]
+    fn the_migration_of_a_large_database_waits_for_room() {
+        let (_folder, mut writer) = with_table();
+        migrate(&mut writer, |it| it.execute(FILL, &[]));
+        assert!(writer.commit(b"").unwrap());
+        let is_first = Cell::new(true);
+        migrate(&mut writer, move |it| {
+            FULL_AT.set(if is_first.take() { 1 << 20 } else { i64::MAX });
+            it.execute("INSERT INTO t SELECT hex(x) FROM t", &[])
+        });
+        assert!(FULL_AT.get() == i64::MAX && !writer.is_in_memory);
+        assert!(writer.commit(b"").unwrap());
+        assert_eq!(writer.read_for_hook(distinct_rows).unwrap().unwrap(), 2000);
+    }
+
+    #[test]
+    fn a_hook_reads_the_same_on_a_full_disk() {
+        let (_folder, mut writer) = with_table();
+        migrate(&mut writer, |it| it.execute(FILL, &[]));
+        assert!(writer.commit(b"").unwrap());
+        migrate(&mut writer, |it| it.execute("INSERT INTO t VALUES ('uncommitted')", &[]));
+        FULL_AT.set(1 << 20);
+        let error = writer.read(CallGuard::default(), distinct_rows).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+        assert_eq!(writer.read_for_hook(distinct_rows).unwrap().unwrap(), 1001);
+        FULL_AT.set(i64::MAX);
+        assert!(writer.wants_commit() && writer.commit(b"").unwrap() && !writer.is_in_memory);
+    }
 }
