@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -40,8 +40,9 @@ pub(crate) struct Checkpointer {
     pages: Arc<AtomicU32>,
     requested: u32,
     usual: u32,
-    /// Whether long queries have to end.
-    pub(crate) is_crowded: Arc<AtomicBool>,
+    /// Each of these commits ends the long queries that run at its time. A flag would also end all
+    /// later ones, once the commits stop.
+    pub(crate) crowded_commits: Arc<AtomicU64>,
     jobs: Option<mpsc::Sender<LogJob>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -77,7 +78,7 @@ impl Checkpointer {
         writer.pragma_update(None, "journal_size_limit", usual << 12).map_err(failed)?;
         let connection = GuardedConnection::open(file)?;
         connection.raw.busy_timeout(READER_WAIT).map_err(failed)?;
-        let (copied, is_copying, fault, is_crowded) = Default::default();
+        let (copied, is_copying, fault, crowded_commits) = Default::default();
         let path = log_of(file);
         let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
         shared.sync()?;
@@ -90,7 +91,7 @@ impl Checkpointer {
             pages,
             requested: 0,
             usual,
-            is_crowded,
+            crowded_commits,
             jobs: Some(jobs),
             thread,
         })
@@ -103,19 +104,21 @@ impl Checkpointer {
             self.requested = 0;
             self.shared.copied.store(0, Ordering::Relaxed);
         }
-        let is_crowded = pages >= CROWDED_FACTOR * self.usual && !has_export;
-        self.is_crowded.store(is_crowded, Ordering::Relaxed);
+        let mut is_crowded = pages >= CROWDED_FACTOR * self.usual && !has_export;
         let step = self.usual / COPIES;
         if pages >= self.requested + step {
             self.requested = pages;
             let is_nearly_copied = pages <= self.shared.copied.load(Ordering::Relaxed) + 3 * step;
             if is_crowded || (pages >= self.usual && is_nearly_copied) {
-                let is_held = !self.shared.copy("RESTART");
-                self.is_crowded.store(is_crowded && is_held, Ordering::Relaxed);
-            } else if !self.shared.is_copying.swap(true, Ordering::Relaxed) {
-                self.send(LogJob::Copy);
+                is_crowded &= !self.shared.copy("RESTART");
+            } else {
+                self.copy_later();
             }
+        } else if is_crowded {
+            // With few writes, the next step may be hours away.
+            self.copy_later();
         }
+        self.crowded_commits.fetch_add(is_crowded.into(), Ordering::Relaxed);
         self.shared.check()
     }
 
@@ -123,7 +126,6 @@ impl Checkpointer {
     pub(crate) fn truncate(&self) {
         if self.pages.load(Ordering::Relaxed) > 0 && self.shared.copy("TRUNCATE") {
             self.pages.store(0, Ordering::Relaxed);
-            self.is_crowded.store(false, Ordering::Relaxed);
         }
     }
 
@@ -133,6 +135,12 @@ impl Checkpointer {
 
     pub(crate) fn sync_later(&self, done: SyncCallback) {
         self.send(LogJob::Sync(done));
+    }
+
+    fn copy_later(&self) {
+        if !self.shared.is_copying.swap(true, Ordering::Relaxed) {
+            self.send(LogJob::Copy);
+        }
     }
 
     fn send(&self, job: LogJob) {
@@ -199,5 +207,53 @@ impl SharedLog {
 
     fn check(&self) -> io::Result<()> {
         self.fault.lock().clone().map_or(Ok(()), |fault| Err(io::Error::other(fault)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_actors::Time;
+    use paxos_actors::database::QueryContext;
+
+    use super::*;
+    use crate::query_budget::QueryBudget;
+
+    #[test]
+    fn a_crowded_log_ends_only_the_long_queries_of_its_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("data.sqlite");
+        let [mut writer, reader] = [(); 2].map(|()| GuardedConnection::open(&file).unwrap().raw);
+        writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t (x)").unwrap();
+        let mut checkpointer = Checkpointer::start(&file, &mut writer).unwrap();
+        checkpointer.usual = 64;
+        let commits = checkpointer.crowded_commits.clone();
+        let mut write = |bytes: u32| {
+            writer.execute("INSERT INTO t VALUES (zeroblob(?))", [bytes]).unwrap();
+            checkpointer.on_commit(false).unwrap();
+            // A sync waits for the copies before it.
+            let (sender, receiver) = mpsc::channel();
+            checkpointer.sync_later(Box::new(move |synced| sender.send(synced).unwrap()));
+            receiver.recv().unwrap().unwrap();
+        };
+        // With one context, all queries are long once the first one is.
+        let context = QueryContext::new(Time(0), Duration::from_secs(600));
+        let begin_query = || QueryBudget::new(context.clone(), 0, commits.clone());
+
+        let holding = begin_query();
+        reader.execute_batch("BEGIN").unwrap();
+        reader.query_row("SELECT count(*) FROM t", [], |_| Ok(())).unwrap();
+        write(3_000_000);
+        assert_eq!(commits.load(Ordering::Relaxed), 1);
+        let refusal = std::iter::repeat_with(|| holding.check()).find_map(Result::err).unwrap();
+        assert!(refusal.contains("too much was written"), "{refusal}");
+        reader.execute_batch("ROLLBACK").unwrap();
+        assert_eq!(begin_query().check(), Ok(()), "without further commits");
+
+        write(1);
+        let later = begin_query();
+        write(1);
+        assert_eq!(later.check(), Ok(()), "beside small commits");
+        write(3_000_000);
+        assert_eq!(later.check(), Ok(()), "beside a large commit that no reader holds");
     }
 }

@@ -85,10 +85,12 @@ impl GuardedConnection {
 
     /// Runs a call of the service under a guard.
     pub(crate) fn call<T>(&self, guard: CallGuard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
+        ffi::count_file_growth(guard.is_query());
         *self.guard.lock() = guard;
         ffi::forget_last_insert(&self.raw);
         ffi::take_failed_write();
         let result = call();
+        ffi::count_file_growth(false);
         (result, std::mem::take(&mut *self.guard.lock()).outcome)
     }
 

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
+use std::os::fd::BorrowedFd;
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{io, ptr};
@@ -27,6 +28,8 @@ thread_local! {
     /// By how many bytes the memory of SQLite may still grow on this thread.
     static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
     static HAS_FAILED_WRITE: Cell<bool> = const { Cell::new(false) };
+    /// By how many bytes this thread has enlarged files, if it counts them.
+    static FILE_GROWTH: Cell<Option<u64>> = const { Cell::new(None) };
     /// The disk seems full if this thread writes beyond this offset of a file.
     #[cfg(test)]
     pub(crate) static FULL_AT: Cell<i64> = const { Cell::new(i64::MAX) };
@@ -85,6 +88,16 @@ pub fn initialize() -> io::Result<()> {
 /// when a sequence has no more numbers.
 pub(crate) fn take_failed_write() -> bool {
     HAS_FAILED_WRITE.take()
+}
+
+/// Resets [`file_growth`]. Counting costs a system call for each write.
+pub(crate) fn count_file_growth(counts: bool) {
+    FILE_GROWTH.set(counts.then_some(0));
+}
+
+/// By how many bytes SQLite has enlarged files on this thread.
+pub(crate) fn file_growth() -> u64 {
+    FILE_GROWTH.get().unwrap_or(0)
 }
 
 /// Sets the function that allows an action. That of rusqlite panics at a name that is no valid
@@ -232,6 +245,12 @@ unsafe extern "C" fn free(memory: *mut c_void) {
 unsafe extern "C" fn write_at(file: c_int, bytes: *const c_void, count: usize, at: i64) -> isize {
     #[cfg(test)]
     let count = if at < FULL_AT.get() { count } else { 0 };
+    if let Some(growth) = FILE_GROWTH.get() {
+        // SAFETY: SQLite passes an open file.
+        let status = rustix::fs::fstat(unsafe { BorrowedFd::borrow_raw(file) });
+        let size = status.map_or(at, |it| it.st_size);
+        FILE_GROWTH.set(Some(growth + (at + count as i64 - size).max(0) as u64));
+    }
     // SAFETY: SQLite passes what its own function expects.
     let written = WRITE.get().map_or(-1, |own| unsafe { own(file, bytes, count, at) });
     HAS_FAILED_WRITE.set(HAS_FAILED_WRITE.get() || written <= 0);

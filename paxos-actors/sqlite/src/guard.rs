@@ -3,22 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::ServiceRefusal;
-use paxos_actors::database::QueryContext;
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
 use crate::ffi::{SqlAction, SqlClock};
+use crate::query_budget::QueryBudget;
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
 pub(crate) const CHANGED_ROWS_MAX: usize = 1 << 20;
-
-/// A query that has run this long ends if it keeps the write-ahead log from shrinking.
-const LONG_QUERY: Duration = Duration::from_millis(200);
 
 /// The product of the lengths of two arguments of a text function in a query.
 const QUERY_PAIRS_MAX: u64 = 1 << 30;
@@ -50,8 +46,7 @@ pub(crate) enum CallLimit {
     #[default]
     Unlimited,
     Steps(StepBudget),
-    /// A query, with the flag of a write-ahead log that is too large.
-    Time(QueryContext, Arc<AtomicBool>),
+    Time(QueryBudget),
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -142,12 +137,7 @@ impl CallGuard {
         let spent = match &mut self.limit {
             CallLimit::Unlimited => Ok(()),
             CallLimit::Steps(budget) => budget.spend(steps),
-            CallLimit::Time(query, is_crowded) => {
-                match is_crowded.load(Ordering::Relaxed) && query.elapsed() > LONG_QUERY {
-                    true => Err("too much was written while the query ran: try again".to_owned()),
-                    false => query.check_time().map_err(|refusal| refusal.to_string()),
-                }
-            }
+            CallLimit::Time(budget) => budget.check(),
         };
         spent.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
     }

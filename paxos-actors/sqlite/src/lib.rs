@@ -49,6 +49,7 @@ mod functions;
 mod guard;
 mod page;
 mod position;
+mod query_budget;
 mod readers;
 mod rows;
 mod schema;

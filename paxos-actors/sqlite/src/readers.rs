@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use paxos_actors::ServiceRefusal;
@@ -13,6 +13,7 @@ use crate::connection::GuardedConnection;
 use crate::errors::failed;
 use crate::guard::{CallGuard, CallLimit};
 use crate::position::CommitPosition;
+use crate::query_budget::QueryBudget;
 use crate::sql::SqlReader;
 
 /// The cache of each connection.
@@ -20,19 +21,26 @@ const CACHE_KIB: i32 = 8 << 10;
 
 pub(crate) struct Readers {
     pub(crate) file: PathBuf,
-    is_crowded: Arc<AtomicBool>,
+    temporary_bytes: u64,
+    crowded_commits: Arc<AtomicU64>,
     /// Each with the schema for which it has compiled its statements.
     idle: Mutex<Vec<(GuardedConnection, i64)>>,
 }
 
 impl Readers {
-    pub(crate) fn new(file: PathBuf, is_crowded: Arc<AtomicBool>) -> Self {
-        Readers { file, is_crowded, idle: Mutex::default() }
+    pub(crate) fn new(
+        file: PathBuf,
+        temporary_bytes: u64,
+        crowded_commits: Arc<AtomicU64>,
+    ) -> Self {
+        Readers { file, temporary_bytes, crowded_commits, idle: Mutex::default() }
     }
 
     /// The guard of a query.
     pub(crate) fn guard(&self, context: &QueryContext) -> CallGuard {
-        let limit = CallLimit::Time(context.clone(), self.is_crowded.clone());
+        let commits = self.crowded_commits.clone();
+        let limit =
+            CallLimit::Time(QueryBudget::new(context.clone(), self.temporary_bytes, commits));
         let random = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
         CallGuard { limit, random: random.rotate_left(32), ..CallGuard::default() }
     }

@@ -43,11 +43,17 @@ pub struct SqlConfig {
     pub cache_bytes: u64,
     /// The threads and the time of queries. Each thread has a cache of 8 MiB.
     pub queries: QueryLimits,
+    /// The most bytes of all temporary files of one query. Default: 512 MiB.
+    pub temporary_bytes: u64,
 }
 
 impl Default for SqlConfig {
     fn default() -> Self {
-        SqlConfig { cache_bytes: 64 << 20, queries: QueryLimits::default() }
+        SqlConfig {
+            cache_bytes: 64 << 20,
+            queries: QueryLimits::default(),
+            temporary_bytes: 512 << 20,
+        }
     }
 }
 
@@ -108,8 +114,9 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         let file = folder.join(FILE);
         let (mut writer, mark) = Writer::open(&file, config.cache_bytes)?;
         let checkpointer = Checkpointer::start(&file, &mut writer.connection.raw)?;
+        let crowded_commits = checkpointer.crowded_commits.clone();
         let store = SqlStore {
-            readers: Arc::new(Readers::new(file, checkpointer.is_crowded.clone())),
+            readers: Arc::new(Readers::new(file, config.temporary_bytes, crowded_commits)),
             checkpointer,
             committed_version: writer.position.version,
             writer: RefCell::new(writer),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_actors::database::QueryContext;
 use paxos_actors::{Context, DiskStateMachine, ServiceRefusal, Time};
-use paxos_sqlite::{SqlReader, SqlService, SqlStore, SqlTransaction, params};
+use paxos_sqlite::{SqlConfig, SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 
 use crate::bare_store::{BareSql, BareStore, query, refusal};
@@ -162,6 +162,26 @@ fn a_query_has_limits_of_time_and_memory() {
     let trim = "SELECT trim(hex(zeroblob(1000000)), printf('%.*c', 100000, 'b') || '0')";
     assert!(read(&mut store, trim, Duration::MAX).unwrap_err().contains("too long"));
     assert!(read(&mut store, "SELECT 1", Duration::MAX).is_ok());
+}
+
+#[test]
+fn a_query_has_a_limit_of_temporary_files() {
+    let mut created = BareSql::new();
+    created.sync();
+    let mut config = SqlConfig::default();
+    config.temporary_bytes = 20_000_000;
+    let (store, _) = SqlStore::<SqlText>::open(&config, created.folder.path()).unwrap();
+    let reader = store.reader().unwrap();
+    for select in ["x FROM long ORDER BY x", "count(DISTINCT x) FROM long"] {
+        let read = |count: u32| {
+            let long = format!("SELECT x || zeroblob(100000) FROM n LIMIT {count}");
+            let sql = format!("{ENDLESS}, long(x) AS ({long}) SELECT {select}");
+            let mut context = QueryContext::new(Time(0), Duration::MAX);
+            reader.answer(&mut context, query(&sql)).map(drop).map_err(refusal)
+        };
+        assert!(read(1000).unwrap_err().contains("20000000 bytes of temporary files"), "{select}");
+        assert_eq!(read(90), Ok(()), "{select}");
+    }
 }
 
 /// For each statement, finds the highest number with which it passes. Stores with other caches and

@@ -1,0 +1,50 @@
+//! The limits of one query. Unlike those of a command, they may differ between nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use paxos_actors::database::QueryContext;
+
+use crate::ffi;
+
+/// A query that has run this long ends if it keeps the write-ahead log from shrinking.
+const LONG_QUERY: Duration = Duration::from_millis(200);
+
+pub(crate) struct QueryBudget {
+    context: QueryContext,
+    temporary_bytes: u64,
+    /// The commits that have found the write-ahead log too large, now and before the query.
+    crowded_commits: Arc<AtomicU64>,
+    crowded_before: u64,
+}
+
+impl QueryBudget {
+    pub(crate) fn new(
+        context: QueryContext,
+        temporary_bytes: u64,
+        crowded_commits: Arc<AtomicU64>,
+    ) -> Self {
+        let crowded_before = crowded_commits.load(Ordering::Relaxed);
+        QueryBudget { context, temporary_bytes, crowded_commits, crowded_before }
+    }
+
+    /// Fails with the text of the refusal. Call it on the thread of the query.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.is_crowded() && self.context.elapsed() > LONG_QUERY {
+            return Err("too much was written while the query ran: try again".to_owned());
+        }
+        if ffi::file_growth() > self.temporary_bytes {
+            return Err(format!(
+                "the query needs more than {} bytes of temporary files: ask for less, or add an \
+                 index",
+                self.temporary_bytes
+            ));
+        }
+        self.context.check_time().map_err(|refusal| refusal.to_string())
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.crowded_commits.load(Ordering::Relaxed) != self.crowded_before
+    }
+}
