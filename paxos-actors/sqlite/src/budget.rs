@@ -19,11 +19,11 @@ pub(crate) const STEPS_PER_TICK: u64 = 100;
 /// page, and all longer ones do.
 pub(crate) const VALUE_MIN: usize = 4096;
 
-/// With longer values, the steps times their length may reach this many times the limit of steps.
-const BYTES_PER_STEP: u64 = 1024;
+/// The rows and index entries of a command may have this many times its limit of steps, in bytes.
+const WRITTEN_PER_STEP: u64 = 80;
 
-/// The rows that a command writes may have this many times its limit of steps, in bytes.
-const WRITTEN_PER_STEP: u64 = 16;
+/// A trial ends after this part of the steps, so that a refusal does not take all of them twice.
+const TRIAL_DIVISOR: u64 = 4;
 
 /// More than the steps with which a virtual table reads its settings at its first use.
 const CONNECT_STEPS: u64 = 1000;
@@ -37,7 +37,7 @@ pub(crate) struct StepBudget {
     /// With short values.
     steps_max: u64,
     steps: u64,
-    /// The bytes of the rows that were written.
+    /// The bytes of the rows and index entries that were written.
     written: u64,
     length_max: usize,
     is_trial: bool,
@@ -79,13 +79,16 @@ impl StepBudget {
         self.length_max
     }
 
+    /// The most instructions of a statement, if long values lower SQLite's own limit. Each can keep
+    /// a value in memory, and SQLite reports no progress before the end of a loop.
+    pub(crate) fn program_max(&self) -> Option<u64> {
+        (self.length_max > VALUE_MIN).then(|| self.steps_allowed() / 2)
+    }
+
     /// Fails with the text of the refusal.
     pub(crate) fn spend(&mut self, steps: u64) -> Result<(), String> {
         self.steps = self.steps.saturating_add(steps);
-        let allowed = match self.length_max {
-            VALUE_MIN => self.steps_max,
-            length => self.steps_max.saturating_mul(BYTES_PER_STEP) / length as u64,
-        };
+        let allowed = self.steps_allowed() / if self.is_trial { TRIAL_DIVISOR } else { 1 };
         if self.steps <= allowed {
             return Ok(());
         }
@@ -97,17 +100,23 @@ impl StepBudget {
         ))
     }
 
-    /// Counts written rows. Fails with the text of the refusal.
-    pub(crate) fn write(&mut self, bytes: u64) -> Result<(), String> {
-        self.written += bytes;
+    /// Counts written rows and index entries. SQLite does not report a computed key of an index,
+    /// so that counts as the longest value. Fails with the text of the refusal.
+    pub(crate) fn write(&mut self, bytes: u64, computed_keys: u64) -> Result<(), String> {
+        self.written += bytes + computed_keys * self.length_max as u64;
         let allowed = self.steps_max.saturating_mul(WRITTEN_PER_STEP);
         match self.written <= allowed {
             true => Ok(()),
-            false => Err(format!("the command writes more than {allowed} bytes of rows: split it")),
+            false => Err(format!("the command writes more than {allowed} bytes: split it")),
         }
     }
 
     pub(crate) fn compile_ticks_max(budget: Option<&Self>) -> u64 {
         COMPILE_TICKS_MAX / if budget.is_some_and(|it| !it.is_trial) { 1 } else { 2 }
+    }
+
+    /// Invariant: the steps times the length of a value never exceed those of short values.
+    fn steps_allowed(&self) -> u64 {
+        self.steps_max / (self.length_max / VALUE_MIN) as u64
     }
 }

@@ -10,14 +10,16 @@ use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, ToSql};
+use rusqlite::{
+    Batch, Connection, Error, OpenFlags, Result, Row, Statement, StatementStatus, ToSql,
+};
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
 use crate::errors::{self, failed, violation};
 use crate::guard::{CHANGED_ROWS_MAX, CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
-use crate::schema::{self, Schema};
-use crate::values::{hash_value, size_of_value, values_of};
+use crate::schema::{self, IndexKey, Schema};
+use crate::values::{hash_value, size_in_sql, size_of_value, values_of};
 use crate::{ffi, functions, schema_rules};
 
 /// They bound the recursion of SQLite's compiler, and the size of its programs.
@@ -42,6 +44,9 @@ const CACHED_MAX: usize = 256;
 
 /// What each statement counts besides its instructions.
 const STATEMENT_STEPS: u64 = 10;
+
+/// Less than the memory of one instruction.
+const INSTRUCTION_BYTES: u64 = 16;
 
 /// Receives the result of a statement.
 pub(crate) trait ResultSink {
@@ -243,6 +248,7 @@ impl GuardedConnection {
         let writes = !statement.readonly();
         self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
         self.check()?;
+        self.check_program(statement)?;
         let count = statement.parameter_count();
         let (parameters, rest) = script.parameters.split_at_checked(count).ok_or_else(|| {
             self.refuse(format!("a statement needs {count} parameters, and has too few"))
@@ -314,6 +320,26 @@ impl GuardedConnection {
         Ok(())
     }
 
+    /// Refuses a program that is too large for the length of its values.
+    fn check_program(&self, statement: &Statement<'_>) -> Result<()> {
+        let Some(budget) = self.guard.lock().budget().copied() else { return Ok(()) };
+        // The memory may differ between nodes. It only saves counting a program that must fit.
+        let estimate = || statement.get_status(StatementStatus::MemUsed) as u64 / INSTRUCTION_BYTES;
+        let Some(max) = budget.program_max().filter(|max| estimate() > *max) else { return Ok(()) };
+        let sql = statement.expanded_sql().unwrap_or_default();
+        let sql = sql.trim_start_matches(|it: char| it == ';' || it.is_ascii_whitespace());
+        let count = || schema::all(&self.raw, &format!("EXPLAIN {sql}"), |_| Ok(()));
+        let program = stacker::grow(STACK_BYTES, || self.in_phase(CallPhase::Store, false, count))?;
+        if program.len() as u64 > max {
+            self.guard.lock().refuse_at_limit(format!(
+                "a statement has more than {max} instructions, the limit with rows of up to {} \
+                 bytes: split it",
+                budget.length_max()
+            ));
+        }
+        self.check()
+    }
+
     /// SQLite limits the rows that it stores, but not those that it returns.
     fn check_size(&self, row: &Row<'_>) -> Result<()> {
         let max = match self.guard.lock().limit {
@@ -328,7 +354,7 @@ impl GuardedConnection {
     /// Adds the rows that a statement has written to the digest, and counts their bytes.
     fn digest_rows(&self, changes: u64) -> Result<()> {
         let changed = std::mem::take(&mut self.guard.lock().changed);
-        let (schema, mut sum, mut bytes) = (self.schema.borrow(), changes, 0);
+        let (schema, mut sum) = (self.schema.borrow(), changes);
         for (name, ids) in changed {
             let Some(table) = schema.tables.get(&name) else { continue };
             let mut lookup = self.raw.prepare_cached(&table.lookup)?;
@@ -337,14 +363,41 @@ impl GuardedConnection {
                 let mut hash = hash_value(start, ValueRef::Integer(id));
                 if let Some(row) = lookup.query([id])?.next()? {
                     hash = values_of(row).fold(hash, hash_value);
-                    bytes += values_of(row).map(size_of_value).sum::<usize>();
+                    let indexed = table.indexed_columns().filter_map(|it| row.get_ref(it).ok());
+                    let bytes = values_of(row).chain(indexed).map(size_of_value).sum();
+                    if !self.guard.lock().on_written(bytes, table.computed_keys()) {
+                        return Ok(());
+                    }
                 }
                 sum = sum.wrapping_add(hash);
             }
         }
-        let mut guard = self.guard.lock();
-        guard.add_to_digest(sum);
-        guard.on_written(bytes);
+        self.guard.lock().add_to_digest(sum);
+        Ok(())
+    }
+
+    /// Counts the entries that `CREATE INDEX` has written.
+    fn count_new_indexes(&self, schema: &Schema, earlier: &Schema) -> Result<()> {
+        if self.guard.lock().budget().is_none() {
+            return Ok(());
+        }
+        for (name, table) in &schema.tables {
+            let Some(earlier) = earlier.tables.get(name) else { continue };
+            let new = table.indexes.iter().filter(|(name, _)| !earlier.indexes.contains_key(*name));
+            for key in new.flat_map(|(_, keys)| keys) {
+                let sums = match key {
+                    IndexKey::Column(it) => {
+                        format!("total({}), 0", size_in_sql(&table.stored[*it]))
+                    }
+                    IndexKey::Computed => "0, count(*)".to_owned(),
+                };
+                let sql = format!("SELECT {sums} FROM main.{}", table.name);
+                let (bytes, keys): (f64, f64) = self.raw.query_row(&sql, [], |it| it.try_into())?;
+                if !self.guard.lock().on_written(bytes as usize, keys as usize) {
+                    return Ok(());
+                }
+            }
+        }
         Ok(())
     }
 
@@ -375,6 +428,7 @@ impl GuardedConnection {
             let problem = schema_rules::problem(&self.raw, &schema, altered)?;
             if altered.is_none() && problem.is_none() {
                 self.note_rows_of_new_tables(&schema, &earlier)?;
+                self.count_new_indexes(&schema, &earlier)?;
             }
             schema.create_triggers(&self.raw).map(|()| problem)
         });

@@ -15,7 +15,8 @@ use crate::ffi;
 use crate::guard::SharedGuard;
 use crate::values::{StoredValue, hash_value, size_of_value};
 
-/// Adds its arguments to the digest: the number of a table, the event, and values of a row.
+/// Adds its arguments to the digest: the number of a table, the event, the number of computed keys,
+/// and values of a row and of its index entries.
 pub(crate) const ADD_TO_DIGEST: &str = "paxos_store_changed";
 
 /// They show the history of a connection, the build of SQLite, or addresses in memory.
@@ -64,7 +65,8 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
         let (arguments, mut guard) = (|| (0..call.len()).map(|it| call.get_raw(it)), shared.lock());
         guard.add_to_digest(arguments().fold(0, hash_value));
         let is_deleted = arguments().nth(1) == Some("DELETE".into());
-        match is_deleted || guard.on_written(arguments().skip(2).map(size_of_value).sum()) {
+        let bytes = arguments().skip(3).map(size_of_value).sum();
+        match is_deleted || guard.on_written(bytes, call.get::<u32>(2)? as usize) {
             true => Ok(Null),
             false => Err(failed("the command writes too much".to_owned())),
         }

@@ -206,10 +206,11 @@ impl CallGuard {
         }
     }
 
-    /// Whether the call may continue after it has written rows of this size.
-    pub(crate) fn on_written(&mut self, bytes: usize) -> bool {
+    /// Whether the call may continue after it has written rows and index entries of this size.
+    pub(crate) fn on_written(&mut self, bytes: usize, computed_keys: usize) -> bool {
         let CallLimit::Steps(budget) = &mut self.limit else { return true };
-        budget.write(bytes as u64).map_err(|reason| self.refuse_at_limit(reason)).is_ok()
+        let counted = budget.write(bytes as u64, computed_keys as u64);
+        counted.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
     }
 
     pub(crate) fn add_to_digest(&mut self, hash: u64) {

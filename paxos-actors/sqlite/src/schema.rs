@@ -34,8 +34,21 @@ pub(crate) struct StoredTable {
     /// The columns that are not generated.
     pub(crate) stored: Vec<String>,
     pub(crate) generated: Vec<String>,
-    /// Reads all columns that the file has for a row id.
+    /// Reads all columns that the file has for a row id, those of `stored` first.
     pub(crate) lookup: String,
+    /// The values of an entry of each index, by its name.
+    pub(crate) indexes: BTreeMap<String, Vec<IndexKey>>,
+    /// Equal for tables whose columns have the same affinities.
+    shape: Vec<Option<usize>>,
+}
+
+/// One value of an index entry, other than the row id.
+#[derive(Clone, Copy)]
+pub(crate) enum IndexKey {
+    /// With its position among the stored columns.
+    Column(usize),
+    /// An expression or a generated column.
+    Computed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,9 +88,13 @@ impl Schema {
         });
         for (number, (_, table)) in tables.enumerate() {
             for (event, row) in [("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")] {
-                let calls = table.stored.chunks(ARGUMENTS_MAX).map(|columns| {
+                let indexed = table.indexed_columns().map(|column| &table.stored[column]);
+                let columns: Vec<_> = table.stored.iter().chain(indexed).collect();
+                let mut computed_keys = table.computed_keys();
+                let calls = columns.chunks(ARGUMENTS_MAX).map(|columns| {
                     let columns: Vec<_> = columns.iter().map(|it| format!("{row}.{it}")).collect();
-                    format!("SELECT {ADD_TO_DIGEST}({number}, '{event}', {});", columns.join(","))
+                    let (keys, columns) = (std::mem::take(&mut computed_keys), columns.join(","));
+                    format!("SELECT {ADD_TO_DIGEST}({number}, '{event}', {keys}, {columns});")
                 });
                 let (name, calls) = (&table.name, calls.collect::<String>());
                 connection.execute_batch(&format!(
@@ -86,7 +103,7 @@ impl Schema {
                 ))?;
             }
         }
-        Ok(())
+        self.prevent_raw_copies(connection)
     }
 
     /// Whether this is the name of an inner table of FTS5 or of an R*Tree.
@@ -97,6 +114,23 @@ impl Schema {
         let owner = ends.iter().find_map(|end| name.strip_suffix(end));
         self.virtual_tables.iter().any(|table| Some(table.as_str()) == owner)
     }
+
+    /// Between tables of one shape, `INSERT INTO a SELECT * FROM b` copies rows without a check of
+    /// their length. SQLite does not do that if the target has a trigger.
+    fn prevent_raw_copies(&self, connection: &Connection) -> Result<()> {
+        let tables = || self.tables.iter().filter(|(_, it)| it.key != TableKey::WithoutRowId);
+        for (number, (name, table)) in tables().enumerate() {
+            let is_inner = name.starts_with("sqlite_") || self.belongs_to_virtual_table(name);
+            if !is_inner && tables().any(|(other, it)| other != name && it.shape == table.shape) {
+                connection.execute_batch(&format!(
+                    "CREATE TEMP TRIGGER {RESERVED}_copy_{number} AFTER INSERT ON main.{} WHEN 0 \
+                     BEGIN SELECT 0; END",
+                    table.name
+                ))?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl StoredTable {
@@ -106,10 +140,26 @@ impl StoredTable {
         all(connection, &keys, |row| row.get("table"))
     }
 
+    /// The position of a stored column, once for each index that has it.
+    pub(crate) fn indexed_columns(&self) -> impl Iterator<Item = usize> {
+        self.indexes.values().flatten().filter_map(|key| match key {
+            IndexKey::Column(position) => Some(*position),
+            IndexKey::Computed => None,
+        })
+    }
+
+    /// How many other values the index entries of one row have.
+    pub(crate) fn computed_keys(&self) -> usize {
+        self.indexes.values().flatten().filter(|key| matches!(key, IndexKey::Computed)).count()
+    }
+
     fn load(connection: &Connection, name: &str) -> Result<Self> {
         let name = quoted(name);
-        let column =
-            |row: &Row<'_>| Ok((quoted(&row.get::<_, String>("name")?), row.get("hidden")?));
+        let mut shape = Vec::new();
+        let column = |row: &Row<'_>| {
+            shape.push(affinity_of(&row.get::<_, String>("type")?));
+            Ok((quoted(&row.get::<_, String>("name")?), row.get("hidden")?))
+        };
         let columns: Vec<(String, u8)> =
             all(connection, &format!("PRAGMA main.table_xinfo({name})"), column)?;
         let is_free =
@@ -128,9 +178,33 @@ impl StoredTable {
         };
         let (stored, generated) = (those(&[PLAIN]), those(&[VIRTUAL, STORED]));
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
-        let in_file = those(&[PLAIN, STORED]).join(",");
+        let in_file = [those(&[PLAIN]), those(&[STORED])].concat().join(",");
         let lookup = format!("SELECT {in_file} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}");
-        Ok(StoredTable { name, key, stored, generated, lookup })
+        let indexes = BTreeMap::new();
+        StoredTable { name, key, stored, generated, lookup, indexes, shape }
+            .with_indexes(connection)
+    }
+
+    fn with_indexes(mut self, connection: &Connection) -> Result<Self> {
+        let list = format!("PRAGMA main.index_list({})", self.name);
+        let indexes: Vec<(String, String)> =
+            all(connection, &list, |row| Ok((row.get("name")?, row.get("origin")?)))?;
+        for (index, origin) in indexes {
+            // This index is the table itself.
+            if origin == "pk" && self.key == TableKey::WithoutRowId {
+                continue;
+            }
+            let key = |row: &Row<'_>| {
+                let name = row.get::<_, Option<String>>("name")?.map(|name| quoted(&name));
+                let position = self.stored.iter().position(|it| Some(it) == name.as_ref());
+                let is_row_id = row.get::<_, i32>("cid")? == -1;
+                Ok((!is_row_id).then_some(position.map_or(IndexKey::Computed, IndexKey::Column)))
+            };
+            let keys =
+                all(connection, &format!("PRAGMA main.index_xinfo({})", quoted(&index)), key)?;
+            self.indexes.insert(index, keys.into_iter().flatten().collect());
+        }
+        Ok(self)
     }
 }
 
@@ -152,4 +226,11 @@ pub(crate) fn all<T>(
 
 pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Tells integers and texts from all other types, by the rules of SQLite.
+fn affinity_of(declared: &str) -> Option<usize> {
+    let declared = declared.to_ascii_uppercase();
+    let rules: [&[&str]; 2] = [&["INT"], &["CHAR", "CLOB", "TEXT"]];
+    rules.iter().position(|words| words.iter().any(|word| declared.contains(word)))
 }

@@ -67,11 +67,11 @@ pub trait SqlService: 'static {
     }
 
     /// How many instructions of SQLite one call may run in this version of the service. It may
-    /// write 16 times as many bytes of rows. The result for a version must never change.
-    /// Default: 5,000,000.
+    /// write 80 times as many bytes. The result for a version must never change.
+    /// Default: 500,000.
     fn steps_max(version: u32) -> u64 {
         let _ = version;
-        5_000_000
+        500_000
     }
 
     /// Whether a command can enlarge the data. Other commands still run on a disk that is nearly

@@ -66,3 +66,8 @@ pub(crate) fn size_of_value(value: ValueRef<'_>) -> usize {
         _ => 16,
     }
 }
+
+/// An expression for [`size_of_value`] of a column. It reads no long value.
+pub(crate) fn size_in_sql(column: &str) -> String {
+    format!("16 + iif(typeof({column}) IN ('text', 'blob'), octet_length({column}), 0)")
+}

@@ -26,7 +26,7 @@ use crate::sql::{SqlReader, SqlTransaction};
 use crate::{checkpoints, ffi, functions};
 
 /// A commit is due when a repeat of the calls would take this many ticks.
-const REPEAT_TICKS_MAX: u64 = 10_000;
+const REPEAT_TICKS_MAX: u64 = 2500;
 
 /// A migration may run in memory if the database has at most this many times the size of the cache.
 const CACHES_PER_MIGRATION: u64 = 8;

@@ -103,17 +103,74 @@ fn endless_and_growing_statements_are_refused() {
 fn a_command_writes_a_limited_number_of_bytes() {
     let mut store = BareLimited::new();
     store.ok("CREATE TABLE t (x, y); CREATE TABLE w (x PRIMARY KEY, y) WITHOUT ROWID");
-    // Each value counts 16 bytes besides its length, so 100 of these rows are exactly the limit.
-    let rows = |count| format!("SELECT x, zeroblob(3168) FROM numbers LIMIT {count}");
+    // Each value counts 16 bytes besides its length, so 400 of these rows are exactly the limit.
+    let rows = |count| format!("SELECT x, zeroblob(3968) FROM numbers LIMIT {count}");
     for write in ["INSERT INTO t", "INSERT INTO w", "CREATE TABLE c AS"] {
         let mut imported = store.imported();
         for store in [&mut store, &mut imported] {
-            store.refuses(&format!("{write} {}", rows(101)), "more than 320000 bytes");
-            store.ok(&format!("{write} {}", rows(100)));
+            store.refuses(&format!("{write} {}", rows(401)), "more than 1600000 bytes");
+            store.ok(&format!("{write} {}", rows(400)));
         }
     }
-    store.refuses("UPDATE t SET x = -x; UPDATE c SET x = -x", "more than 320000 bytes");
+    store.refuses("UPDATE t SET x = -x; UPDATE c SET x = -x", "more than 1600000 bytes");
     store.ok("DELETE FROM t; DELETE FROM w; DELETE FROM c; INSERT INTO t VALUES (1, 1)");
+}
+
+#[test]
+fn index_entries_count_as_written_bytes() {
+    // Each value counts 2,000 bytes, and a computed key 4,096.
+    let insert = "INSERT INTO t SELECT printf('%1984d', x) FROM numbers LIMIT";
+    for (table, index, edge) in [
+        ("(x UNIQUE)", "(x, x)", 200),
+        ("(x PRIMARY KEY) WITHOUT ROWID", "(x COLLATE NOCASE)", 266),
+        ("(x PRIMARY KEY) WITHOUT ROWID", "(lower(x))", 197),
+        ("(y AS (x), x)", "(y, x)", 197),
+    ] {
+        let index = format!("CREATE INDEX i ON t {index}");
+        for (before, after) in [(&*index, ""), ("", &*index)] {
+            let mut used = BareLimited::new();
+            used.ok(&format!("CREATE TABLE t {table}; {before}"));
+            let mut imported = used.imported();
+            for store in [&mut used, &mut imported] {
+                store.refuses(&format!("{insert} {}; {after}", edge + 1), "1600000 bytes");
+                store.ok(&format!("{insert} {edge}; {after}"));
+            }
+            assert_eq!(used.digest, imported.digest);
+        }
+    }
+}
+
+#[test]
+fn a_copy_of_a_table_with_long_rows_gets_few_steps() {
+    let mut used = BareLimited::new();
+    used.ok("CREATE TABLE t (x TEXT); CREATE TABLE copy (y VARCHAR)");
+    (0..150).for_each(|_| drop(used.ok("INSERT INTO t VALUES (zeroblob(70000))")));
+    for mut store in [used.imported(), used] {
+        store.refuses("INSERT INTO copy SELECT * FROM t", "more than 312 steps");
+    }
+}
+
+#[test]
+fn a_statement_without_a_loop_holds_a_limited_number_of_long_values() {
+    let select = |count: usize| {
+        let values = Vec::from_iter((0..count).map(|it| format!("zeroblob(20000) || {it}")));
+        format!("SELECT length(max({}))", values.join(","))
+    };
+    let mut used = BareLimited::new();
+    let counts = Vec::from_iter(2..500);
+    let edge = 1 + counts.partition_point(|count| used.exec(&select(*count)).is_ok());
+    for mut store in [used.imported(), used] {
+        store.ok(&select(edge));
+        store.refuses(&select(edge + 1), "more than 625 instructions");
+    }
+}
+
+#[test]
+fn an_endless_insert_takes_little_space_with_the_default_limit() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE t (x)");
+    store.refuses(&format!("{ENDLESS} INSERT INTO t SELECT zeroblob(4000) FROM n"), "steps");
+    assert!(store.bytes() < 100 << 20, "{}", store.bytes());
 }
 
 #[test]
