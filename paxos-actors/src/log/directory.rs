@@ -310,6 +310,7 @@ impl Disk for Directory {
     }
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
+        let _pending = self.own.as_ref().map(|own| own.syncs.begin());
         let synced = self.file(name, DiskOperation::Sync)?.sync_data();
         synced.map_err(|source| DiskError::new(DiskOperation::Sync, self.join(name), source))
     }
@@ -344,6 +345,7 @@ impl Disk for Directory {
     }
 
     fn sync_dir(&mut self) -> Result<(), DiskError> {
+        let _pending = self.own.as_ref().map(|own| own.syncs.begin());
         sync_directory(&self.path)
     }
 }

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use paxos_core::Slot;
 
 use super::frame::HEADER;
+use super::pending_syncs::PendingSyncs;
 use super::snapshot_file;
 
 /// The file that names the cluster and the node of a data directory.
@@ -22,7 +23,10 @@ pub(crate) const IDENTITY: &str = "identity.json";
 ///
 /// Invariant: the node forgets a path before it changes that path itself.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnFiles(Arc<Mutex<BTreeMap<PathBuf, OwnFile>>>);
+pub(crate) struct OwnFiles {
+    paths: Arc<Mutex<BTreeMap<PathBuf, OwnFile>>>,
+    pub(crate) syncs: PendingSyncs,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct OwnFile {
@@ -101,7 +105,7 @@ impl OwnFiles {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, OwnFile>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.paths.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::log::{DiskError, DiskOperation, LOCK, OwnFiles};
+use crate::log::{DiskError, DiskOperation, DiskSpace, LOCK, OwnFiles};
 use crate::runtime::failure::Failure;
 use crate::runtime::router::{Router, SharedRouter};
 
@@ -31,6 +31,7 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
     let mut synced_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
+        note_pending_syncs(&files, &*running()?);
         synced_at = running()?.load.written_at().map_or(synced_at, |at| at.max(synced_at));
         let is_idle = synced_at.elapsed() >= IDLE_SYNC_INTERVAL;
         if is_idle {
@@ -56,6 +57,12 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
             router.abort_actors();
         }
     }
+}
+
+fn note_pending_syncs(files: &OwnFiles, Router { load, .. }: &Router) {
+    // The sync of a database may wait for space. That has its own finding, and reads still work.
+    let step = if load.is_database(DiskSpace::Short) { Duration::ZERO } else { CHECK_INTERVAL };
+    *load.sync_stall.lock() = files.syncs.advance(step);
 }
 
 /// Writes and syncs only the date of the lock file, which needs no space.

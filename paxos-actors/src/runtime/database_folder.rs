@@ -13,7 +13,7 @@ use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{DiskSpace, OwnFiles, SNAPSHOTS, SnapshotContent, Snapshots};
+use crate::log::{DiskSpace, OwnFiles, PendingSync, SNAPSHOTS, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
@@ -117,10 +117,17 @@ impl DatabaseFolder {
         self.check(replica)?;
         let (head, next) = (replica.snapshot(), replica.next());
         let mark = mark_of(self.cluster, &head);
+        // By default, a commit includes its sync.
+        let _pending = self.begin_sync();
         let committed =
             database_of(replica).usable().and_then(|it| it.commit_unsynced(next, &mark));
         let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
         committed.map(|has_room| has_room.then_some(head)).map_err(failed)
+    }
+
+    /// The node reports a stalled disk if the result lives too long.
+    pub(crate) fn begin_sync(&self) -> PendingSync {
+        self.own.syncs.begin()
     }
 
     /// The data of the commit that was just made.

@@ -16,6 +16,11 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// default timeout of a client.
 const UNREADY_AFTER: Duration = Duration::from_secs(10);
 
+/// The same two limits for snapshots and the database. A busy database takes seconds for a sync,
+/// and commands continue meanwhile.
+const SYNC_STALLED_AFTER: Duration = Duration::from_secs(10);
+const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
+
 /// The details with the fields that [`HealthFinding::of_node`] reads.
 pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let mut details = NodeDetails::new(Versions::of_this_program(service_version));
@@ -29,8 +34,13 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
 }
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {
-    let stall = Some(router.load.disk_stall()).filter(|stall| *stall >= STALLED_AFTER)?;
-    let symptom = if stall < UNREADY_AFTER { Symptom::DiskStalled } else { Symptom::DiskHung };
+    let stalls = [
+        (router.load.disk_stall(), STALLED_AFTER, UNREADY_AFTER),
+        (*router.load.sync_stall.lock(), SYNC_STALLED_AFTER, SYNC_HUNG_AFTER),
+    ];
+    let found = stalls.into_iter().filter(|(stall, stalled, _)| stall >= stalled);
+    let (is_hung, stall) = found.map(|(stall, _, hung)| (stall >= hung, stall)).max()?;
+    let symptom = if is_hung { Symptom::DiskHung } else { Symptom::DiskStalled };
     let seconds = stall.as_secs();
     Some((
         symptom,

@@ -30,6 +30,8 @@ pub struct Load {
     pub(crate) log_stall: Mutex<Duration>,
     /// The same for the check of the files.
     pub(crate) check_stall: Mutex<Duration>,
+    /// The same for the oldest sync of any file, such as a snapshot or the database.
+    pub(crate) sync_stall: Mutex<Duration>,
     pub(crate) lag: Mutex<Lag>,
     /// Bytes that wait for the state machine.
     pub applying: AtomicUsize,

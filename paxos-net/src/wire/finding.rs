@@ -50,9 +50,9 @@ pub enum Symptom {
     Refused,
     /// The node has stopped serving, because histories have forked.
     Forked,
-    /// A disk operation has lasted 10 s.
+    /// A disk operation has lasted 10 s, or 30 s for a snapshot or the database.
     DiskHung,
-    /// A disk operation has lasted 2 s.
+    /// A disk operation has lasted 2 s, or 10 s for a snapshot or the database.
     DiskStalled,
     /// The log or the database has no space.
     DiskFull,

@@ -1,7 +1,9 @@
 /* Loaded before the C library: changes the clock and delays the disk of one process. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -20,22 +22,33 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-static void hang(void) {
+/* Whether the hang file exists, and its text is a part of the path of the open file. */
+static int hangs(const char *hang_file, int synced) {
+    char part[256] = "", link[64], path[4096] = "";
+    FILE *text = fopen(hang_file, "r");
+    if (!text) return 0;
+    size_t length = fread(part, 1, sizeof part - 1, text);
+    fclose(text);
+    snprintf(link, sizeof link, "/proc/self/fd/%d", synced);
+    return length == 0 || (readlink(link, path, sizeof path - 1) > 0 && strstr(path, part));
+}
+
+static void hang(int synced) {
     const char *file = getenv("TEST_HANG_FILE");
-    while (file && access(file, F_OK) == 0) usleep(20000);
+    while (file && hangs(file, synced)) usleep(20000);
 }
 
 int fsync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fsync");
-    hang();
+    hang(file);
     return real(file);
 }
 
 int fdatasync(int file) {
     static int (*real)(int);
     if (!real) real = dlsym(RTLD_NEXT, "fdatasync");
-    hang();
+    hang(file);
     usleep(1000 * number("TEST_SYNC_DELAY_MS"));
     return real(file);
 }

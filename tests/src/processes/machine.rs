@@ -19,6 +19,7 @@ pub struct Machine {
     /// Every sync of a file takes this many milliseconds longer.
     pub sync_delay_ms: u64,
     /// No sync of a node returns while its [`hang_file`](super::Cluster::hang_file) exists.
+    /// A text in that file restricts this to the paths that contain it.
     pub can_hang: bool,
 }
 

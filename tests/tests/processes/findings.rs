@@ -68,3 +68,27 @@ fn disk17_a_hung_disk_fails_every_check_but_asks_for_no_restart() {
     [1, 3].into_iter().for_each(|node| fs::remove_file(cluster.hang_file(node)).unwrap());
     await_output(&cluster, "status --check", 0, "survives 1 further failure");
 }
+
+#[test]
+fn a_sync_that_hangs_only_in_the_database_or_in_a_snapshot_is_found() {
+    let mut cluster = Cluster::with_http("sql", &["init"]);
+    let hung = [(2, "/data/database/"), (3, "/data/snapshots/")];
+    for (node, _) in hung {
+        cluster.set_machine(node, Machine { can_hang: true, ..Machine::default() });
+    }
+    cluster.start_all();
+    cluster.transfer_leadership(1);
+    cluster.run(&["exec", "CREATE TABLE t (a)", "--timeout", "60s"]).assert_ok();
+    cluster.await_caught_up();
+    let admin = cluster.folder().join("admin");
+    let _requests = hung.map(|(node, part)| {
+        fs::write(cluster.hang_file(node), part).unwrap();
+        let options = ["--node", &node.to_string(), "--identity", path_text(&admin)];
+        cluster.spawn(&[&["snapshot", "now", "--timeout", "60s"][..], &options].concat())
+    });
+    for (node, _) in hung {
+        await_output(&cluster, "status --check", 1, &format!("node {node}: its disk has not"));
+        fs::remove_file(cluster.hang_file(node)).unwrap();
+    }
+    await_output(&cluster, "status --check", 0, "survives 1 further failure");
+}

@@ -273,8 +273,12 @@ impl Committer {
         then: impl FnOnce(&Router) + Send + 'static,
     ) -> Result<(), DatabaseError> {
         let (folder, router, next) = (self.folder.clone(), router.clone(), replica.next());
+        let pending = folder.begin_sync();
         let done = move |synced: io::Result<()>| match synced {
-            Ok(()) => then(&router),
+            Ok(()) => {
+                drop(pending);
+                then(&router);
+            }
             Err(error) => {
                 let place = format!("the sync before slot {}", next.0);
                 router.fail(folder.failed_in(&place, &error).into());
