@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record};
+use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -324,6 +324,12 @@ fn size(record: &Record) -> usize {
     }
 }
 
+/// Whether this node has learned an empty batch without a vote for it. The guard of membership
+/// changes proposes such batches, and must find out whether the disk of a learner syncs.
+fn is_probe(record: &Record) -> bool {
+    matches!(record, Record::Chosen { value: Some(Value::Commands(it)), .. } if it.bytes.is_empty())
+}
+
 impl Delayed {
     fn finish(&mut self) -> Result<(), LogError> {
         self.writing.take().map_or(Ok(()), |group| self.queue.write(group))
@@ -397,7 +403,7 @@ impl Queue {
     fn write(&mut self, group: SyncGroup) -> Result<(), LogError> {
         // Status reports contain this duration, so it must follow virtual time too.
         let begun = Instant::now();
-        let written = self.log.append(&group.records);
+        let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
         // Groups without a sync take microseconds, and would hide a slow disk.
         if group.records.iter().any(Record::needs_sync) {
             self.router.load.add_write(begun.elapsed());
@@ -647,6 +653,25 @@ pub(crate) mod tests {
             assert!(log.segments() <= 3, "{} segments, thread: {thread}", log.segments());
             let slots: Vec<_> = recovered.accepted.keys().map(|slot| slot.0).collect();
             assert_eq!(slots, [15, 16, 17, 18, 19, 20]);
+        }
+    }
+
+    #[actix_rt::test]
+    async fn a_learner_syncs_the_probe_of_the_guard_but_no_commands() {
+        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
+        let genesis = Membership::of_voters([(NodeId(2), "h2:1".to_owned())]).unwrap();
+        let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
+        format(&mut disk, &identity).unwrap();
+        let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
+        let log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
+        let mut queue = Queue::new(log, router(), Arc::default());
+        queue.idle().unwrap();
+        for (slot, bytes, is_synced) in [(1, "command", false), (2, "", true)] {
+            let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: bytes.into() };
+            let value = Some(Value::Commands(batch));
+            let records = vec![Record::Chosen { slot: Slot(slot), ballot: Ballot::ZERO, value }];
+            queue.write(SyncGroup { records, ..SyncGroup::default() }).unwrap();
+            assert_eq!(queue.log.idle().unwrap(), is_synced);
         }
     }
 }

@@ -127,12 +127,21 @@ impl Log {
     /// # Errors
     /// See [`LogError`].
     pub fn append(&mut self, records: &[Record]) -> Result<(), LogError> {
+        self.append_group(records, false)
+    }
+
+    /// Like [`Log::append`]. With `must_sync`, it also syncs records that do not need it.
+    pub(crate) fn append_group(
+        &mut self,
+        records: &[Record],
+        must_sync: bool,
+    ) -> Result<(), LogError> {
         self.stop_on_error(|log| {
             if records.is_empty() {
                 return Ok(());
             }
             let rolled = log.write(None, records)?;
-            if rolled.is_some() || records.iter().any(Record::needs_sync) {
+            if must_sync || rolled.is_some() || records.iter().any(Record::needs_sync) {
                 log.sync()?;
                 log.unmarked = true;
             }

@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// While a change waits, members must keep up with the copies of the probe that are this old.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
-/// A learner syncs nothing for the probe. Within this time it reports a write that hangs.
+/// A learner does not confirm its sync of the probe. Within this time it reports one that hangs.
 const STALL_NOTICE: Duration = Duration::from_millis(1750);
 
 /// What the leader knows about its cluster.
