@@ -43,7 +43,7 @@ pub use inspection::Inspection;
 pub(crate) use lock::LOCK;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
-pub(crate) use own_files::{IDENTITY, OwnFiles};
+pub(crate) use own_files::{FileChange, IDENTITY, OwnFiles};
 pub(crate) use pending_syncs::PendingSync;
 pub use read_times::ReadTimes;
 pub use segment::SEGMENT_BYTES_MAX;

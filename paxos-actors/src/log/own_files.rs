@@ -4,8 +4,8 @@
 //! mount. Only a look at its path shows that a restart would not find those writes.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,6 +19,15 @@ use super::snapshot_file;
 /// The file that names the cluster and the node of a data directory.
 pub(crate) const IDENTITY: &str = "identity.json";
 
+/// A path may be unreadable in this many consecutive checks, as on a network file system.
+const FAILED_CHECKS_MAX: u32 = 10;
+
+/// The checksum of the identity file covers this many bytes.
+const CHECKED_BYTES_MAX: u64 = 1 << 20;
+
+/// Some file systems round dates by this many seconds.
+const DATE_PRECISION_S: i64 = 2;
+
 /// The paths of a running node, and the files that they must lead to. Clones share them.
 ///
 /// Invariant: the node forgets a path before it changes that path itself.
@@ -28,8 +37,19 @@ pub(crate) struct OwnFiles {
     pub(crate) syncs: PendingSyncs,
 }
 
-#[derive(Clone, Copy, Debug)]
+/// What another program has done to a path.
+#[derive(Debug)]
+pub(crate) struct FileChange {
+    pub(crate) path: PathBuf,
+    pub(crate) change: String,
+    /// See [`OwnFile::is_state`].
+    pub(crate) is_state: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
 struct OwnFile {
+    /// It belongs to a snapshot or the database, and so holds no votes.
+    is_state: bool,
     device: u64,
     inode: u64,
     bytes_min: u64,
@@ -37,6 +57,12 @@ struct OwnFile {
     last_frame: Option<FrameStart>,
     /// The last frame at the previous check. The present one may have followed such a copy.
     checked_frame: Option<FrameStart>,
+    /// Only for the identity file, which the node never changes in place.
+    checksum: Option<u32>,
+    /// Only for files of the database: their date at the previous check, in seconds. The check must
+    /// not open them, because closing a file ends all POSIX locks of the process on it.
+    modified_s: Option<i64>,
+    failed_checks: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,12 +74,28 @@ struct FrameStart {
 impl OwnFiles {
     /// From now on, this path must lead to its present file or folder.
     pub(crate) fn add(&self, path: &Path) -> io::Result<()> {
-        self.insert(path, false)
+        self.insert(path, |_| OwnFile::default())
     }
 
     /// The same for a file that never shrinks.
     pub(super) fn add_with_size(&self, path: &Path) -> io::Result<()> {
-        self.insert(path, true)
+        self.insert(path, |found| OwnFile {
+            is_state: snapshot_end(path).is_some(),
+            bytes_min: found.len(),
+            checksum: (path.ends_with(IDENTITY) && found.is_file())
+                .then_some(path)
+                .and_then(checksum),
+            ..OwnFile::default()
+        })
+    }
+
+    /// The same for a file or folder of the database.
+    pub(crate) fn add_of_database(&self, path: &Path) -> io::Result<()> {
+        self.insert(path, |found| OwnFile {
+            is_state: true,
+            modified_s: found.is_file().then(|| found.mtime()),
+            ..OwnFile::default()
+        })
     }
 
     /// Forgets a path, and all paths below it.
@@ -71,8 +113,8 @@ impl OwnFiles {
         }
     }
 
-    /// The first path that another program has changed, and how.
-    pub(crate) fn find_change(&self) -> Option<(PathBuf, String)> {
+    /// The first path that another program has changed. Paths with votes come first.
+    pub(crate) fn find_change(&self) -> Option<FileChange> {
         // The log must not wait for the lock while this thread waits for the disk.
         let mut locked = self.lock();
         let files = locked.clone();
@@ -81,26 +123,28 @@ impl OwnFiles {
         // A start reads only the newest snapshot.
         let newest = files.keys().filter_map(|path| snapshot_end(path)).max();
         let is_needed = |path: &Path| snapshot_end(path).is_none_or(|end| Some(end) == newest);
-        files.into_iter().filter(|(path, _)| is_needed(path)).find_map(|(path, before)| {
-            before.change_at(&path)?;
-            // The node itself may have changed the path meanwhile.
-            let locked = self.lock();
-            let OwnFile { last_frame, checked_frame, .. } = before;
-            let change =
-                OwnFile { last_frame, checked_frame, ..*locked.get(&path)? }.change_at(&path)?;
-            Some((path, change))
+        let mut files: Vec<_> = files.into_iter().filter(|(path, _)| is_needed(path)).collect();
+        files.sort_by_key(|(_, file)| file.is_state);
+        files.into_iter().find_map(|(path, before)| {
+            let mut found = fs::metadata(&path);
+            let mut change = before.change_at(&path, &found);
+            let mut locked = self.lock();
+            let file = locked.get_mut(&path)?;
+            if change.is_some() {
+                // The node itself may have changed the path meanwhile.
+                let OwnFile { last_frame, checked_frame, .. } = before;
+                found = fs::metadata(&path);
+                change = OwnFile { last_frame, checked_frame, ..*file }.change_at(&path, &found);
+            }
+            file.note_check(&found);
+            Some(FileChange { path, change: change?, is_state: file.is_state })
         })
     }
 
-    fn insert(&self, path: &Path, keeps_size: bool) -> io::Result<()> {
+    fn insert(&self, path: &Path, expected: impl FnOnce(&Metadata) -> OwnFile) -> io::Result<()> {
         let found = fs::metadata(path)?;
-        self.lock().entry(path.to_owned()).or_insert(OwnFile {
-            device: found.dev(),
-            inode: found.ino(),
-            bytes_min: if keeps_size { found.len() } else { 0 },
-            last_frame: None,
-            checked_frame: None,
-        });
+        let file = OwnFile { device: found.dev(), inode: found.ino(), ..expected(&found) };
+        self.lock().entry(path.to_owned()).or_insert(file);
         Ok(())
     }
 
@@ -110,19 +154,41 @@ impl OwnFiles {
 }
 
 impl OwnFile {
-    fn change_at(&self, path: &Path) -> Option<String> {
+    fn change_at(&self, path: &Path, found: &io::Result<Metadata>) -> Option<String> {
         let mut frames = self.last_frame.iter().chain(&self.checked_frame);
-        let change = match fs::metadata(path) {
+        let change = match found {
             Err(error) if error.kind() == ErrorKind::NotFound => "was deleted or moved",
+            Err(_) if self.failed_checks < FAILED_CHECKS_MAX => return None,
             Err(error) => return Some(format!("became unreadable ({error})")),
             Ok(found) if (found.dev(), found.ino()) != (self.device, self.inode) => {
                 "was replaced or mounted over"
             }
             Ok(found) if found.len() < self.bytes_min => "was truncated",
             Ok(_) if frames.any(|frame| frame.differs_in(path)) => "was overwritten",
+            Ok(found) if self.is_backdated(found) || self.differs_in(path) => "was overwritten",
             Ok(_) => return None,
         };
         Some(change.to_owned())
+    }
+
+    /// A copy can set the date of the content back, but not that of the inode. A write sets both
+    /// to the same time, even after a step of the clock.
+    fn is_backdated(&self, found: &Metadata) -> bool {
+        self.modified_s.is_some_and(|last| {
+            found.mtime().saturating_add(DATE_PRECISION_S) < last && last <= found.ctime()
+        })
+    }
+
+    fn differs_in(&self, path: &Path) -> bool {
+        self.checksum.is_some_and(|own| checksum(path).is_some_and(|found| found != own))
+    }
+
+    fn note_check(&mut self, found: &io::Result<Metadata>) {
+        let Ok(found) = found else { return self.failed_checks += 1 };
+        self.failed_checks = 0;
+        if found.ino() == self.inode {
+            self.modified_s = self.modified_s.and(Some(found.mtime()));
+        }
     }
 }
 
@@ -136,6 +202,72 @@ impl FrameStart {
     }
 }
 
+/// `None` if the file cannot be read now.
+fn checksum(path: &Path) -> Option<u32> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(CHECKED_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(crc32c::crc32c(&bytes))
+}
+
 fn snapshot_end(path: &Path) -> Option<Slot> {
     snapshot_file::end_of(path.file_name()?.to_str()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+    use std::time::{Duration, SystemTime};
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Also returns the paths of an identity file and a file of a database.
+    fn watched() -> (TempDir, OwnFiles, [PathBuf; 2]) {
+        let (folder, own) = (TempDir::new().unwrap(), OwnFiles::default());
+        let paths = [IDENTITY, "database"].map(|name| folder.path().join(name));
+        paths.iter().for_each(|path| fs::write(path, "new").unwrap());
+        own.add_with_size(&paths[0]).unwrap();
+        own.add_of_database(&paths[1]).unwrap();
+        (folder, own, paths)
+    }
+
+    #[test]
+    fn another_identity_is_found_before_a_lost_database() {
+        let (_folder, own, [identity, database]) = watched();
+        fs::write(&identity, "new").unwrap();
+        fs::remove_file(database).unwrap();
+        assert!(own.find_change().unwrap().is_state);
+        fs::write(&identity, "old").unwrap();
+        let found = own.find_change().unwrap();
+        assert_eq!((&*found.change, found.is_state), ("was overwritten", false));
+    }
+
+    #[test]
+    fn a_copy_with_an_old_date_differs_from_a_step_of_the_clock() {
+        let (_folder, own, [_, database]) = watched();
+        let (file, hour) = (File::open(&database).unwrap(), Duration::from_secs(3600));
+        file.set_modified(SystemTime::now() + hour).unwrap();
+        assert!(own.find_change().is_none());
+        fs::write(&database, "after the step").unwrap();
+        assert!(own.find_change().is_none());
+        file.set_modified(SystemTime::now() - hour).unwrap();
+        assert_eq!(own.find_change().unwrap().change, "was overwritten");
+    }
+
+    #[test]
+    fn only_a_lasting_error_makes_a_path_unreadable() {
+        let (folder, own, [identity, _]) = watched();
+        let aside = folder.path().join("aside");
+        let fail_briefly = || {
+            fs::rename(&identity, &aside).unwrap();
+            symlink(&identity, &identity).unwrap();
+            assert!((0..FAILED_CHECKS_MAX).all(|_| own.find_change().is_none()));
+        };
+        fail_briefly();
+        fs::rename(&aside, &identity).unwrap();
+        assert!(own.find_change().is_none());
+        fail_briefly();
+        assert!(own.find_change().unwrap().change.contains("unreadable"));
+    }
 }

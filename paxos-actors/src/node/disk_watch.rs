@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::log::{DiskError, DiskOperation, DiskSpace, LOCK, OwnFiles};
+use crate::log::{DiskError, DiskOperation, DiskSpace, FileChange, LOCK, OwnFiles};
 use crate::runtime::failure::Failure;
 use crate::runtime::router::{Router, SharedRouter};
 
@@ -39,7 +39,9 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
         }
         let (files, lock) = (files.clone(), data.join(LOCK));
         let mut check = spawn_blocking(move || match files.find_change() {
-            Some((path, change)) => Some(Failure::FilesChanged { path, change }),
+            Some(FileChange { path, change, is_state }) => {
+                Some(Failure::FilesChanged { path, change, is_state })
+            }
             None => is_idle.then(|| try_disk(&lock))?,
         });
         let failure = loop {

@@ -223,8 +223,10 @@ impl DatabaseFolder {
         self.own.forget(&folder);
         let watched = database_of(live).usable().and_then(|database| {
             let files = database.lasting_files().iter().map(|name| folder.join(name));
-            files.filter(|file| file.exists()).try_for_each(|file| self.own.add(&file))?;
-            self.own.add(&folder)
+            files
+                .filter(|file| file.exists())
+                .try_for_each(|file| self.own.add_of_database(&file))?;
+            self.own.add_of_database(&folder)
         });
         watched.map_err(|error| self.failed(error))
     }

@@ -93,16 +93,15 @@ pub enum Failure {
     #[error(transparent)]
     Database(#[from] DatabaseError),
     /// Another program has changed the files of the node, so a restart would not find its writes.
-    #[error(
-        "{} {change} while the node was running. Put the original back, and start the node. A copy \
-         may lack votes: without the original, use `members replace`", path.display()
-    )]
+    #[error("{} {change} while the node was running. {}", path.display(), remedy(*is_state))]
     #[non_exhaustive]
     FilesChanged {
         /// The file or folder.
         path: PathBuf,
         /// What has happened to it.
         change: String,
+        /// It belongs to a snapshot or the database, and so holds no votes.
+        is_state: bool,
     },
 }
 
@@ -130,5 +129,15 @@ impl Failure {
     /// Whether the node only has to be restarted to take its new role.
     pub fn needs_restart(&self) -> bool {
         matches!(self, Failure::Promoted { .. })
+    }
+}
+
+fn remedy(is_state: bool) -> &'static str {
+    if is_state {
+        "It holds no votes. If the log is untouched, move the rest of this snapshot or of the \
+         folder `database` away, and start the node: it recovers, or says what it needs"
+    } else {
+        "Put the original back, and start the node. A copy may lack votes: without the original, \
+         use `members replace`"
     }
 }

@@ -56,7 +56,9 @@ fn a_node_stops_if_one_file_is_deleted_or_overwritten() {
         file.write_all_at(&zeros, 0).unwrap();
         cluster.node(3).has_exited().then_some(())
     });
-    assert_all_stop(cluster, [".snap", ".seg", ".seg was overwritten"]);
+    let snapshot = ".snap was deleted or moved while the node was running. It holds no votes";
+    let segment = ".seg was deleted or moved while the node was running. Put the original back";
+    assert_all_stop(cluster, [snapshot, segment, ".seg was overwritten"]);
 }
 
 #[test]
