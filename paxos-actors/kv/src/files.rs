@@ -132,10 +132,17 @@ impl TreeFiles {
         versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
     }
 
-    /// Fails if another program has removed a table. Reads would continue from the open file.
+    /// Fails if another program has removed a table, or has copied an older tree over this one.
+    /// Reads would continue from the open files.
     pub(crate) fn check_tables(&self) -> io::Result<()> {
         // The files of a version stay while it is held.
         let version = self.keyspace.tree.current_version();
+        // This file begins with the number of a version, and gets it before the tree in memory.
+        let current = self.keyspace.path().join("current");
+        let stored = fs::read(&current).unwrap_or_default();
+        if stored.first_chunk().is_some_and(|number| u64::from_le_bytes(*number) < version.id()) {
+            return Err(io::Error::other(format!("{} was overwritten", current.display())));
+        }
         let mut paths = version.iter_tables().map(|it| self.tables().join(it.id().to_string()));
         paths.find(|path| matches!(path.try_exists(), Ok(false))).map_or(Ok(()), |path| {
             let text = format!("{} was deleted or moved", path.display());

@@ -17,6 +17,7 @@ use rusqlite::{Connection, ErrorCode};
 
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
+use crate::logged_commit::{FRAME_BYTES, HEADER_BYTES, LoggedCommit};
 
 /// The log should begin anew at this size, which is 64 MiB, or at a 32nd of a small disk.
 const USUAL_PAGES: u64 = 16 << 10;
@@ -30,9 +31,8 @@ const CROWDED_FACTOR: u32 = 8;
 /// How long the writer waits for readers, when it lets the log begin anew.
 const READER_WAIT: Duration = Duration::from_millis(10);
 
-/// The log has a header, and then each page with a header of its own.
-const HEADER_BYTES: u64 = 32;
-const FRAME_BYTES: u64 = 24 + 4096;
+/// The thread checks the file of the log before each job, and after this time without one.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct Checkpointer {
     shared: Arc<SharedLog>,
@@ -82,8 +82,8 @@ impl Checkpointer {
         let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
         shared.sync()?;
         let (shared, (jobs, queue)) = (Arc::new(shared), mpsc::channel());
-        let log = shared.clone();
-        let work = move || queue.iter().for_each(|job| log.run(job));
+        let (log, size) = (shared.clone(), pages.clone());
+        let work = move || log.run_all(&queue, &size);
         let thread = Some(thread::Builder::new().name("checkpoints".to_owned()).spawn(work)?);
         Ok(Checkpointer {
             shared,
@@ -131,6 +131,10 @@ impl Checkpointer {
         self.shared.sync()
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.shared.check().is_err()
+    }
+
     pub(crate) fn sync_later(&self, done: SyncCallback) {
         self.send(LogJob::Sync(done));
     }
@@ -163,6 +167,26 @@ impl Drop for Checkpointer {
 }
 
 impl SharedLog {
+    fn run_all(&self, jobs: &mpsc::Receiver<LogJob>, pages: &AtomicU32) {
+        let mut last = None::<LoggedCommit>;
+        loop {
+            let job = jobs.recv_timeout(CHECK_INTERVAL);
+            if let Ok(log) = File::open(&self.path) {
+                if last.as_ref().is_some_and(|commit| commit.is_lost(&log)) {
+                    self.fault
+                        .lock()
+                        .get_or_insert(format!("{} was overwritten", self.path.display()));
+                }
+                last = LoggedCommit::read(&log, pages.load(Ordering::Relaxed)).or(last);
+            }
+            match job {
+                Ok(job) => self.run(job),
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
     fn run(&self, job: LogJob) {
         match job {
             LogJob::Copy => {

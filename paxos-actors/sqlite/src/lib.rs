@@ -47,6 +47,7 @@ mod export;
 mod ffi;
 mod functions;
 mod guard;
+mod logged_commit;
 mod page;
 mod position;
 mod readers;

@@ -170,7 +170,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn wants_commit(&self) -> bool {
-        self.writer.borrow().wants_commit()
+        // The commit reports the fault of the thread, also on an idle node.
+        self.writer.borrow().wants_commit() || self.checkpointer.has_failed()
     }
 
     fn lasting_files(&self) -> &'static [&'static str] {

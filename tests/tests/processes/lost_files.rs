@@ -92,3 +92,24 @@ fn a_node_stops_if_its_database_or_a_part_of_it_is_deleted() {
         assert_all_stop(cluster, ["data/database", "data/database", "identity.json was deleted"]);
     }
 }
+
+#[test]
+fn a_node_stops_if_an_older_copy_is_written_over_its_store() {
+    for (program, part, command) in [
+        ("disk_kv", "/1/current", &["command", r#"{"Put":{"key":"a","value":"b"}}"#][..]),
+        ("sql", "data.sqlite-wal", &["exec", "CREATE TABLE t (a)"]),
+    ] {
+        let mut cluster = Cluster::started_app(program);
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+        let file = find(&data(&cluster, 1), part).unwrap();
+        let older = fs::read(&file).unwrap();
+        cluster.run_as_admin(command).assert_ok();
+        cluster.await_caught_up();
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+        until("node 1 notices", || {
+            fs::write(&file, &older).unwrap();
+            cluster.node(1).has_exited().then_some(())
+        });
+        cluster.take(1).wait().assert_error(74, &[&format!("{part} was overwritten")]);
+    }
+}
