@@ -12,7 +12,7 @@ use crate::runtime::router::Router;
 /// A disk has stalled if one operation takes this long.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// A node cannot serve if its disk, its replica or an election takes this long. That is twice the
+/// A node cannot serve if its disk or an election takes this long. That is twice the
 /// default timeout of a client.
 const UNREADY_AFTER: Duration = Duration::from_secs(10);
 
@@ -63,8 +63,9 @@ fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
 
 fn lag(router: &Router) -> Option<(Symptom, String)> {
     let applied = router.upkeep.status().replica?.next;
-    let lag = router.load.lag.lock().at(router.clock.now(), applied);
-    let symptom = if lag < UNREADY_AFTER { Symptom::Behind } else { Symptom::FarBehind };
+    let (now, known) = (router.clock.now(), router.load.lag.lock());
+    let lag = known.at(now, applied);
+    let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
     let text = || format!("it is behind the leader by {} s or more: {advice}", lag.as_secs());
     (lag >= Lag::NOTABLE).then(|| (symptom, text()))

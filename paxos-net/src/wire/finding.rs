@@ -70,7 +70,7 @@ pub enum Symptom {
     NoElection,
     /// The cluster has no leader, or the node has known none for 10 s or since its start.
     NoLeader,
-    /// The replica is 10 s behind the leader.
+    /// The replica is 10 s behind the leader, or has much to catch up after an absence.
     FarBehind,
     /// The replica is 2 s behind the leader, or has yet to catch up after an absence.
     Behind,
@@ -134,8 +134,10 @@ impl Symptom {
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
-            DiskSlow | Certificate | Changing => Severity::Warning,
-            Refused | DiskShort | LinkDown | NoElection | Alarm | Other => Severity::Fault,
+            DiskSlow | Certificate => Severity::Warning,
+            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | Other => {
+                Severity::Fault
+            }
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,
             Blocked => Severity::Stuck,

@@ -162,8 +162,10 @@ fn a_link_with_a_small_mtu_counts_as_down() {
 
 #[test]
 fn no_node_can_be_stopped_during_a_change_of_the_membership() {
-    let changing = three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
-    changing.assert_survives(0, &[]);
+    let changing =
+        || three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
+    changing().assert_survives(0, &[]);
+    assert!(!changing().health().is_healthy());
 }
 
 #[test]
