@@ -14,9 +14,16 @@ use crate::config::start_error::StartError;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
 
+/// Debian maps the name of a host to this address permanently.
+const DEBIAN_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+
 /// The address for the socket of a node; it may be [missing](is_missing). This call blocks while it
-/// resolves names.
-pub(crate) fn choose(cluster: &ClusterFile, me: NodeId) -> Result<SocketAddr, StartError> {
+/// resolves names. With `may_wait`, it fails for addresses that a name may have only early at boot.
+pub(crate) fn choose(
+    cluster: &ClusterFile,
+    me: NodeId,
+    may_wait: bool,
+) -> Result<SocketAddr, StartError> {
     let address = cluster.address(me).ok_or_else(|| StartError::no_such_node(cluster, me))?;
     if let Ok(numeric) = address.parse() {
         return Ok(numeric);
@@ -26,23 +33,42 @@ pub(crate) fn choose(cluster: &ClusterFile, me: NodeId) -> Result<SocketAddr, St
         reason: reason.to_owned(),
     };
     let found = resolve(address).map_err(|error| failed(&error.to_string()))?;
+    let chosen = choose_among(&found, address, || resolve_peers(cluster, me)).map_err(failed)?;
+    let is_early = !address.starts_with('[') && found.iter().all(|it| is_provisional(it.ip()));
+    if may_wait && is_early && !chosen.ip().is_loopback() {
+        return Err(failed("it resolves only to loopback or link-local addresses"));
+    }
+    if chosen.ip().is_unspecified() {
+        warn!(
+            target: LOG_TARGET,
+            "listening on all interfaces: {address} resolves to {found:?}; --bind restricts this"
+        );
+    }
+    Ok(chosen)
+}
+
+fn choose_among(
+    found: &[SocketAddr],
+    address: &str,
+    peers: impl FnOnce() -> Vec<Vec<SocketAddr>>,
+) -> Result<SocketAddr, &'static str> {
     let Some(own) = found.iter().copied().find(|it| try_bind(*it).is_ok()) else {
         let expected = found.iter().find(|it| is_missing(**it)).or(found.first());
-        return expected.copied().ok_or_else(|| failed("it resolves to no address"));
+        return expected.copied().ok_or("it resolves to no address");
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let suffices = found.iter().all(|it| it.is_ipv4() == own.is_ipv4() && is_routable(it.ip()));
     if suffices || host.starts_with('[') || is_localhost(host) {
         return Ok(own);
     }
-    let peers = resolve_peers(cluster, me);
+    let peers = peers();
     // A socket on all interfaces would take the port from another node of this host.
     if peers.iter().flatten().any(|peer| peer.port() == own.port() && is_on_this_host(*peer)) {
         return Ok(own);
     }
     if found.iter().all(|it| it.ip().is_loopback()) {
         let unknown = "it resolves to loopback, and no name of another node resolves";
-        if is_local_cluster(is_own_name(host), &peers).ok_or_else(|| failed(unknown))? {
+        if is_local_cluster(is_own_name(host), &peers).ok_or(unknown)? {
             warn!(
                 target: LOG_TARGET,
                 "{address} resolves to {own}, which other hosts cannot reach: use --bind if they \
@@ -51,10 +77,6 @@ pub(crate) fn choose(cluster: &ClusterFile, me: NodeId) -> Result<SocketAddr, St
             return Ok(own);
         }
     }
-    warn!(
-        target: LOG_TARGET,
-        "listening on all interfaces: {address} resolves to {found:?}; --bind restricts this"
-    );
     let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, own.port()));
     Ok(try_bind(both).map_or((Ipv4Addr::UNSPECIFIED, own.port()).into(), |()| both))
 }
@@ -117,6 +139,10 @@ fn is_on_this_host(address: SocketAddr) -> bool {
 }
 
 /// Early at boot, systemd resolves the name of the host to loopback or link-local addresses.
+fn is_provisional(ip: IpAddr) -> bool {
+    (!is_routable(ip) && ip != DEBIAN_HOST) || matches!(ip, IpAddr::V4(ip) if ip.is_link_local())
+}
+
 fn is_routable(ip: IpAddr) -> bool {
     !ip.is_loopback() && !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
 }
@@ -164,5 +190,12 @@ mod tests {
             ["LocalHost.", "a.localhost", "localhost.localdomain"].into_iter().all(is_localhost)
         );
         assert!(!["h1", "notlocalhost", "a.localhost.example"].into_iter().any(is_localhost));
+    }
+
+    #[test]
+    fn only_addresses_of_an_early_boot_are_provisional() {
+        let check = |ip: &str| is_provisional(ip.parse().unwrap());
+        assert!(["127.0.0.2", "::1", "fe80::1", "169.254.7.7"].into_iter().all(check));
+        assert!(!["127.0.1.1", "192.0.2.1", "2001:db8::1"].into_iter().any(check));
     }
 }

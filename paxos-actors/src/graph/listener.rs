@@ -47,7 +47,7 @@ impl Listener {
             nonce,
             synced: run.recovered.synced(),
             credentials: credentials.clone(),
-            bind: config.bind.map_or_else(|| listen_address::choose(cluster, *me), Ok)?,
+            bind: config.bind.map_or_else(|| listen_address::choose(cluster, *me, false), Ok)?,
             codec: cluster.codec,
             limits: cluster.limits.clone(),
             addresses: cluster.nodes.clone(),

@@ -17,6 +17,10 @@ const LOG_TARGET: &str = "paxos_actors::node";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long to wait for a name that has only loopback or link-local addresses. Some hosts keep
+/// those, and each start of their node takes this long.
+const PROVISIONAL_WAIT: Duration = Duration::from_secs(5);
+
 /// Returns the address to listen on. Logs each new reason for waiting, and passes it to `on_wait`.
 pub(super) async fn wait(
     config: &NodeConfig,
@@ -25,8 +29,11 @@ pub(super) async fn wait(
 ) -> Result<SocketAddr, StartError> {
     let (began, mut reported) = (Instant::now(), String::new());
     loop {
-        let error = match check_in_thread(config.clone()).await {
-            Err(error) if error.is_missing_address() && began.elapsed() < limit => error,
+        let may_wait = began.elapsed() < PROVISIONAL_WAIT.min(limit);
+        let error = match check_in_thread(config.clone(), may_wait).await {
+            Err(error) if error.is_missing_address() && (may_wait || began.elapsed() < limit) => {
+                error
+            }
             result => return result,
         };
         if reported != error.to_string() {
@@ -39,17 +46,19 @@ pub(super) async fn wait(
 }
 
 /// With a blocking task, a silent name server would keep the runtime from stopping.
-async fn check_in_thread(config: NodeConfig) -> Result<SocketAddr, StartError> {
+async fn check_in_thread(config: NodeConfig, may_wait: bool) -> Result<SocketAddr, StartError> {
     let (sender, checked) = oneshot::channel();
     let thread = thread::Builder::new().name("lookup".to_owned());
-    thread.spawn(move || sender.send(check(&config)).ok()).map_err(StartError::lacks("thread"))?;
+    thread
+        .spawn(move || sender.send(check(&config, may_wait)).ok())
+        .map_err(StartError::lacks("thread"))?;
     checked.await.map_err(StartError::lacks("thread"))?
 }
 
-fn check(config: &NodeConfig) -> Result<SocketAddr, StartError> {
+fn check(config: &NodeConfig, may_wait: bool) -> Result<SocketAddr, StartError> {
     config.address()?;
     config.http.map_or(Ok(()), listen_address::check_http)?;
-    let choose = || listen_address::choose(&config.cluster, config.node);
+    let choose = || listen_address::choose(&config.cluster, config.node, may_wait);
     let address = config.bind.map_or_else(choose, Ok)?;
     if listen_address::is_missing(address) {
         return Err(BindError::OtherHost { address }.into());
