@@ -72,8 +72,8 @@ pub enum OpenError {
     /// The data directory is missing or empty.
     #[error(
         "the data directory {} is missing or empty. Check the path first. If the data is lost, \
-         the node must come back as a new member under a new id. Never create an empty directory \
-         for the old id: the node could break its earlier promises",
+         the node must come back as a new member under a new id: use `members replace`. Never \
+         create an empty directory for the old id: the node could break its earlier promises",
         path.display()
     )]
     MissingData {
@@ -85,7 +85,7 @@ pub enum OpenError {
         "{} is missing from a data directory that is not empty. Check the path first. If the \
          creation of the directory was interrupted and the node has never run, remove it and \
          create it again; otherwise data is lost and the node must come back as a new member \
-         under a new id",
+         under a new id: use `members replace`",
         path.display()
     )]
     NoIdentity {
@@ -95,7 +95,7 @@ pub enum OpenError {
     /// The identity file is damaged.
     #[error(
         "{} is damaged: {reason}. Nothing was changed. The node must come back as a new member \
-         under a new id",
+         under a new id: use `members replace`",
         path.display()
     )]
     DamagedIdentity {
@@ -165,7 +165,8 @@ pub enum OpenError {
     /// A segment is missing.
     #[error(
         "the log segment {} is missing. Nothing was changed. Restore the file if you have an \
-         unmodified copy; otherwise the node must come back as a new member under a new id",
+         unmodified copy; otherwise the node must come back as a new member under a new id: use \
+         `members replace`",
         path.display()
     )]
     MissingSegment {
@@ -176,7 +177,7 @@ pub enum OpenError {
     #[error(
         "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may \
          contain a promise. Nothing was changed. The node must come back as a new member \
-         under a new id",
+         under a new id: use `members replace`",
         path.display(), next_valid_record(*follows)
     )]
     Damaged {

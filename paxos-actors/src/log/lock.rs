@@ -114,7 +114,7 @@ pub enum LockError {
     /// The data directory does not exist.
     #[error(
         "there is no data directory {}. Check the path. If the data is lost, the node must come \
-         back as a new member under a new id",
+         back as a new member under a new id: use `members replace`",
         path.display()
     )]
     NoDirectory {

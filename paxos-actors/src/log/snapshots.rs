@@ -54,7 +54,7 @@ pub enum SnapshotError {
         "the snapshot {} is damaged: {reason}. Restore the file if you have an unmodified \
          copy. If the directory contains an older snapshot, you can also move the damaged file \
          away: the log reaches back to the older one. Otherwise the node must come back as a \
-         new member under a new id",
+         new member under a new id: use `members replace`",
         path.display()
     )]
     Damaged {
@@ -67,7 +67,7 @@ pub enum SnapshotError {
     #[error(
         "a snapshot that covers every slot below {} is missing from {}: the log no longer has \
          these slots. Restore the file if you have a copy; otherwise the node must come back as \
-         a new member under a new id",
+         a new member under a new id: use `members replace`",
         trimmed.0, path.display()
     )]
     Missing {

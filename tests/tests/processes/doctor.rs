@@ -178,3 +178,13 @@ fn doctor_names_nodes_with_an_old_program() {
     drop(stop);
     upgraded.join().unwrap();
 }
+
+#[test]
+fn doctor_says_which_files_it_cannot_check() {
+    let cluster = Cluster::init();
+    [2, 3].into_iter().for_each(|node| fs::remove_dir_all(cluster.node_folder(node)).unwrap());
+    std::os::unix::fs::symlink("node-3", cluster.node_folder(3)).unwrap();
+    let output = cluster.run(&["doctor", "--timeout", "500ms"]);
+    assert!(output.stderr.contains("the files of node 2 are not checked"), "{output:?}");
+    assert!(output.stdout.contains("node-3/"), "{output:?}");
+}

@@ -123,7 +123,7 @@ fn a_change_that_needs_a_dead_node_is_refused_unless_it_is_forced() {
     cluster.incr("hits", 1);
     let file = fs::read_to_string(cluster.file()).unwrap();
     for line in [&["members", "remove", "2"][..], &["members", "replace", "2", "127.0.0.1:9"]] {
-        let words = ["node 3 is down", "`members remove 3`", "--force"];
+        let words = ["node 3 is down", "`members remove 3`", "`members replace 3 ", "--force"];
         cluster.run_as_admin(line).assert_error(75, &words);
     }
     assert!(!cluster.node_folder(4).exists());
@@ -133,6 +133,8 @@ fn a_change_that_needs_a_dead_node_is_refused_unless_it_is_forced() {
     until("the forced change is made", || {
         let forced =
             cluster.run(&["members", "demote", "2", "--force", "--identity", path_text(&admin)]);
+        let warns = forced.stderr.contains("warning: the nodes that work now have no quorum");
+        assert_eq!(warns, forced.code == Some(0), "{forced:?}");
         (forced.code == Some(0) || forced.stderr.contains("already a learner")).then_some(())
     });
     cluster.start(3);

@@ -99,7 +99,11 @@ fn proc8_a8_a_node_without_its_data_does_not_start_and_explains_how_to_rejoin() 
     cluster.kill(3);
     let data = cluster.node_folder(3).join("data");
     fs::remove_dir_all(&data).unwrap();
-    let words = ["missing or empty", "earlier promises", "new member under a new id"];
+    let words = [
+        "missing or empty",
+        "earlier promises",
+        "new member under a new id: use `members replace`",
+    ];
     assert_refused(&cluster, 3, &[], &words);
     assert!(!data.exists(), "a node must not create its data directory");
     fs::create_dir(&data).unwrap();

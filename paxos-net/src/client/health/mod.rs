@@ -59,7 +59,8 @@ impl ClusterHealth {
         health.status = ClusterStatus::new(&health.reports, addresses);
         let nodes = health.reports.keys().filter(|node| !health.is_removed(**node));
         let of_nodes = nodes.flat_map(|node| health.findings_of(*node));
-        health.findings = of_nodes.chain(health.findings_of_cluster()).collect();
+        health.findings = of_nodes.collect();
+        health.findings.extend(health.findings_of_cluster());
         HealthFinding::sort(&mut health.findings);
         health.correct_status();
         health
@@ -135,7 +136,9 @@ impl ClusterHealth {
         };
         let phase1 = members.membership.quorums.phase1();
         if self.status.leader.is_none() {
-            match reach.reached < reach.needed {
+            // A node that is cut off has reported the same.
+            let is_new = self.findings.iter().all(|it| it.text != reach.to_string());
+            match reach.reached < reach.needed && is_new {
                 true => add(Symptom::NoLeader, &reach.to_string()),
                 false => add(Symptom::NoLeader, "the cluster has no leader"),
             }

@@ -203,3 +203,13 @@ fn a_finding_of_a_later_release_keeps_its_severity() {
     later().assert_survives(0, &[3]);
     assert!(!later().health().findings[0].text.contains('\u{1b}'));
 }
+
+#[test]
+fn a_lost_quorum_is_reported_once() {
+    let alone = three().crash(1).crash(2).with(3, |it| {
+        (it.report.status.leader, it.report.status.reached_weight) = (None, 1);
+    });
+    let findings = alone.health().findings;
+    assert_eq!(findings.iter().filter(|it| it.text.contains("no quorum: reached 1")).count(), 1);
+    assert!(findings.iter().any(|it| it.symptom == Symptom::NoLeader));
+}

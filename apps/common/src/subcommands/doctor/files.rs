@@ -43,13 +43,25 @@ impl LocalFiles {
     }
 
     /// Checks the data directory and the certificate of one of these nodes.
-    pub(super) fn problems(&self, cluster_file: &Path, node: NodeId) -> Vec<Problem> {
+    pub(super) fn problems(
+        &self,
+        cluster_file: &Path,
+        node: NodeId,
+        output: &Output,
+    ) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let config = NodeConfig::load(cluster_file, node, self.node_folder.clone());
-        let Some(config) = config.ok().filter(|it| self.node.is_some() || it.folder.exists())
-        else {
-            return problems;
+        let config = match NodeConfig::load(cluster_file, node, self.node_folder.clone()) {
+            Ok(config) => config,
+            Err(error) => return vec![Problem::new(Check::Data, Some(node), error)],
         };
+        if self.node.is_none() && matches!(config.folder.try_exists(), Ok(false)) {
+            let (node, folder) = (node.0, config.folder.display());
+            output.message(format_args!(
+                "the files of node {node} are not checked, because there is no folder {folder}: \
+                 run `doctor --node {node}` on its host"
+            ));
+            return problems;
+        }
         match self.data_dir.as_ref().map_or_else(|| config.inspect(), |it| config.inspect_in(it)) {
             Ok(_) | Err(StartError::Lock(LockError::Held { .. })) => {}
             Err(StartError::Open(error @ OpenError::MissingData { .. }))

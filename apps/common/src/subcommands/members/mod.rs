@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use paxos_actors::log::DataIdentity;
 use paxos_actors::{ClusterFile, ClusterFileError};
 use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
+use paxos_net::Symptom;
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
@@ -20,7 +21,7 @@ use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, one_of, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::certs::load_authority;
-use crate::subcommands::quorums::tolerance;
+use crate::subcommands::quorums::{node_list, tolerance};
 use crate::subcommands::time_limit::within;
 
 #[doc(hidden)]
@@ -202,6 +203,9 @@ struct Changed {
     folder: Option<PathBuf>,
     #[serde(skip)]
     quorums: Quorums,
+    /// What the cluster lacks after a forced change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 impl MembersCommand {
@@ -350,6 +354,7 @@ impl Replace {
 fn show_change(output: &Output, changed: &Changed, text: &str) -> anyhow::Result<Exit> {
     output.result(text, changed)?;
     tolerance(&changed.quorums).iter().for_each(|line| output.message(line));
+    changed.warning.iter().for_each(|text| output.message(format_args!("warning: {text}")));
     Ok(Exit::Done)
 }
 
@@ -400,7 +405,7 @@ fn change(
         let next = plan(&known)?;
         check_replica_count(&known.membership, &next)?;
         let from = reconfigure(client, &known, &next, *force).await?;
-        Ok(wait_until_settled(client, from, next, common).await)
+        Ok(wait_until_settled(client, from, next, common, *force).await)
     })
 }
 
@@ -455,7 +460,7 @@ fn change_with_new_node(
         }
         match reconfigure(client, &known, &next, *force).await {
             Ok(from) => {
-                let changed = wait_until_settled(client, from, next, common).await;
+                let changed = wait_until_settled(client, from, next, common, *force).await;
                 Ok(Changed { node: Some(node.0), folder: Some(folder), ..changed })
             }
             Err(error @ ClientError::ChangeOutcomeUnknown(_)) => {
@@ -505,6 +510,7 @@ async fn wait_until_settled(
     from: Slot,
     next: Membership,
     common: &Common,
+    is_forced: bool,
 ) -> Changed {
     let settled = async || {
         let now = client.members().await.ok()?;
@@ -514,5 +520,19 @@ async fn wait_until_settled(
         0 => poll(common.timeout, settled).await.is_some(),
         _ => within(client, common.timeout, poll(Duration::MAX, settled)).await.is_some(),
     };
-    Changed { from: from.0, settled, node: None, folder: None, quorums: next.quorums }
+    let warning = if is_forced { shortfall(client, &next).await } else { None };
+    Changed { from: from.0, settled, node: None, folder: None, quorums: next.quorums, warning }
+}
+
+/// Describes what the members that work now lack to run the cluster.
+async fn shortfall(client: &Client, members: &Membership) -> Option<String> {
+    let health = client.health().await;
+    let faults = [Symptom::Forked, Symptom::DiskHung, Symptom::DiskStalled, Symptom::DiskFull];
+    let works = |node: &NodeId| {
+        let mut own = health.findings.iter().filter(|it| it.node == Some(*node));
+        health.details.contains_key(node) && !own.any(|it| faults.contains(&it.symptom))
+    };
+    let (working, missing): (Vec<_>, Vec<_>) = members.members.keys().copied().partition(works);
+    let (shortfall, missing) = (members.shortfall(&working)?, node_list(&missing));
+    Some(format!("the nodes that work now have {shortfall}: start or repair {missing}"))
 }

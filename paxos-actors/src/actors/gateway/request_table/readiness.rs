@@ -123,7 +123,12 @@ impl<'a> Readiness<'a> {
         match self.conditions[&node] {
             MemberCondition::Lagging => format!("wait until node {number} has caught up"),
             _ if self.present.without(node).is_ok_and(|rest| self.shortfall(&rest).is_none()) => {
-                format!("bring node {number} back, or run `members remove {number}`")
+                // The new node gets the same votes, and cannot use them before its start.
+                let replace = match self.shortfall(self.present) {
+                    None => format!(" or `members replace {number} HOST:PORT`"),
+                    Some(_) => String::new(),
+                };
+                format!("bring node {number} back, or run `members remove {number}`{replace}")
             }
             _ => format!("bring node {number} back"),
         }
