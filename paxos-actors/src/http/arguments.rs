@@ -257,4 +257,9 @@ mod tests {
             assert!(parse_json::<f64>("float", json).is_err(), "{json}");
         }
     }
+
+    #[test]
+    fn a_float_below_its_range_is_zero() {
+        assert_eq!(parse_json("pair", "[1e-400,1e-50]"), Ok((0.0_f64, 0.0_f32)));
+    }
 }
