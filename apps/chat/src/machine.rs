@@ -8,7 +8,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, NodeId, StateMachine};
+use paxos_core::{Context, FrameworkVersion, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -257,7 +257,9 @@ impl Chat {
             return Err(ChatError::TooMany);
         }
         let is_new = !self.rooms.contains_key(name);
-        let used = if is_new && context.version >= 3 { self.forgotten_id_bound() } else { 0 };
+        // A service that contains this one may have run its own version 3 with an earlier release.
+        let skips_ids = context.version >= 3 && context.framework_version() >= FrameworkVersion::V3;
+        let used = if is_new && skips_ids { self.forgotten_id_bound() } else { 0 };
         let room = self.rooms.entry(name.to_owned()).or_insert_with(|| Room::after(used));
         let first = (room.last() + 1).max(context.first_number());
         let topic = topic(name);

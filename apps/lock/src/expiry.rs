@@ -20,7 +20,7 @@ use paxos_core::Time;
 
 use crate::session_times::SessionTimes;
 
-/// The first version of the service with these rules.
+/// The first version of the service with these rules. They also need version 3 of the framework.
 pub(crate) const BOUNDED_SINCE: u32 = 3;
 
 /// The shortest time between two ticks.

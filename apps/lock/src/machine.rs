@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, StateMachine, Time};
+use paxos_core::{Context, FrameworkVersion, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -303,7 +303,7 @@ impl StateMachine for LockServiceV2 {
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
-        if to == BOUNDED_SINCE {
+        if to == BOUNDED_SINCE && self.0.expiry(context).is_bounded {
             self.0.now = context.time;
             self.0.sessions.schedule_tick(self.0.expiry(context));
         }
@@ -358,7 +358,9 @@ impl LockService {
     }
 
     fn expiry(&self, context: &Context<'_>) -> Expiry {
-        let is_bounded = context.version >= BOUNDED_SINCE;
+        // A service that contains this one may have run its own version 3 with an earlier release.
+        let is_bounded =
+            context.version >= BOUNDED_SINCE && context.framework_version() >= FrameworkVersion::V3;
         Expiry { now: context.time, leader_since: self.starts.leader_since(), is_bounded }
     }
 

@@ -112,7 +112,6 @@ impl SessionTable {
             session.client = ClientInfo { command, ..session.client.clone() }.sanitized();
         }
         self.extend(expiry, id, times);
-        self.request_tick(expiry, times.ttl);
         Ok(())
     }
 
@@ -219,6 +218,8 @@ impl SessionTable {
         // A late request with a shorter ttl must not end a session on which its client relies.
         session.expires = session.expires.max(expiry.end_of_renewal(times));
         self.deadlines.insert((session.deadline(expiry.leader_since), id));
+        // The ttl may be shorter now, or the session was opened under rules without ticks.
+        self.request_tick(expiry, times.ttl);
     }
 
     fn reset_deadlines(&mut self, expiry: Expiry) {

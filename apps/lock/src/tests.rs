@@ -49,8 +49,14 @@ impl Scenario {
         Scenario::in_version(LockServiceV2::VERSION)
     }
 
-    /// No leader has announced itself, so a late batch still advances replicated time.
     fn in_version(version: u32) -> Scenario {
+        let mut scenario = Scenario::before_switch(version);
+        scenario.driver.switch_framework();
+        scenario
+    }
+
+    /// No leader has announced itself, so a late batch still advances replicated time.
+    fn before_switch(version: u32) -> Scenario {
         let genesis = Driver::<LockServiceV2>::in_version(version).replica.configurations().clone();
         let mut driver = Driver::empty();
         driver.replica = Replica::new(genesis);

@@ -7,6 +7,7 @@ use serde::Serialize;
 use twox_hash::XxHash3_64;
 
 use crate::base::ids::{SessionId, Slot, Time};
+use crate::base::version::FrameworkVersion;
 use crate::encoding::{Encoding, marks};
 use crate::service::events::{Event, Position};
 
@@ -27,6 +28,7 @@ pub struct Context<'a> {
     pub identity: &'a str,
     events: &'a mut Vec<Event>,
     pub(crate) migrated: bool,
+    pub(crate) framework: FrameworkVersion,
     pub(crate) encoding: Encoding,
     pub(crate) date: Option<Duration>,
     pub(crate) first_number: u64,
@@ -50,6 +52,7 @@ pub struct SavedContext {
     version: u32,
     session: SessionId,
     identity: String,
+    framework: FrameworkVersion,
     encoding: Encoding,
     date: Option<Duration>,
     first_number: u64,
@@ -74,6 +77,7 @@ impl<'a> Context<'a> {
             identity,
             events,
             migrated: false,
+            framework: FrameworkVersion::V1,
             encoding: Encoding::Compact,
             date: None,
             first_number: 1,
@@ -91,6 +95,21 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with_encoding(self, encoding: Encoding) -> Self {
         Context { encoding, ..self }
+    }
+
+    /// The same context in this version of the framework instead of the first, for tests.
+    #[must_use]
+    pub fn with_framework_version(self, framework: FrameworkVersion) -> Self {
+        Context { framework, ..self }
+    }
+
+    /// The version of the framework that the cluster runs in this slot. No program of a release
+    /// before that version applies the slot.
+    ///
+    /// The example services need it for new rules. As a part of another service they get the
+    /// [`version`](Self::version) of that service, which can be high in slots of an old release.
+    pub fn framework_version(&self) -> FrameworkVersion {
+        self.framework
     }
 
     /// The date, as the time since 1970 in UTC. `None` until the cluster has switched to release
@@ -146,7 +165,18 @@ impl<'a> Context<'a> {
         let Context { slot, index, time, version, session, encoding, date, first_number, .. } =
             *self;
         let identity = self.identity.to_owned();
-        SavedContext { slot, index, time, version, session, identity, encoding, date, first_number }
+        SavedContext {
+            slot,
+            index,
+            time,
+            version,
+            session,
+            identity,
+            encoding,
+            date,
+            first_number,
+            framework: self.framework,
+        }
     }
 }
 
@@ -156,7 +186,7 @@ impl SavedContext {
         let SavedContext { slot, index, time, version, session, encoding, date, .. } = *self;
         let mut events = Vec::new();
         let context = Context::new(slot, time, session, &self.identity, &mut events);
-        let first_number = self.first_number;
-        call(&mut Context { index, version, encoding, date, first_number, ..context })
+        let SavedContext { first_number, framework, .. } = *self;
+        call(&mut Context { index, version, encoding, date, first_number, framework, ..context })
     }
 }

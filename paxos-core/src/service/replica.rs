@@ -394,6 +394,7 @@ impl<S: StateMachine> Replica<S> {
         events: &'a mut Vec<Event>,
     ) -> Context<'a> {
         let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
+        context.framework = self.framework;
         context.version = self.version_in(slot);
         context.encoding = self.encoding_in(context.version);
         context.date = self.date();

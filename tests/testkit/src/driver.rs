@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Announcer, Ballot, Batch, Configurations, Event, LocalMessage, Membership, NodeId, Operation,
-    Origin, Outcome, Proposal, Reconfigure, Replica, Slot, StateMachine, Time, Value,
+    Announcer, Ballot, Batch, Configurations, Event, ExtendedEntry, FrameworkVersion, LocalMessage,
+    Membership, NodeId, Operation, Origin, Outcome, Proposal, Reconfigure, Replica, Slot,
+    StateMachine, Time, Value,
 };
 
 use crate::finding::expect;
@@ -52,7 +53,12 @@ impl<S: StateMachine> Driver<S> {
     pub fn in_version(version: u32) -> Self {
         assert!((1..=S::VERSION).contains(&version), "the versions are 1 to {}", S::VERSION);
         let mut driver = Driver { replica: empty_replica(version), ..Self::empty() };
+        // Only version 3 of the example services depends on the switch. It takes a slot, and
+        // tests of other services may rely on the numbers of their slots.
         driver.elect(Self::DATE);
+        if S::VERSION >= 3 {
+            driver.switch_framework();
+        }
         driver
     }
 
@@ -133,6 +139,12 @@ impl<S: StateMachine> Driver<S> {
             let outcomes = self.apply(Value::Reconfigure(change));
             assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");
         }
+    }
+
+    /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),
+    /// in a slot of its own. [`new`](Self::new) does so if [`StateMachine::VERSION`] is 3 or more.
+    pub fn switch_framework(&mut self) {
+        self.apply_batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode());
     }
 
     /// Replaces the replica by one that is restored from its snapshot.

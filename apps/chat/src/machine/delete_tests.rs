@@ -49,10 +49,19 @@ fn a_deleted_room_does_not_reuse_its_ids() {
 }
 
 fn apply_in(version: u32, chat: &mut ChatService, command: ChatCommand) -> MessageIds {
+    apply_under(FrameworkVersion::LATEST, version, chat, command)
+}
+
+fn apply_under(
+    framework: FrameworkVersion,
+    version: u32,
+    chat: &mut ChatService,
+    command: ChatCommand,
+) -> MessageIds {
     let mut events = Vec::new();
     let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
     context.version = version;
-    chat.apply(&mut context, command).unwrap()
+    chat.apply(&mut context.with_framework_version(framework), command).unwrap()
 }
 
 /// Sends messages to a room and deletes it. Returns their ids.
@@ -78,6 +87,14 @@ fn a_forgotten_room_continues_above_its_ids_since_version_3() {
         let mut restored = ChatService::restore(&chat.snapshot(2), 2).unwrap();
         assert_eq!(apply_in(3, &mut chat, say("tea")).first, 5);
         assert_eq!(apply_in(3, &mut restored, say("tea")).first, 5);
+    }
+}
+
+#[test]
+fn a_service_that_contains_the_chat_keeps_the_old_rule_until_the_framework_switches() {
+    let chat = without_tea(2);
+    for (framework, first) in [(FrameworkVersion::V2, 1), (FrameworkVersion::V3, 5)] {
+        assert_eq!(apply_under(framework, 7, &mut chat.clone(), say("tea")).first, first);
     }
 }
 

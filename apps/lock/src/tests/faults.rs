@@ -56,7 +56,10 @@ fn f3_a_change_of_leader_renews_every_session_in_version_2() {
 
 #[test]
 fn f3_a_late_batch_of_an_older_leader_expires_no_session() {
-    let mut scenario = Scenario::new();
+    [Scenario::before_switch(2), Scenario::new()].into_iter().for_each(outlasts_a_late_batch);
+}
+
+fn outlasts_a_late_batch(mut scenario: Scenario) {
     let a = scenario.open();
     assert_eq!(scenario.acquire(a, "x"), held(1));
     scenario.change_leader();

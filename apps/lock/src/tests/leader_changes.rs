@@ -1,6 +1,6 @@
 //! Sessions expire although the leader keeps changing, and never too early.
 
-use paxos_core::{Context, Random, Slot};
+use paxos_core::{Context, FrameworkVersion, Random, Slot};
 
 use super::*;
 use crate::{LockCommand, LockService};
@@ -148,13 +148,38 @@ fn old_versions_keep_their_rule_until_the_upgrade() {
 #[test]
 fn a_service_that_contains_the_first_type_keeps_the_old_rule_in_any_version() {
     let (mut locks, mut events) = (LockService::default(), Vec::new());
-    let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events);
+    let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events)
+        .with_framework_version(FrameworkVersion::LATEST);
     context.version = 7;
     let open = Command::Open { times: TERMS, client: ClientInfo::default() };
     locks.apply(&mut context, open).unwrap();
     context.time = Time(TTL);
     locks.on_leader_change(&mut context);
     assert_eq!((locks.next_deadline(), context.version), (Some(Time(TTL + SPAN)), 7));
+}
+
+/// Release 0.2.0 has written such slots for a service that contains the locks.
+#[test]
+fn a_high_version_keeps_the_old_rule_until_the_framework_switches() {
+    let [old, mut high] = [2, 3].map(|version| {
+        let mut scenario = Scenario::before_switch(version);
+        scenario.driver.elect(Duration::ZERO);
+        assert_eq!(scenario.driver.replica.framework_version(), FrameworkVersion::V2);
+        scenario.hold("x", TERMS);
+        for _ in 0..10 {
+            scenario.advance(SPAN - 1);
+            scenario.elect(0);
+        }
+        scenario.driver.upgrade();
+        scenario
+    });
+    assert_eq!(high.driver.replica.machine(), old.driver.replica.machine());
+
+    high.driver.switch_framework();
+    high.renew(LockSession(1)).unwrap();
+    high.advance(TTL);
+    high.elect(0);
+    high.assert_expires_in(AGE_MAX - TTL);
 }
 
 #[test]

@@ -84,6 +84,13 @@ impl World<'_> {
         }
     }
 
+    /// The version whose rules the example services follow in a slot that a replica has applied.
+    pub(super) fn rules_in(&self, slot: Slot) -> u32 {
+        let version = self.agreement.memberships().at(slot).service_version;
+        let has_switched = self.frameworks.switched && slot > self.frameworks.switch;
+        if has_switched { version } else { version.min(2) }
+    }
+
     /// Whether all members have stored the switch.
     pub(super) fn has_latest_framework(&self) -> bool {
         let (from, newest) = self.agreement.memberships().newest();

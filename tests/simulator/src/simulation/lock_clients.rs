@@ -258,7 +258,7 @@ impl World<'_> {
         if self.plan.service != Service::Lock {
             return Ok(());
         }
-        let version = self.agreement.memberships().at(slot).service_version;
+        let version = self.rules_in(slot);
         let mut result = SlotResult { version, ..SlotResult::default() };
         if let Value::Commands(batch) = value {
             result.stamp = self.timeline.after(slot).map(|moment| (moment.time, batch.by));

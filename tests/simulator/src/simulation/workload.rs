@@ -97,6 +97,7 @@ impl World<'_> {
         value: &Value,
         (outcomes, events): (&[Outcome], &[Event]),
     ) -> Result<(), String> {
+        let version = self.rules_in(slot);
         let ServiceCheckers { slots, commands, rooms, counters } = &mut self.service_checkers;
         if !matches!(self.plan.service, Service::Chat | Service::Counter) || slot.0 != *slots + 1 {
             return Ok(());
@@ -118,7 +119,6 @@ impl World<'_> {
             counters.applied(request, reply, events)?;
             commands.set_answer(counters.answer());
         } else if let Some(request) = ChatRequest::decode(command) {
-            let version = self.agreement.memberships().at(slot).service_version;
             let author = request.client.to_string();
             rooms.applied(version, &author, &request.to_commands(), reply, events)?;
         }

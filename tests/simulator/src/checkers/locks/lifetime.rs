@@ -24,6 +24,8 @@ pub(super) struct Lifetime {
     /// Twice the ttl after the last renewal, in time with a leader.
     bound: Time,
     longest_span: Duration,
+    /// Whether the old rules applied to its last renewal or change of leader.
+    has_old_rules: bool,
 }
 
 impl Lifetime {
@@ -41,6 +43,7 @@ impl Lifetime {
     pub(super) fn renew(&mut self, now: Time, times: SessionTimes, version: u32) {
         self.granted = self.granted.max(now.after(span(times)));
         self.earliest = self.granted;
+        self.has_old_rules = version < BOUNDED_SINCE;
         self.latest = self.latest.max(self.granted);
         let ttl = if version < BOUNDED_SINCE { span(times) } else { times.ttl };
         self.bound = self.bound.max(now.after(2 * ttl));
@@ -64,6 +67,10 @@ impl Lifetime {
         self.earliest = now.after(span(times)).clamp(self.granted, extended);
         self.latest = now.after(self.longest_span);
         self.bound = self.bound.after(jump + LOSS_PER_LEADER);
+        // The switch of the framework starts no ticks, so the age of the session may begin here.
+        if std::mem::take(&mut self.has_old_rules) {
+            self.bound = self.bound.max(now.after(2 * self.longest_span));
+        }
     }
 }
 
