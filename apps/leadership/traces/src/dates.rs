@@ -30,11 +30,14 @@ impl Moment {
     /// Reads a Unix time, a date with a time of day, or a time of day alone.
     pub(crate) fn parse(text: &str, order: DateOrder) -> Option<Moment> {
         if let Some(number) = fields::number(text) {
-            return fields::unix_time(number).map(Moment::SinceEpoch);
+            return fields::unix_time(number)
+                .or_else(|| without_colons(text))
+                .map(Moment::SinceEpoch);
         }
         let standard = text.parse().or_else(|_| format!("{text}Z").parse::<Timestamp>());
         let micros = match standard {
             Ok(timestamp) => timestamp.as_microsecond(),
+            Err(_) if !text.contains(':') => without_colons(text)?,
             Err(_) => {
                 let clock = TimeOfDay::find(text)?;
                 let (year, offset) = year_and_offset(clock.after)?;
@@ -133,6 +136,14 @@ pub(crate) fn midnight(text: &str, order: DateOrder) -> Option<i64> {
     let year = if year < 100 { 2000 + year } else { year };
     let date = Date::new(year, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(date.duration_since(Date::constant(1970, 1, 1)).as_secs() * 1_000_000)
+}
+
+/// Reads a time such as `20260504093000` or `2026-05-04_09-30-00`.
+fn without_colons(text: &str) -> Option<i64> {
+    let digits = text.replace(['-', '_', '.', ' ', 'T'], "");
+    let (date, time) = digits.split_at_checked(8).filter(|_| digits.len() == 14)?;
+    let timestamp: Timestamp = format!("{date}T{time}Z").parse().ok()?;
+    date.starts_with("20").then(|| timestamp.as_microsecond())
 }
 
 /// Whether a clock of 12 hours shows the afternoon, and the text after that mark.

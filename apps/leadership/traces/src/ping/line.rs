@@ -72,7 +72,10 @@ impl<'a> PingLine<'a> {
             return Err("this line has zero bytes: the file is damaged, or mixes encodings".into());
         }
         let pairs = Pair::all(line);
-        if pairs.len() == 3 && pairs.iter().all(Pair::is_total) {
+        // Windows in Italian breaks the line after two counts.
+        if (pairs.len() == 3 || (pairs.len() == 2 && line.ends_with(',')))
+            && pairs.iter().all(Pair::is_total)
+        {
             return Ok(PingLine::Totals(pairs[0].value.parse().ok()));
         }
         if let Some(message) = read_reply(line, &pairs)? {
@@ -115,6 +118,9 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
     if line.contains("(BAD CHECKSUM") && named.is_some() {
         return Ok(None);
     }
+    if line.contains("MISCOMPARE") {
+        return Ok(Some(PingLine::Sentence));
+    }
     let foreign = || times().rfind(|(_, pair)| pair.has_foreign_unit());
     let Some((place, unit)) = with_unit().next().or_else(|| Some((foreign()?.0, MILLISECOND)))
     else {
@@ -139,7 +145,9 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
     let round_trip = fields::round_trip(time.value, unit)?;
     let mark = if line.contains("DUP!") {
         Mark::Duplicate
-    } else if time.after.contains(['!', '！']) && !line.contains("(DIFFERENT ADDRESS") {
+    } else if time.after.contains(['!', '！'])
+        && !["(DIFFERENT ADDRESS", "(TOS="].iter().any(|it| line.contains(it))
+    {
         Mark::Unknown
     } else {
         Mark::None
@@ -177,6 +185,12 @@ fn read_prose(line: &str) -> PingLine<'static> {
 impl PingSummary {
     /// A summary has the numbers of requests and replies, and a percentage.
     fn read(line: &str) -> Option<Self> {
+        // A program that collects output puts a label before each line, and that can have digits.
+        let label = match line.split_once(" packets transmitted") {
+            Some((start, _)) => start.trim_end_matches(|it: char| it.is_ascii_digit()).len(),
+            None => line.rfind(['|', ']']).unwrap_or(0),
+        };
+        let line = &line[label..];
         let parts = line.split(|it: char| !it.is_ascii_digit() && it != '.');
         let mut numbers = parts.filter(|part| fields::has_digit(part)).map(fields::sequence);
         let requests = numbers.next()?.ok()?;

@@ -17,7 +17,7 @@ pub(super) fn split<'a>(line: &'a str, calendar: &mut Calendar) -> (Option<Stamp
     let line = trim(trim(line).trim_start_matches("^C").trim_start_matches("^\\"));
     let (added, line) = match of_script(line) {
         Some((moment, is_exact, rest)) => {
-            (Some(Stamp { micros: calendar.place(moment), is_exact }), trim(rest))
+            (Some(Stamp { micros: calendar.place(moment), is_exact }), trim(skip_tag(rest)))
         }
         None => (None, line),
     };
@@ -38,29 +38,49 @@ fn of_script(line: &str) -> Option<(Moment, bool, &str)> {
         return Some((Moment::SinceEpoch(micros), number.len() > 10, rest));
     }
     let clock = TimeOfDay::find(line).filter(|clock| clock.has_seconds)?;
+    let has_year = clock.before.split(|it: char| !it.is_ascii_digit()).any(is_year);
+    // A year follows the time only in the form of `date`: weekday, month and day precede it.
+    let expects_year = !has_year && clock.before.split_whitespace().count() >= 3;
+    let rest = skip_zone(clock.after);
+    let rest = skip_separator(match split_digits(rest.trim_start()) {
+        (year, rest) if expects_year && is_year(year) => rest,
+        _ => rest,
+    });
+    // A whole date can spell out its names. The words before a final time can be a message.
+    let letters_max = if has_year && !rest.is_empty() { 14 } else { 5 };
     let is_of_date = |word: &str| {
-        !word.contains(['=', '<', '#']) && (fields::has_digit(word) || word.chars().count() <= 5)
+        !word.contains(['=', '<', '#'])
+            && (fields::has_digit(word) || word.chars().count() <= letters_max)
     };
     let is_date = clock.before.split_whitespace().all(is_of_date);
-    let rest = skip_separator(skip_zone(clock.after));
     is_date.then_some((Moment::SinceMidnight(clock.micros), clock.has_fraction, rest))
 }
 
-/// Skips texts such as `Z`, `+01:00` and ` CET 2026`.
+fn is_year(digits: &str) -> bool {
+    digits.len() == 4 && digits.starts_with("20")
+}
+
+/// Skips the host and the process in a line of the system log, such as `gate ping[812]:`.
+fn skip_tag(text: &str) -> &str {
+    let Some((_, process)) = text.split_once('[') else { return text };
+    split_digits(process).1.strip_prefix("]:").unwrap_or(text)
+}
+
+/// Skips texts such as `Z`, `+01:00` and ` CET`.
 fn skip_zone(text: &str) -> &str {
     let text = text.strip_prefix('Z').unwrap_or(text);
     let start = text.trim_start();
     let rest = start.trim_start_matches(|it: char| it.is_ascii_uppercase());
     let name = &start[..start.len() - rest.len()];
     let offset = start.strip_prefix(['+', '-']).filter(|it| split_digits(it).0.len() >= 2);
-    let rest = match offset {
+    match offset {
         Some(offset) => offset.trim_start_matches(|it: char| it.is_ascii_digit() || it == ':'),
-        None if name == "UTC" || (name.len() >= 3 && name.ends_with('T')) => rest,
-        None => return text,
-    };
-    match split_digits(rest.trim_start()) {
-        (year, rest) if year.len() == 4 && year.starts_with("20") => rest,
-        _ => rest,
+        None if ["UTC", "MSK", "WIB", "WITA"].contains(&name)
+            || (name.len() >= 3 && name.ends_with('T')) =>
+        {
+            rest
+        }
+        None => text,
     }
 }
 

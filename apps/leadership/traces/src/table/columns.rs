@@ -57,7 +57,15 @@ impl Columns {
     ) -> Result<Self, String> {
         let mut rest = Vec::new();
         for (place, (text, sample)) in titles.iter().zip(samples).enumerate() {
-            let title = Title::of(text);
+            let mut title = Title::of(text);
+            // `sent` and `received` can also count the pings of a row.
+            if title.unit.is_none() && sample.is_count_or_flag() {
+                if title.purpose == Purpose::Received {
+                    title.purpose = Purpose::Status(Meaning::Success);
+                } else if text.eq_ignore_ascii_case("sent") {
+                    title.purpose = Purpose::Unknown;
+                }
+            }
             rest.push(Candidate {
                 column: Column { place, unit: title.unit },
                 text,
@@ -206,6 +214,10 @@ impl Columns {
             (has_origin, has_peer) = (has_origin || is_origin, has_peer || !is_origin);
             self.keys.push(key.column.place);
         }
+        while let Some(key) = take_first(rest, |it| it.title.purpose == Purpose::Group) {
+            self.keys.push(key.column.place);
+            self.has_address_key = true;
+        }
         for (purpose, is_known) in [(Purpose::Origin, has_origin), (Purpose::Peer, has_peer)] {
             // WMI begins the names of its own columns with two underscores.
             let is_key =
@@ -248,6 +260,15 @@ fn no_round_trip(rest: &[Candidate<'_>], titles: &[String]) -> String {
         "{} is neither a line of ping, nor a CSV header with a column rtt_ms or received_ms",
         quote(&header)
     );
+    if titles.iter().any(|title| Form::of(title) != Form::Other) {
+        return format!("{what}. If it is a row, put a header such as time,host,rtt_ms before it");
+    }
+    if let Some(it) = rest.iter().find(|it| fields::is_among(it.text, &["value", "_value"])) {
+        return format!(
+            "{what}. If {} has only round trips, name it rtt_ms or rtt_s",
+            quote(it.text)
+        );
+    }
     match rest.iter().find(|it| it.title.purpose == Purpose::Derived && titles.len() > 1) {
         Some(it) => format!("{what}. {} is no time of a single ping", quote(it.text)),
         None => what,

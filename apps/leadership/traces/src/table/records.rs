@@ -2,6 +2,7 @@
 
 use super::header::TableHeader;
 use super::splitter::{Splitter, is_comment};
+use super::status::{Fate, fate_of};
 use crate::error::TraceError;
 use crate::text::Text;
 
@@ -36,13 +37,16 @@ pub(super) fn for_each(
         }
         splitter.split(line.text).map_err(|what| TraceError::at(line.number, what))?;
         let count = splitter.cells().len();
+        // A script may end the row of a failure after its message.
+        let is_short =
+            count < width && splitter.cells().last().and_then(fate_of) != Some(Fate::Lost);
         if splitter.cells().all(str::is_empty) {
             empty_lines += 1;
         } else if splitter.cells().eq(header.titles.iter().map(String::as_str)) {
             (part, empty_lines) = (part + 1, 0);
         } else if count < width && !line.is_complete {
             return Ok(Some(line.number));
-        } else if count < width || splitter.cells().skip(width).any(|cell| !cell.is_empty()) {
+        } else if is_short || splitter.cells().skip(width).any(|cell| !cell.is_empty()) {
             let what = format!("{count} fields, but the header has {width}");
             return Err(TraceError::at(line.number, what));
         } else {

@@ -55,6 +55,11 @@ impl Sample {
         more >= 3 && fewer <= more / 20
     }
 
+    /// Whether the values are words, or numbers that are no clock.
+    pub(super) fn is_count_or_flag(&self) -> bool {
+        self.first.is_none() || (self.form == Form::Number && !self.is_monotonic())
+    }
+
     /// Whether the first date begins with its day or its month.
     pub(super) fn needs_order(&self) -> bool {
         let has_year_first = |text: &String| fields::split_digits(text).0.len() >= 4;

@@ -86,6 +86,14 @@ impl StatusColumn {
         if self.meaning == Meaning::Failure && self.values.values().all(Value::is_lost) {
             self.values.values_mut().for_each(|value| value.fate = None);
         }
+        // The loss can be a flag. Rows with 1 % would have the same round trips as the others.
+        if self.meaning == Meaning::LossShare
+            && self.values.len() == 2
+            && let Some(most) = self.values.get("0").map(|value| value.most)
+            && let Some(one) = self.values.get_mut("1").filter(|one| one.least > 2 * most)
+        {
+            one.fate = Some(Fate::Lost);
+        }
         if self.is_ignored || self.values.len() > VALUES_MAX {
             return Ok(());
         }

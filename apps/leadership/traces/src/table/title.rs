@@ -3,7 +3,7 @@
 use crate::fields::{self, MILLISECOND};
 
 /// The names of each purpose, in lower case and without spaces or signs.
-const NAMES: [(Purpose, &str); 18] = [
+const NAMES: [(Purpose, &str); 19] = [
     (Purpose::Sequence, "sequence seq icmpseq"),
     (Purpose::Counter, "seqno seqnum sequencenumber icmpsequence"),
     (Purpose::Sent, "sent timestamp"),
@@ -24,25 +24,27 @@ const NAMES: [(Purpose, &str); 18] = [
     ),
     (Purpose::Timeout, "linktimeout"),
     (Purpose::Key, "from to series host target"),
+    (Purpose::Group, "url device devicename node peer site endpoint interface monitorid itemid"),
     (Purpose::Origin, "source src"),
     (
         Purpose::Peer,
         "destination dest dst hostname targetname targethost targetip address ipaddress ip server \
-         url instance monitor monitorname ziel",
+         instance monitor monitorname ziel",
     ),
     (
         Purpose::Status(Meaning::State),
         "status state result outcome statuscode resultcode pingstatus replystatus pingresult \
+         connectionstatus linkstatus networkstatus internetstatus hoststatus \
          ergebnis statut résultat estado resultado stato статус 状态",
     ),
     (
         Purpose::Status(Meaning::Success),
-        "success successful succeeded probesuccess pingsucceeded ok up isup alive isalive \
+        "success successful succeeded probesuccess pingsucceeded ok up alive \
          reachable online connected",
     ),
     (
         Purpose::Status(Meaning::Failure),
-        "lost islost timeout timedout error failed failure dropped",
+        "lost packetlost timeout timedout error err errormessage errormsg failed failure dropped",
     ),
     (
         Purpose::Status(Meaning::LossShare),
@@ -76,6 +78,8 @@ pub(super) enum Purpose {
     Timeout,
     /// Rows with the same values in these columns are one link.
     Key,
+    /// A key that can name either end of the link.
+    Group,
     /// These two are keys if the file has no `Key` for that end of the link.
     Origin,
     Peer,
@@ -115,12 +119,15 @@ impl Title {
             words.pop_if(|word| *word == "in");
         }
         let name = words.concat();
-        let joined =
-            ["ms", "us", "ns", "sec", "seconds", "milliseconds"].into_iter().find_map(|suffix| {
+        let joined = ["ms", "inms", "us", "ns", "sec", "seconds", "milliseconds"]
+            .into_iter()
+            .find_map(|suffix| {
                 let purpose = purpose_of(name.strip_suffix(suffix).filter(|_| unit.is_none())?)?;
-                Some(Title { purpose, unit: fields::unit(suffix) })
+                Some(Title { purpose, unit: fields::unit(suffix.trim_start_matches("in")) })
             });
-        let is_derived = text.contains('=') || words.iter().any(|word| DERIVED.contains(word));
+        // Zabbix has the fraction of its clock in a column `ns`.
+        let is_derived =
+            text == "ns" || text.contains('=') || words.iter().any(|word| DERIVED.contains(word));
         let purpose = if is_derived { Purpose::Derived } else { Purpose::Unknown };
         let title = purpose_of(&name).map(|purpose| Title { purpose, unit }).or(joined);
         match title.unwrap_or(Title { purpose, unit }) {
@@ -148,6 +155,6 @@ impl Title {
 fn purpose_of(name: &str) -> Option<Purpose> {
     NAMES
         .iter()
-        .find(|(_, names)| names.split(' ').any(|it| it == name))
+        .find(|(_, names)| names.split(' ').any(|it| it == name.strip_prefix("is").unwrap_or(name)))
         .map(|(purpose, _)| *purpose)
 }

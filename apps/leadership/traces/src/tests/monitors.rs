@@ -41,6 +41,24 @@ fn a_running_count_of_losses_is_no_status() {
 }
 
 #[test]
+fn a_loss_of_one_percent_is_no_flag() {
+    assert_eq!(parse(&table("rtt,loss", "9,0 8,0 9,1 12,1 9,0")).counts.lost, 0);
+}
+
+#[test]
+fn the_targets_of_one_host_are_separate_links() {
+    for titles in ["host,url,rtt", "host,device,rtt", "device,address,rtt"] {
+        let trace = parse(&table(titles, "h,a,9 h,b,30 h,a,8 h,b,31"));
+        assert_eq!((trace.series.len(), trace.interval), (2, 2000 * MS), "{titles}");
+    }
+}
+
+#[test]
+fn rows_without_a_header_get_advice() {
+    assert!(error("08:15:00,peer,9\n08:15:01,peer,8\n").contains("put a header"));
+}
+
+#[test]
 fn a_pause_is_no_loss_if_losses_have_rows() {
     let text = "time_s,rtt\n0,9\n1,9\n2,9\n3,lost\n7,9\n8,9\n";
     let (with, without) = (parse(text), parse(&text.replace("3,lost\n", "")));
@@ -81,6 +99,7 @@ fn an_ambiguous_table_is_refused() {
         ("avg_ms,loss", "9,0 8,25", "line 3: this row sums up several pings"),
         ("jitter_ms", "9 8 9", "\"jitter_ms\" is no time of a single ping"),
         ("rtt", "9 ８ 9", "is not a number"),
+        ("value,ns", "0.012,7100 0.011,300", "name it rtt_ms or rtt_s"),
         ("temperature", "9 8 9", "nor a CSV header"),
     ] {
         let error = error(&table(titles, rows));

@@ -55,6 +55,18 @@ fn stamps_in_whole_seconds_give_the_interval_across_midnight() {
 }
 
 #[test]
+fn a_long_date_is_a_stamp() {
+    let line = |second| format!("Wednesday, December 23, 2026 8:15:{second} PM - {REPLY}");
+    assert_eq!(parse(&[10, 15, 20, 25].map(line).concat()).interval, 5000 * MS);
+}
+
+#[test]
+fn a_count_after_a_stamp_is_no_year() {
+    let summary = "2026-12-23T08:15:00+01:00 2001 packets transmitted, 3 received, time 400000ms";
+    assert_eq!(parse(&(replies(1..=3) + summary)).interval, 200 * MS);
+}
+
+#[test]
 fn a_translated_warning_marks_a_duplicate() {
     assert_eq!(parse(&PING.replace("DUP!", "DOPPELT!")).counts, COUNTS);
 }
