@@ -11,8 +11,12 @@
 //!    tenth of the ttl for the first leader, and a sixteenth of its time for each later one.
 //!
 //! A dead session therefore expires within (1.75 × 17/16 + 0.1) ttl, or 1.96 ttl, of time with a
-//! leader. An idle leader proposes a batch at most every 50 ms by default, so one that lasts less
-//! than a second can lose a greater part of its time.
+//! leader. That time begins with the first batch of each leader, which must last for 16 ticks. A
+//! tick takes at least 2 ms, and the time to choose its batch.
+//!
+//! No safe rule covers all shorter leaders. A leader that fails before its second batch is accepted
+//! leaves the same log as one that fails at once. A rule that counts time for the first would count
+//! it for the second too, and a series of those would end the session of a live holder early.
 
 use std::time::Duration;
 
@@ -24,7 +28,7 @@ use crate::session_times::SessionTimes;
 pub(crate) const BOUNDED_SINCE: u32 = 3;
 
 /// The shortest time between two ticks.
-const TICK_MIN: Duration = Duration::from_millis(10);
+const TICK_MIN: Duration = Duration::from_millis(2);
 /// The least number of ticks within the ttl of each session.
 const TICKS_PER_TTL: u32 = 10;
 /// The time between two ticks is at most the time since the change of leader, divided by this.

@@ -31,6 +31,7 @@ pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
         ..ProposerOptions::default()
     };
     Proposer::new(config.me, run.incarnation, options, run.first_configurations())
+        .with_early_batches()
 }
 
 pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) -> Election {

@@ -6,6 +6,7 @@ mod database;
 mod distant_clients;
 mod fuzz_corpus;
 mod linearizability;
+mod lock_expiry;
 mod model;
 mod old_disks;
 mod operators;

@@ -44,7 +44,7 @@ impl Scenario {
     fn next_batch_in(&self) -> u64 {
         let now = self.driver.replica.time().0;
         let due = self.driver.replica.next_deadline().map_or(u64::MAX, |due| due.0);
-        (due.min(now - now % SECOND + SECOND) - now).max(50_000)
+        due.min(now - now % SECOND + SECOND) - now
     }
 }
 
@@ -205,12 +205,13 @@ fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
 /// Idle leaders stamp the log only when a timer asks for it, and end without a last stamp.
 #[test]
 fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
+    const SHORTEST: u64 = 32_000;
     for seed in 0..300 {
         let mut random = Random::new(seed);
         let ttl = SECOND / 2 + random.below(20 * SECOND);
         let grace = Duration::from_micros(random.below(ttl));
         let times = SessionTimes { ttl: Duration::from_micros(ttl), grace };
-        let longest_leadership = SECOND + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
+        let longest_leadership = SHORTEST + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
         let mut scenario = Scenario::new();
         scenario.advance(random.below(60 * SECOND));
         scenario.hold("x", times);
@@ -223,7 +224,7 @@ fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
                 scenario.advance(wait);
             } else {
                 with_leader += left;
-                left = SECOND + random.below(longest_leadership - SECOND);
+                left = SHORTEST + random.below(longest_leadership - SHORTEST);
                 match random.below(4) {
                     0 => scenario.driver.restart(),
                     // A late batch of an earlier leader.

@@ -106,6 +106,9 @@ pub struct Proposer {
     timers: ProposerTimers,
     /// The length of the leases to ask for; `None`: that of the membership.
     lease: Option<Duration>,
+    /// See [`Proposer::with_early_batches`].
+    #[serde(default)]
+    has_early_batches: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -173,6 +176,7 @@ impl Proposer {
             due: NextTimer::default(),
             timers: ProposerTimers::default(),
             lease: None,
+            has_early_batches: false,
         }
     }
 

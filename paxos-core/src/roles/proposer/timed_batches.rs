@@ -2,6 +2,8 @@
 //! apply. If a timer of the state machine is due and no commands arrive, the leader proposes a
 //! batch without commands. Its stamp advances the time.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{NextTimer, Proposer};
@@ -9,7 +11,19 @@ use crate::base::ids::{Slot, Time};
 use crate::protocol::value::{Batch, Value};
 use crate::roles::proposer::leader_state::LeaderState;
 
+/// The interval between early batches is the time since the election, divided by this.
+const EARLY_BATCHES: u32 = 32;
+const EARLY_INTERVAL_MIN: Duration = Duration::from_millis(1);
+
 impl Proposer {
+    /// Lets the interval between batches without commands begin at 1 ms after an election, and grow
+    /// to [`empty_batch_interval`](super::ProposerOptions::empty_batch_interval). The time after
+    /// the last batch of a leader is lost, and could otherwise be most of a short leadership.
+    #[must_use]
+    pub fn with_early_batches(self) -> Self {
+        Proposer { has_early_batches: true, ..self }
+    }
+
     /// The replica has applied the slots below `next`, and its next timer is due at `at`.
     ///
     /// If ticks begin or end, two reports have the same `next`. Their order is unknown, so the
@@ -45,7 +59,12 @@ impl Proposer {
             return false;
         };
         leadership.empty_wanted = true;
-        leadership.empty_after = now.after(self.options.empty_batch_interval);
+        let mut interval = self.options.empty_batch_interval;
+        if self.has_early_batches {
+            let (_, elected) = leadership.clock;
+            interval = interval.min((now.since(elected) / EARLY_BATCHES).max(EARLY_INTERVAL_MIN));
+        }
+        leadership.empty_after = now.after(interval);
         true
     }
 }

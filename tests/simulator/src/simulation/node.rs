@@ -22,7 +22,7 @@ use super::old_disks::point_of;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
 use super::service_timers::ServiceTimers;
-use super::services::Services;
+use super::services::{Service, Services};
 use super::snapshots::{DueSnapshot, EncodedState};
 use super::state_machine::{AppliedSlot, StateMachineTask};
 use super::upkeep::UpkeepDriver;
@@ -274,7 +274,11 @@ impl Running {
             let stored = host.stored_lease.filter(|_| bug.uses_stored_lease()).unwrap_or(lease);
             Acceptor::recover(me, options, recovered, now).with_stored_lease(stored, now)
         };
-        let proposer = || Proposer::new(me, incarnation, settings.proposer.clone(), initial());
+        let proposer = || {
+            let proposer = Proposer::new(me, incarnation, settings.proposer.clone(), initial());
+            // Only the locks need early batches. The other services cover the default.
+            if plan.service == Service::Lock { proposer.with_early_batches() } else { proposer }
+        };
         let snapshot_sync = || SnapshotSync::new(me, settings.snapshot_sync.clone());
         let stored_snapshots = snapshots.start_messages();
         let advanced = learner.as_ref().map(Learner::advanced);
