@@ -29,6 +29,7 @@ mod segment_report;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
+mod staging;
 mod system;
 mod writer;
 
@@ -52,6 +53,7 @@ pub(crate) use snapshot_content::split_export;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };
+pub use staging::Staging;
 pub use writer::{DiskSpace, Log, LogOptions};
 
 #[doc(hidden)]

@@ -4,7 +4,8 @@
 mod restore;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub use crate::config::setting_ranges::LEASE_LIMITS;
 use crate::config::settings::NodeSettings;
 use crate::log::{
     self, DataIdentity, Directory, DiskError, FormatError, LogError, LogOptions, OpenError,
-    SnapshotError, SnapshotOptions,
+    SnapshotError, SnapshotOptions, Staging,
 };
 
 pub use self::restore::{init_from, init_from_file, init_from_with};
@@ -292,6 +293,12 @@ pub enum InitError {
         /// The node.
         node: NodeId,
     },
+    /// Another process is creating a cluster in the same folder.
+    #[error("another process is creating a cluster in {}: wait until it ends", path.display())]
+    Busy {
+        /// The folder.
+        path: PathBuf,
+    },
 }
 
 impl InitError {
@@ -306,6 +313,7 @@ impl InitError {
             | InitError::Open(_)
             | InitError::Log(_) => 74,
             InitError::Random(_) => 70,
+            InitError::Busy { .. } => 75,
             InitError::NoCandidate
             | InitError::Lease { .. }
             | InitError::Priority { .. }
@@ -369,13 +377,27 @@ fn create(
     Plan { file, text, genesis, priorities }: Plan,
     mut fill: impl FnMut(&DataIdentity, &Path) -> Result<(), InitError>,
 ) -> Result<(ClusterFile, Membership), InitError> {
-    let folder = &options.folder;
+    let target = &options.folder;
     let cluster = file.cluster;
-    let path = folder.join(CLUSTER_FILE);
+    let path = target.join(CLUSTER_FILE);
     if path.exists() {
         return Err(InitError::Exists { path });
     }
-    Directory::create(folder)?;
+    Directory::create(target)?;
+    let unwritable = |source: std::io::Error| match source.kind() {
+        ErrorKind::WouldBlock => InitError::Busy { path: target.clone() },
+        _ => InitError::Write { path: target.clone(), source },
+    };
+    let staging = Staging::claim(target, "cluster").map_err(unwritable)?;
+    // Another process may have finished just before the claim.
+    if path.exists() {
+        return Err(InitError::Exists { path });
+    }
+    let mut homes = options.members().into_keys().map(|node| node_folder(target, node));
+    if let Some(path) = homes.find(|home| home.exists()) {
+        return Err(InitError::Folder { path });
+    }
+    let folder = staging.path();
     let authority = Authority::create(cluster)?;
     authority.save(&folder.join("ca"))?;
     let issue = |role: IdentityRole, folder: &Path| -> Result<(), InitError> {
@@ -395,13 +417,17 @@ fn create(
             write(home.join(NodeSettings::FILE), &format!("priority = {priority}\n"))?;
         }
     }
-    // The cluster file is written last, so a folder that contains one is complete.
-    write(path, &text)?;
+    write(folder.join(CLUSTER_FILE), &text)?;
+    if let Some(path) = staging.conflict().map_err(unwritable)? {
+        return Err(CertsError::Exists { path }.into());
+    }
+    staging.publish(CLUSTER_FILE).map_err(unwritable)?;
     Ok((file, genesis))
 }
 
 fn write(path: PathBuf, text: &str) -> Result<(), InitError> {
-    fs::write(&path, text).map_err(|source| InitError::Write { path, source })
+    let fill = |mut file: File| file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    File::create(&path).and_then(fill).map_err(|source| InitError::Write { path, source })
 }
 
 /// Creates the folder of a node that joins a cluster: its certificate, and a data directory that is
