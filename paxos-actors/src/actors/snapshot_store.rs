@@ -3,6 +3,7 @@
 
 mod chunks;
 mod exports;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,7 @@ use paxos_core::{Configurations, Effect, LocalMessage, Manifest, RestoreError, S
 use tokio::time::Instant;
 
 use self::chunks::{ChunkSender, READS_MAX, is_read, refuse};
-use crate::log::{ChunkResult, SnapshotContent, Snapshots};
+use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots};
 use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotInput};
@@ -114,16 +115,28 @@ impl SnapshotStore {
         values.extend(new_values);
         let mut encoding = Ok(());
         let newest = self.snapshots.lock().stored().last().cloned();
+        let needs_repair = self.router.load.snapshot_damage.needs_repair();
+        let is_covered = |end| {
+            newest.as_ref().is_some_and(|it| it.end > end || (it.end == end && !needs_repair))
+        };
         let (end, state) = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.
-            Some((end, _)) if newest.as_ref().is_some_and(|it| it.end >= end) => {
+            Some((end, _)) if is_covered(end) => {
                 let bytes = self.snapshots.lock().bytes();
                 self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
                 return Ok(());
             }
             Some(state) => state,
             None => {
-                let previous = self.snapshots.lock().newest()?;
+                let previous = self.snapshots.lock().newest();
+                if let Err(SnapshotError::Damaged { path, .. }) = &previous {
+                    self.unsaved = values;
+                    let bytes = self.snapshots.lock().bytes();
+                    repair::request_repair(&self.router, path);
+                    self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
+                    return Ok(());
+                }
+                let previous = previous?;
                 let mut replica =
                     (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
                 drop(previous);
@@ -261,6 +274,7 @@ impl SnapshotStore {
     }
 
     fn report_stored(&self) {
+        self.router.load.snapshot_damage.on_stored();
         *self.router.load.snapshot_stored.lock() = Some(Instant::now());
         let stored = self.snapshots.lock().stored().to_vec();
         match self.router.exports.as_ref().map(Mutex::lock) {

@@ -22,6 +22,7 @@ mod lock;
 mod memory;
 mod own_files;
 mod partial;
+mod read_check;
 mod read_times;
 mod recovery;
 mod segment;

@@ -12,6 +12,7 @@ use thiserror::Error;
 use self::streams::read_content;
 use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
+use super::read_check::ReadCheck;
 use super::read_times::{ReadTimes, timed};
 use super::snapshot_content::SnapshotContent;
 use super::snapshot_file::{
@@ -147,6 +148,7 @@ pub struct Snapshots {
     /// The snapshot that a peer read last, unless a newer one has been stored since.
     read: Option<Slot>,
     read_times: ReadTimes,
+    read_check: ReadCheck,
 }
 
 impl Snapshots {
@@ -195,6 +197,7 @@ impl Snapshots {
             partial,
             read: None,
             read_times: ReadTimes::default(),
+            read_check: ReadCheck::default(),
         })
     }
 
@@ -353,7 +356,15 @@ impl Snapshots {
             return Ok(None);
         }
         self.read = Some(snapshot.end);
-        Ok(Some(self.disk.read_at(&name_of(snapshot.end), offset, bytes as usize)?))
+        let chunk = self.disk.read_at(&name_of(snapshot.end), offset, bytes as usize)?;
+        self.read_check.add(self.cluster, snapshot, offset, &chunk);
+        Ok(Some(chunk))
+    }
+
+    /// The file of the newest snapshot, once, if its chunks have shown that it is damaged.
+    pub(crate) fn take_damaged(&mut self) -> Option<PathBuf> {
+        let damaged = self.read_check.take_damaged().filter(|it| self.stored.last() == Some(it))?;
+        Some(self.disk.path().join(name_of(damaged.end)))
     }
 
     /// Like [`Snapshots::read_chunk`], for the backup of a program with the version `reader`. Also
@@ -466,6 +477,7 @@ impl Snapshots {
         self.disk.rename(from, &name_of(manifest.end))?;
         self.disk.sync_dir()?;
         self.stored.retain(|stored| stored.end != manifest.end);
+        self.read_check = ReadCheck::default();
         self.stored.push(manifest);
         self.stored.sort_by_key(|stored| stored.end);
         let surplus = self.stored.len().saturating_sub(self.keep);

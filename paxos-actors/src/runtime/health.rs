@@ -25,6 +25,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let found = [fork, stall(router), space(router), lag(router), no_leader(router)];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
+    details.findings.extend(router.load.snapshot_damage.finding().map(finding));
     details
 }
 

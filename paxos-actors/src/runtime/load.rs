@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
+use crate::runtime::snapshot_damage::SnapshotDamage;
 use crate::runtime::throughput::Throughput;
 
 /// After this long without a write, the average time of writes is forgotten.
@@ -48,6 +49,7 @@ pub struct Load {
     pub saving: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
+    pub(crate) snapshot_damage: SnapshotDamage,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,
     /// Messages dropped because a queue or the disk was full.

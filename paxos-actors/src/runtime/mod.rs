@@ -15,6 +15,7 @@ pub mod messages;
 pub(crate) mod peers;
 pub(crate) mod router;
 pub(crate) mod service;
+mod snapshot_damage;
 mod system;
 pub(crate) mod throughput;
 pub(crate) mod upkeep;

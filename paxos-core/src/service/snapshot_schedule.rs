@@ -114,6 +114,11 @@ impl SnapshotSchedule {
         self.wanted = !self.values.is_empty();
     }
 
+    /// Requests a snapshot even without new values, because the newest one is damaged.
+    pub fn request_again(&mut self) {
+        self.wanted = true;
+    }
+
     /// The values for the next snapshot, if one is due and none is being made.
     pub fn due(&mut self) -> Option<Vec<(Slot, Value)>> {
         let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);

@@ -60,6 +60,8 @@ pub enum Symptom {
     DiskShort,
     /// Writes to the log take over 50 ms on average.
     DiskSlow,
+    /// The node has found its newest snapshot damaged.
+    SnapshotDamaged,
     /// A call into the service does not return.
     Blocked,
     /// The node reaches neither a quorum nor a leader.
@@ -121,6 +123,7 @@ impl Symptom {
         Self::DiskFull,
         Self::DiskShort,
         Self::DiskSlow,
+        Self::SnapshotDamaged,
         Self::Blocked,
         Self::CutOff,
         Self::NoLeader,
@@ -134,7 +137,7 @@ impl Symptom {
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
-            DiskSlow | Certificate | Changing => Severity::Warning,
+            DiskSlow | SnapshotDamaged | Certificate | Changing => Severity::Warning,
             Refused | DiskShort | LinkDown | NoElection | Alarm | Other => Severity::Fault,
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,

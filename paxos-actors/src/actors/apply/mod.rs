@@ -168,6 +168,9 @@ impl ApplyActor {
                 return Ok(());
             }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
+            ApplyInput::RequestSnapshot if self.router.load.snapshot_damage.needs_repair() => {
+                self.snapshot_schedule.request_again();
+            }
             ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
             ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule.on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
@@ -307,7 +310,9 @@ impl ApplyActor {
             let is_current =
                 values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
             let turn = self.router.upkeep.status().turn;
-            let encodes = is_current && self.snapshot_schedule.encodes_live_state(turn);
+            let encodes = is_current
+                && (self.snapshot_schedule.encodes_live_state(turn)
+                    || self.router.load.snapshot_damage.needs_repair());
             let state = encodes.then(|| self.encode_state()).flatten();
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }

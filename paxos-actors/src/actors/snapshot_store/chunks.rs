@@ -9,6 +9,7 @@ use paxos_core::{Effect, Envelope, Manifest, Message, NodeId, Slot, SnapshotMess
 use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response};
 
+use super::repair::request_repair;
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::SnapshotInput;
@@ -58,6 +59,12 @@ impl ChunkSender {
         }
     }
 
+    fn repair_if_damaged(&self, snapshots: &mut Snapshots) {
+        if let Some(file) = snapshots.take_damaged() {
+            request_repair(&self.router, &file);
+        }
+    }
+
     fn send_to_peer(
         &self,
         to: NodeId,
@@ -66,6 +73,7 @@ impl ChunkSender {
         bytes: u64,
     ) -> Result<(), Failure> {
         let read = self.snapshots.lock().read_chunk(&snapshot, offset, bytes)?;
+        self.repair_if_damaged(&mut self.snapshots.lock());
         if let Some(chunk) = read {
             let bytes = Bytes::from(chunk);
             let chunk = SnapshotMessage::Chunk { snapshot, offset, bytes };
@@ -89,7 +97,9 @@ impl ChunkSender {
             None => stored.last(),
         };
         let mut response = Response::Refused(Refused::NoSnapshot);
-        if let Some(snapshot) = found.cloned() {
+        if end.is_none() && self.router.load.snapshot_damage.needs_repair() {
+            response = Response::Refused(Refused::Busy);
+        } else if let Some(snapshot) = found.cloned() {
             let bytes = snapshot.bytes.saturating_sub(offset).min(CHUNK_BYTES);
             let read =
                 snapshots.read_for_backup(&snapshot, offset, bytes, caller.replies.version());
@@ -97,6 +107,7 @@ impl ChunkSender {
                 response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };
             }
         }
+        self.repair_if_damaged(&mut snapshots);
         drop(snapshots);
         caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
         Ok(())
