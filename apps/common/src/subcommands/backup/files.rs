@@ -3,17 +3,15 @@
 use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, IsTerminal, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use anyhow::Context;
-use paxos_actors::log::{SnapshotContent, Snapshots};
+use paxos_actors::log::{SnapshotContent, Snapshots, Staging};
 use paxos_core::{ClusterId, Slot};
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 
-use super::spool::{Spool, UNFINISHED};
+use super::spool::Spool;
 use crate::cli::exit::{Exit, Fault};
 
 /// The file in a backup that contains the state, as a snapshot.
@@ -38,6 +36,9 @@ pub(super) enum BackupPlace {
     /// An archive on stdout or stdin.
     Stream,
 }
+
+/// The claimed folder of a new backup, or else stdout.
+pub(super) struct BackupTarget(Option<Staging>);
 
 /// The description of a backup.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,44 +126,18 @@ impl BackupPlace {
         if argument.as_os_str() == "-" { Self::Stream } else { Self::Path(argument.to_owned()) }
     }
 
-    /// Checks that a backup would overwrite nothing.
-    pub(super) fn check_is_free(&self) -> Result<(), Fault> {
-        let Self::Path(path) = self else { return refuse_terminal(&io::stdout(), "stdout") };
-        // A new file system has the first of these.
-        let is_own = |entry: io::Result<fs::DirEntry>| {
-            let name = entry.map(|it| it.file_name().to_string_lossy().into_owned());
-            name.is_ok_and(|name| name == "lost+found" || name.ends_with(UNFINISHED))
+    /// Checks that a backup would overwrite nothing, and keeps other backups out of its folder.
+    pub(super) fn claim(&self) -> Result<BackupTarget, Fault> {
+        let Self::Path(path) = self else {
+            return refuse_terminal(&io::stdout(), "stdout").map(|()| BackupTarget(None));
         };
-        match !path.exists() || fs::read_dir(path).is_ok_and(|mut entries| entries.all(is_own)) {
-            true => Ok(()),
-            false => {
-                Err(Fault::usage(format!("{self} exists already: name a new or empty folder")))
-            }
-        }
+        // An interrupted run may have left this file, which the claim removes.
+        check_is_empty(path, &[STATE])?;
+        let staging = claim_folder(path, "backup")?;
+        check_is_empty(path, &[]).map(|()| BackupTarget(Some(staging)))
     }
 
-    /// The place for the snapshot while it arrives.
-    pub(super) fn spool(&self) -> anyhow::Result<Spool> {
-        match self {
-            Self::Path(folder) => Spool::named_near(folder).with_context(|| self.unwritable()),
-            Self::Stream => Ok(Spool::unnamed(None)),
-        }
-    }
-
-    pub(super) fn write(&self, manifest: &BackupManifest, snapshot: Spool) -> anyhow::Result<()> {
-        let text = serde_json::to_vec_pretty(manifest)?;
-        let written = match (self, snapshot) {
-            (Self::Path(folder), Spool::Named(file)) => write_folder(folder, file, &text),
-            (_, mut snapshot) => snapshot.rewound().and_then(|file| {
-                let files: [(_, _, &mut dyn Read); 2] =
-                    [(STATE, manifest.bytes, file), (MANIFEST, text.len() as u64, &mut &*text)];
-                write_archive(BufWriter::new(io::stdout().lock()), files)
-            }),
-        };
-        written.with_context(|| self.unwritable())
-    }
-
-    /// Reads the backup. An archive is unpacked near the folder `near`. `on_read` gets the size of
+    /// Reads the backup. An archive is unpacked in the folder `near`. `on_read` gets the size of
     /// each part that was read.
     pub(super) fn read(
         &self,
@@ -191,9 +166,35 @@ impl BackupPlace {
         let file = File::open(&path).map_err(|error| damaged(&path, error))?;
         manifest.check(&path, Spool::Stored(file), on_read)
     }
+}
 
-    fn unwritable(&self) -> String {
-        format!("cannot write the backup to {self}")
+impl BackupTarget {
+    /// The place for the snapshot while it arrives.
+    pub(super) fn spool(&self) -> io::Result<Spool> {
+        match &self.0 {
+            Some(staging) => Spool::create(&staging.path().join(STATE)),
+            None => Ok(Spool::unnamed(None)),
+        }
+    }
+
+    /// Completes the backup, durably.
+    pub(super) fn write(self, manifest: &BackupManifest, mut snapshot: Spool) -> io::Result<()> {
+        let text = serde_json::to_vec_pretty(manifest)?;
+        if let Some(staging) = &self.0 {
+            let mut file = Spool::create(&staging.path().join(MANIFEST))?;
+            file.rewound()?.write_all(&text)?;
+            file.sync()?;
+            snapshot.sync()?;
+            return staging.publish(MANIFEST);
+        }
+        let files: [(_, _, &mut dyn Read); 2] = [
+            (STATE, manifest.bytes, snapshot.rewound()?),
+            (MANIFEST, text.len() as u64, &mut &*text),
+        ];
+        let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        write_archive(BufWriter::new(&stdout), files)?;
+        // Some file systems report a full disk only now.
+        if stdout.metadata()?.is_file() { stdout.sync_all() } else { Ok(()) }
     }
 }
 
@@ -219,14 +220,33 @@ fn refuse_terminal(stream: &impl IsTerminal, name: &str) -> Result<(), Fault> {
     }
 }
 
-fn write_folder(folder: &Path, snapshot: NamedTempFile, manifest: &[u8]) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    snapshot.persist(folder.join(STATE))?.sync_all()?;
-    let mut file =
-        File::options().write(true).create_new(true).mode(0o600).open(folder.join(MANIFEST))?;
-    file.write_all(manifest)?;
-    file.sync_all()?;
-    File::open(folder)?.sync_all()
+/// Keeps other runs of a command out of a folder, and removes what an interrupted one has left.
+pub(super) fn claim_folder(folder: &Path, command: &str) -> Result<Staging, Fault> {
+    let name = folder.display();
+    Staging::claim(folder, command).map_err(|error| match error.kind() {
+        ErrorKind::WouldBlock => {
+            let text = format!("another {command} is writing to {name}: wait until it ends");
+            Fault::new(Exit::TryAgain, text)
+        }
+        _ => Fault::new(Exit::Disk, format!("cannot write to {name}: {error}")),
+    })
+}
+
+pub(super) fn check_is_empty(folder: &Path, except: &[&str]) -> Result<(), Fault> {
+    let is_ignored = |name: &str| {
+        // A new file system has the first of these, and release 0.2.0 may have left the second.
+        name == "lost+found"
+            || name.ends_with(".unfinished-backup")
+            || name.starts_with(Staging::PREFIX)
+            || except.contains(&name)
+    };
+    let is_empty = |mut entries: fs::ReadDir| {
+        entries.all(|entry| entry.is_ok_and(|it| is_ignored(&it.file_name().to_string_lossy())))
+    };
+    if !folder.exists() || fs::read_dir(folder).is_ok_and(is_empty) {
+        return Ok(());
+    }
+    Err(Fault::usage(format!("{} exists already: name a new or empty folder", folder.display())))
 }
 
 fn write_archive(to: impl Write, files: [(&str, u64, &mut dyn Read); 2]) -> io::Result<()> {

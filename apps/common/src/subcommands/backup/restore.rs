@@ -10,7 +10,7 @@ use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 
-use super::files::{BackupPlace, CheckedBackup};
+use super::files::{BackupPlace, CheckedBackup, claim_folder};
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -51,9 +51,10 @@ impl RestoreCommand {
     pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
+        let scratch = claim_folder(&self.dir, "restore")?;
         let progress = Progress::start(output, "reading the backup".to_owned(), None);
         let CheckedBackup { manifest, content, mut snapshot } =
-            BackupPlace::of(&self.backup).read(&self.dir, &|bytes| progress.add(bytes))?;
+            BackupPlace::of(&self.backup).read(scratch.path(), &|bytes| progress.add(bytes))?;
         drop(progress);
         block_on(check_addresses_unused(&self.nodes))?;
         let preset = self.lease.apply(preset);
