@@ -176,7 +176,7 @@ pub enum OpenError {
     #[error(
         "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may \
          contain a promise. Nothing was changed. The node must come back as a new member \
-         under a new id",
+         under a new id. If no quorum is left, `restore` makes a new cluster of this directory",
         path.display(), next_valid_record(*follows)
     )]
     Damaged {

@@ -25,6 +25,7 @@ mod partial;
 mod read_check;
 mod read_times;
 mod recovery;
+mod salvage;
 mod segment;
 mod segment_report;
 mod snapshot_content;
@@ -46,11 +47,13 @@ pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
 pub(crate) use own_files::{IDENTITY, OwnFiles};
 pub use read_times::ReadTimes;
+pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;
+pub(crate) use snapshot_file::name_of as snapshot_name;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };

@@ -10,6 +10,7 @@ use super::disk::Disk;
 use super::error::OpenError;
 use super::frame::{self, Checksum, FrameError, HEADER};
 use super::read_times::{ReadTimes, timed};
+use super::salvage::hidden_release;
 use super::segment::{self, Extent, FRAMES_FROM};
 use super::segment_report::{LocatedRecord, SegmentReport};
 
@@ -152,7 +153,8 @@ impl Reader {
             present.into_iter().partition(|number| *number < first);
         let Some(&last) = segments.last() else { return Err(missing(disk, first)) };
         if let Some(number) = (first..=last).find(|number| !segments.contains(number)) {
-            return Err(missing(disk, number));
+            let damage = hidden_release(disk, checksum, &segments, number);
+            return Err(damage.unwrap_or_else(|| missing(disk, number)));
         }
         Ok(Reader {
             checksum,

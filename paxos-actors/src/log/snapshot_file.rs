@@ -144,7 +144,7 @@ pub(super) fn check_version(state: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-pub(super) fn name_of(end: Slot) -> String {
+pub(crate) fn name_of(end: Slot) -> String {
     format!("snapshot-{:020}.snap", end.0)
 }
 

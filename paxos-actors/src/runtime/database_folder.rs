@@ -17,7 +17,7 @@ use crate::log::{DiskSpace, OwnFiles, SNAPSHOTS, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
-const LIVE: &str = "database";
+pub(crate) const LIVE: &str = "database";
 
 /// The names of all other folders of databases begin with this. They can be removed at a start,
 /// because an export is stored before its import replaces the live database.

@@ -98,11 +98,7 @@ impl BackupManifest {
         mut snapshot: Spool,
         on_read: &dyn Fn(usize),
     ) -> Result<CheckedBackup, Fault> {
-        let read = |file| SnapshotContent::read(self.cluster, &mut Counted(file, on_read));
-        let content = snapshot.rewound().and_then(read).map_err(|error| damaged(path, error))?;
-        let content = content.map_err(|why| {
-            if Snapshots::is_damage(why) { damaged(path, why) } else { of_other_release(path, why) }
-        })?;
+        let content = read_content(self.cluster, path, &mut snapshot, on_read)?;
         if content.end != Slot(self.slot).next() {
             return Err(damaged(path, "its last slot differs from the one in backup.json"));
         }
@@ -118,6 +114,17 @@ impl BackupManifest {
                  missing"
             )
         })
+    }
+}
+
+impl CheckedBackup {
+    /// Reads and checks a snapshot file that has no manifest.
+    pub(super) fn of_snapshot(cluster: ClusterId, path: &Path) -> Result<Self, Fault> {
+        let mut snapshot = Spool::Stored(File::open(path).map_err(|error| damaged(path, error))?);
+        let content = read_content(cluster, path, &mut snapshot, &|_| ())?;
+        let bytes = snapshot.bytes().map_err(|error| damaged(path, error))?;
+        let manifest = BackupManifest::new(cluster, content.end.0.saturating_sub(1), bytes, false);
+        Ok(CheckedBackup { manifest, content, snapshot })
     }
 }
 
@@ -211,6 +218,19 @@ impl Display for BackupPlace {
             Self::Stream => f.write_str("stdout"),
         }
     }
+}
+
+fn read_content(
+    cluster: ClusterId,
+    path: &Path,
+    snapshot: &mut Spool,
+    on_read: &dyn Fn(usize),
+) -> Result<SnapshotContent, Fault> {
+    let read = |file| SnapshotContent::read(cluster, &mut Counted(file, on_read));
+    let content = snapshot.rewound().and_then(read).map_err(|error| damaged(path, error))?;
+    content.map_err(|why| {
+        if Snapshots::is_damage(why) { damaged(path, why) } else { of_other_release(path, why) }
+    })
 }
 
 fn refuse_terminal(stream: &impl IsTerminal, name: &str) -> Result<(), Fault> {

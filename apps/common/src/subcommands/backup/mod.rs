@@ -3,6 +3,7 @@
 mod download;
 mod files;
 mod restore;
+mod restore_source;
 mod spool;
 
 use std::path::PathBuf;

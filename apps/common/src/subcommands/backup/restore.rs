@@ -10,7 +10,8 @@ use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 
-use super::files::{BackupPlace, CheckedBackup, claim_folder};
+use super::files::{CheckedBackup, claim_folder};
+use super::restore_source::read_state;
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -22,6 +23,8 @@ use crate::subcommands::quorums::{QuorumOptions, tolerance};
 #[derive(Args, Debug)]
 pub struct RestoreCommand {
     /// The folder of the backup, its tar archive, or - to read that archive from stdin
+    ///
+    /// Also the data directory of a stopped node, up to its last intact slot.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
 
@@ -52,10 +55,8 @@ impl RestoreCommand {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
         let scratch = claim_folder(&self.dir, "restore")?;
-        let progress = Progress::start(output, "reading the backup".to_owned(), None);
         let CheckedBackup { manifest, content, mut snapshot } =
-            BackupPlace::of(&self.backup).read(scratch.path(), &|bytes| progress.add(bytes))?;
-        drop(progress);
+            read_state::<S>(&self.backup, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let preset = self.lease.apply(preset);
         let options =
@@ -66,9 +67,6 @@ impl RestoreCommand {
             paxos_actors::init_from_file::<S>(&options, &extended, &content, snapshot.rewound()?)?;
         drop(progress);
         tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
-        if let Some(warning) = manifest.warning() {
-            output.message(format_args!("warning: {warning}"));
-        }
         if membership.lease.is_zero() && options.preset.lease != Some(Duration::ZERO) {
             output.message("leases stay disabled, as in the old cluster; --lease overrides that");
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {

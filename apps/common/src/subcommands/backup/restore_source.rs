@@ -1,0 +1,61 @@
+//! Turns each kind of argument of `restore` into a checked snapshot.
+
+use std::path::Path;
+
+use paxos_actors::node::StoppedNode;
+use paxos_core::StateMachine;
+
+use super::files::{BackupPlace, CheckedBackup};
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
+use crate::cli::progress::Progress;
+
+/// Reads the state at `path`, and warns about all that it may lack. Temporary files go into the
+/// folder `scratch`.
+pub(super) fn read_state<S: StateMachine>(
+    path: &Path,
+    scratch: &Path,
+    output: &Output,
+) -> anyhow::Result<CheckedBackup> {
+    let progress = Progress::start(output, "reading the backup".to_owned(), None);
+    let warn = |text: &str| output.message(format_args!("warning: {text}"));
+    if let Some(data) = StoppedNode::find(path) {
+        return salvage(&StoppedNode::open::<S>(&data)?, path, scratch, &warn);
+    }
+    if path.extension().is_some_and(|it| it == "snap")
+        && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
+    {
+        let cluster = StoppedNode::open::<S>(&data)?.identity().cluster;
+        let backup = CheckedBackup::of_snapshot(cluster, path)?;
+        warn("later commands may be missing: name the data directory to apply its log too");
+        return Ok(backup);
+    }
+    let backup = BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?;
+    backup.manifest.warning().inspect(|text| warn(text));
+    Ok(backup)
+}
+
+fn salvage(
+    node: &StoppedNode,
+    path: &Path,
+    scratch: &Path,
+    warn: &dyn Fn(&str),
+) -> anyhow::Result<CheckedBackup> {
+    let salvaged = node.salvage(None, scratch).map_err(|error| {
+        Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
+    })?;
+    salvaged.damage.iter().for_each(|text| warn(text));
+    let backup = CheckedBackup::of_snapshot(node.identity().cluster, &salvaged.snapshot)?;
+    let (slot, known) = (backup.manifest.slot, salvaged.last_known.0);
+    if known > slot {
+        warn(&format!(
+            "slots {} to {known} are left out: the first is unreadable, or not known to be chosen",
+            slot + 1
+        ));
+    }
+    warn(&format!(
+        "this is the state of node {} alone: commands acknowledged after slot {slot} may be missing",
+        node.identity().node.0
+    ));
+    Ok(backup)
+}

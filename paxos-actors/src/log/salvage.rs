@@ -1,0 +1,101 @@
+//! Reads the intact frames of a damaged log. A node must never vote with the result.
+
+use paxos_core::{Record, Recovered};
+
+use super::disk::{Disk, DiskError};
+use super::error::OpenError;
+use super::frame::{self, Checksum, HEADER, Header};
+use super::identity::DataIdentity;
+use super::segment::{self, FRAMES_FROM};
+
+/// The intact frames of a segment.
+struct IntactFrames<'a> {
+    frames: Vec<(usize, Header, &'a [u8])>,
+    /// The offset at which each unreadable part begins.
+    holes: Vec<usize>,
+}
+
+impl<'a> IntactFrames<'a> {
+    fn of(checksum: Checksum, number: u32, bytes: &'a [u8]) -> Self {
+        const ZEROS: [u8; 512] = [0; 512];
+        let zeros = bytes.rchunks(ZEROS.len()).take_while(|chunk| ZEROS.starts_with(chunk));
+        let written = &bytes[..bytes.len().saturating_sub(zeros.count() * ZEROS.len())];
+        let end = written.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let (mut frames, mut holes) = (Vec::new(), Vec::new());
+        let (mut offset, mut expected) = (FRAMES_FROM, FRAMES_FROM);
+        while offset < end {
+            if let Ok((header, body)) = frame::parse(checksum, number, bytes, offset) {
+                frames.push((offset, header, body));
+                offset += HEADER + body.len();
+                expected = offset;
+            } else {
+                holes.extend((offset == expected).then_some(offset));
+                offset += 1;
+            }
+        }
+        IntactFrames { frames, holes }
+    }
+}
+
+/// All votes and chosen values that can be read, even trimmed ones. Adds a line to `damage` for
+/// each segment that is missing or not intact.
+pub(crate) fn salvage(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    damage: &mut Vec<String>,
+) -> Result<Recovered, DiskError> {
+    let checksum = Checksum::new(identity.cluster, identity.node);
+    let present: Vec<_> = disk.list()?.iter().filter_map(|name| segment::number(name)).collect();
+    let folder = disk.path().to_owned();
+    let path = |number| folder.join(segment::name(number)).display().to_string();
+    let (mut recovered, mut first, mut last) = (Recovered::default(), 1, 1);
+    for &number in &present {
+        let read = disk.read(&segment::name(number));
+        let Ok(bytes) = read.inspect_err(|error| damage.push(error.to_string())) else { continue };
+        let is_sealed = matches!(segment::read_seal(checksum, number, &bytes), Ok(Some(_)));
+        last = number.saturating_add(is_sealed.into());
+        let IntactFrames { frames, mut holes } = IntactFrames::of(checksum, number, &bytes);
+        for (offset, header, body) in frames {
+            first = first.max(header.first);
+            for record in
+                frame::decode(body).inspect_err(|_| holes.push(offset)).unwrap_or_default()
+            {
+                if matches!(record, Record::Accepted { .. } | Record::Chosen { .. }) {
+                    recovered.absorb(record);
+                }
+            }
+        }
+        if let Some(offset) = holes.first() {
+            damage.push(format!("{} is damaged or cut at offset {offset}", path(number)));
+        }
+    }
+    let missing = (first..=last).find(|number| !present.contains(number));
+    damage.extend(missing.map(|number| format!("{} is missing", path(number))));
+    Ok(recovered)
+}
+
+/// The damage that hides the release of the segment `missing`, if there is any. Only the frames
+/// after a release say that the log begins later.
+pub(super) fn hidden_release(
+    disk: &mut dyn Disk,
+    checksum: Checksum,
+    present: &[u32],
+    missing: u32,
+) -> Option<OpenError> {
+    for &number in present.iter().rev().take_while(|number| **number > missing) {
+        let bytes = disk.read(&segment::name(number)).ok()?;
+        let IntactFrames { frames, holes } = IntactFrames::of(checksum, number, &bytes);
+        if frames.last().is_some_and(|(at, it, _)| it.first <= missing && Some(at) > holes.last()) {
+            return None;
+        }
+        if let Some(&hole) = holes.first() {
+            return Some(OpenError::Damaged {
+                path: disk.path().join(segment::name(number)),
+                offset: hole as u64,
+                trouble: frame::parse(checksum, number, &bytes, hole).err()?,
+                follows: frames.iter().map(|(at, ..)| *at as u64).find(|at| *at > hole as u64),
+            });
+        }
+    }
+    None
+}

@@ -1,0 +1,175 @@
+//! Applies chosen values to a stored state without a node, and saves the result as a snapshot.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
+use tempfile::TempDir;
+use thiserror::Error;
+
+use crate::config::start_error::StartError;
+use crate::database::{head_of, mark_of};
+use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
+use crate::runtime::database_folder::database_of;
+use crate::runtime::service::{AnyService, BoxedReplica};
+
+/// A database commits after this many bytes of values, or as many as the head of its replica has.
+const COMMIT_BYTES: usize = 1 << 20;
+
+/// A replica outside of a node. A database is opened with its default configuration.
+pub struct LogReplay {
+    pub(super) replica: BoxedReplica,
+    cluster: ClusterId,
+    /// The bytes of values until the next commit.
+    commit_in: usize,
+    /// The folder of the database. It is dropped after the replica.
+    folder: TempDir,
+}
+
+/// Why a stored state cannot be read, continued or saved.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct LogReplayError(String);
+
+impl LogReplay {
+    /// Begins with a snapshot file of the service `S`. Its database is imported below `scratch`.
+    ///
+    /// # Errors
+    /// If the file is damaged or does not fit the service, or if the import fails.
+    pub fn open<S: StateMachine>(
+        cluster: ClusterId,
+        snapshot: &Path,
+        scratch: &Path,
+    ) -> Result<Self, LogReplayError> {
+        Self::of_snapshot(&AnyService::newest_of::<S>(), cluster, snapshot, scratch)
+    }
+
+    /// The first slot that is not applied.
+    pub fn next_slot(&self) -> Slot {
+        self.replica.next()
+    }
+
+    /// Applies the value of the next slot.
+    ///
+    /// # Errors
+    /// If the service or its database fails. The replay must not be used again.
+    pub fn apply(&mut self, value: &Value) -> Result<(), LogReplayError> {
+        self.replica.apply(self.next_slot(), value).map_err(StartError::from).map_err(failed)?;
+        let Some(database) = self.replica.database() else { return Ok(()) };
+        database.take_error().map_or(Ok(()), Err).map_err(failed)?;
+        self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
+        if self.commit_in == 0 || database.usable().is_ok_and(|it| it.wants_commit()) {
+            self.commit().map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot into a folder that has none, and returns its file.
+    ///
+    /// # Errors
+    /// If the state cannot be encoded, exported or written.
+    pub fn save(mut self, folder: &Path) -> Result<PathBuf, LogReplayError> {
+        let (end, version) = (self.next_slot(), self.version());
+        let disk = Box::new(Directory::new(folder));
+        let mut snapshots = Snapshots::open(disk, self.cluster, 1).map_err(failed)?;
+        self.replica.verify_encoding().map_err(failed)?;
+        let saved = if self.replica.database().is_some() {
+            let head = self.commit().map_err(failed)?;
+            let view = database_of(&mut *self.replica).view(version).map_err(failed)?;
+            Snapshots::save_export(&snapshots.into(), end, &head, |to| view.export(to))
+        } else {
+            snapshots.save(end, &self.replica.into_snapshot())
+        };
+        saved.map(|()| folder.join(snapshot_name(end))).map_err(failed)
+    }
+
+    pub(super) fn of_snapshot(
+        service: &AnyService,
+        cluster: ClusterId,
+        snapshot: &Path,
+        scratch: &Path,
+    ) -> Result<Self, LogReplayError> {
+        let mut file = BufReader::new(File::open(snapshot).map_err(failed)?);
+        let content = SnapshotContent::read(cluster, &mut file).map_err(failed)?.map_err(failed)?;
+        let replica = (service.restore_verified)(&content.state).map_err(failed)?;
+        let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
+        let mut replay = LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder };
+        match ((service.opener)(), content.export_offset) {
+            (None, None) => {}
+            (Some(opener), Some(offset)) => {
+                let version = replay.version();
+                let database = database_of(&mut *replay.replica);
+                database.attach(opener.open(replay.folder.path(), false).map_err(failed)?.0);
+                file.seek(SeekFrom::Start(offset)).map_err(failed)?;
+                database.import(version, &mut file).map_err(failed)?;
+                database.commit(&mark_of(cluster, &content.state)).map_err(failed)?;
+            }
+            _ => return Err(failed("only one of the programs has a database")),
+        }
+        Ok(replay)
+    }
+
+    /// Begins with the last commit of a database, or else with an empty state. It uses a copy,
+    /// because a database writes to its files when it opens.
+    pub(super) fn of_database(
+        service: &AnyService,
+        cluster: ClusterId,
+        genesis: Configurations,
+        database: Option<&Path>,
+        scratch: &Path,
+    ) -> Result<Self, LogReplayError> {
+        let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
+        database.map_or(Ok(()), |from| copy_folder(from, folder.path())).map_err(failed)?;
+        let opened = (service.opener)().map(|opener| opener.open(folder.path(), false));
+        let (opened, mark) = opened.transpose().map_err(failed)?.unzip();
+        let head = match mark.as_ref().and_then(Option::as_deref) {
+            Some(mark) => Some(head_of(cluster, mark).ok_or(failed("its position is damaged"))?),
+            // Data without a mark would get its commands twice.
+            None if database.is_some() => {
+                return Self::of_database(service, cluster, genesis, None, scratch);
+            }
+            None => None,
+        };
+        let mut replica = service.recover(head, genesis).map_err(failed)?;
+        if let Some(opened) = opened {
+            database_of(&mut *replica).attach(opened);
+        }
+        Ok(LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder })
+    }
+
+    fn version(&self) -> u32 {
+        self.replica.configurations().at(self.next_slot()).service_version
+    }
+
+    fn commit(&mut self) -> io::Result<Bytes> {
+        let (head, next) = (self.replica.snapshot(), self.next_slot());
+        self.commit_in = COMMIT_BYTES.max(head.len());
+        let database = database_of(&mut *self.replica).usable()?;
+        match database.commit_unsynced(next, &mark_of(self.cluster, &head))? {
+            true => Ok(head),
+            false => Err(io::ErrorKind::StorageFull.into()),
+        }
+    }
+}
+
+pub(super) fn failed(why: impl Display) -> LogReplayError {
+    LogReplayError(why.to_string())
+}
+
+fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            copy_folder(&from, &to)?;
+        } else {
+            // Unlike `fs::copy`, this makes a writable copy of a read-only file.
+            io::copy(&mut File::open(from)?, &mut File::create(to)?)?;
+        }
+    }
+    Ok(())
+}

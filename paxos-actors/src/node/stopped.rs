@@ -1,0 +1,164 @@
+//! Recovers the newest state from the data directory of a stopped node, despite damage.
+
+use std::path::{Path, PathBuf};
+
+use paxos_core::{ClusterId, Configurations, ForkCheck, NodeId, Recovered, Slot, StateMachine};
+
+use super::replay::{LogReplay, LogReplayError, failed};
+use crate::config::folders::DATA;
+use crate::config::start_error::StartError;
+use crate::log::{
+    DataIdentity, Directory, DirectoryLock, IDENTITY, OpenError, SNAPSHOTS, SnapshotReport,
+    Snapshots, read_identity, salvage,
+};
+use crate::runtime::database_folder::LIVE;
+use crate::runtime::service::AnyService;
+
+/// A data directory that is only read. Its node cannot start meanwhile.
+pub struct StoppedNode {
+    service: AnyService,
+    data: PathBuf,
+    identity: DataIdentity,
+    forks: ForkCheck,
+    _lock: Option<DirectoryLock>,
+}
+
+/// What [`StoppedNode::salvage`] has recovered.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SalvagedState {
+    /// A snapshot file with the state.
+    pub snapshot: PathBuf,
+    /// The last slot that the directory mentions. The state may end before it.
+    pub last_known: Slot,
+    /// One line for each file that is damaged or missing.
+    pub damage: Vec<String>,
+}
+
+impl StoppedNode {
+    /// The data directory that a path means: the directory itself, the folder of its node, or its
+    /// folder of snapshots.
+    pub fn find(path: &Path) -> Option<PathBuf> {
+        let above = path.ends_with(SNAPSHOTS).then(|| path.join(".."));
+        let mut folders = [path.to_owned(), path.join(DATA)].into_iter().chain(above);
+        folders.find(|it| it.join(IDENTITY).exists() || it.join(SNAPSHOTS).is_dir())
+    }
+
+    /// Opens a data directory of the service `S`.
+    ///
+    /// # Errors
+    /// If its node is running, if it has another service, or if its identity file is unusable.
+    pub fn open<S: StateMachine>(data: &Path) -> Result<Self, StartError> {
+        let _lock = DirectoryLock::acquire_to_read(data)?;
+        let (mut cluster, mut node) = (ClusterId(0), NodeId(0));
+        let (identity, state) = loop {
+            match read_identity(&mut Directory::new(data), cluster, node) {
+                Err(OpenError::OtherCluster { found, .. }) => cluster = found,
+                Err(OpenError::OtherNode { found, .. }) => node = found,
+                read => break read?,
+            }
+        };
+        let service = AnyService::newest_of::<S>();
+        service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
+        let forks = ForkCheck::new(node, &state.ancestry.forks);
+        Ok(StoppedNode { service, data: data.to_owned(), identity, forks, _lock })
+    }
+
+    /// The cluster and the node.
+    pub fn identity(&self) -> &DataIdentity {
+        &self.identity
+    }
+
+    /// Applies the log to the newest intact state, up to the first slot that is unreadable or not
+    /// known to be chosen, and not beyond `last`. Writes the result into the folder `scratch`.
+    ///
+    /// # Errors
+    /// If no state is intact, or if the service, its database or the disk fails.
+    pub fn salvage(
+        &self,
+        last: Option<Slot>,
+        scratch: &Path,
+    ) -> Result<SalvagedState, LogReplayError> {
+        if !self.identity.role.learns() {
+            return Err(failed("a witness stores no state: use the directory of another node"));
+        }
+        let end = Slot(last.map_or(u64::MAX, |last| last.0.saturating_add(1)));
+        let mut damage = Vec::new();
+        let log = salvage(&mut Directory::new(&self.data), &self.identity, &mut damage);
+        let log = log.map_err(failed)?;
+        let disk = Box::new(Directory::new(self.data.join(SNAPSHOTS)));
+        let snapshots = Snapshots::inspect(disk, self.identity.cluster, true).map_err(failed)?;
+        for SnapshotReport { path, trouble, .. } in &snapshots {
+            damage.extend(trouble.map(|why| format!("{} is damaged: {why}", path.display())));
+        }
+        let intact = snapshots.iter().rfind(|it| it.trouble.is_none() && it.end <= end);
+        let mut replay = self.newest_state(intact, end, scratch)?;
+        self.apply_log(&mut replay, &log, end)?;
+        if replay.next_slot() == Slot::FIRST {
+            damage.push("it has neither a usable state nor the first slot of the log".to_owned());
+            return Err(failed(damage.join("; ")));
+        }
+        let known = snapshots.iter().map(|it| it.end).fold(log.synced().next, Slot::max);
+        let last_known = Slot(known.max(replay.next_slot()).0 - 1);
+        let snapshot = replay.save(scratch).map_err(|error| self.with_advice(error))?;
+        Ok(SalvagedState { snapshot, last_known, damage })
+    }
+
+    fn newest_state(
+        &self,
+        snapshot: Option<&SnapshotReport>,
+        end: Slot,
+        scratch: &Path,
+    ) -> Result<LogReplay, LogReplayError> {
+        let (service, cluster) = (&self.service, self.identity.cluster);
+        let genesis = || Configurations::genesis(self.identity.genesis.clone());
+        if let Some(database) = self.database() {
+            let replay =
+                LogReplay::of_database(service, cluster, genesis(), Some(&database), scratch)
+                    .map_err(|error| self.with_advice(error))?;
+            if (snapshot.map_or(Slot::FIRST, |it| it.end)..=end).contains(&replay.next_slot()) {
+                return Ok(replay);
+            }
+        }
+        match snapshot {
+            Some(snapshot) => LogReplay::of_snapshot(service, cluster, &snapshot.path, scratch),
+            None => LogReplay::of_database(service, cluster, genesis(), None, scratch),
+        }
+    }
+
+    fn apply_log(
+        &self,
+        replay: &mut LogReplay,
+        log: &Recovered,
+        end: Slot,
+    ) -> Result<(), LogReplayError> {
+        let mut chosen = log.chosen(replay.next_slot());
+        loop {
+            let slot = replay.next_slot();
+            if chosen.is_empty() {
+                chosen = log.chosen(slot);
+            }
+            // The record that a slot is chosen is not synced. A sole acceptor needs none.
+            let quorums = &replay.replica.configurations().at(slot).quorums;
+            let is_alone = quorums.acceptors().eq([self.identity.node]);
+            let vote = || log.accepted.get(&slot).filter(|_| is_alone).cloned();
+            match chosen.remove(&slot).or_else(vote) {
+                Some((_, value)) if slot < end && self.forks.replays(slot) => {
+                    replay.apply(&value)?
+                }
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    fn database(&self) -> Option<PathBuf> {
+        Some(self.data.join(LIVE)).filter(|folder| folder.is_dir())
+    }
+
+    /// A damaged database and a full disk fail alike, so only an operator may choose an older state.
+    fn with_advice(&self, error: LogReplayError) -> LogReplayError {
+        let Some(database) = self.database() else { return error };
+        let database = database.display();
+        failed(format!("{error}. If {database} is damaged, move it away to use the last export"))
+    }
+}
