@@ -8,7 +8,6 @@ use anyhow::Context;
 use paxos_actors::log::{SnapshotContent, Snapshots};
 use paxos_core::{ClusterId, NodeId, RestoreError, RoleKind, Slot};
 use paxos_net::client::{Client, ClientError};
-use paxos_net::protocol::Refused;
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -239,9 +238,7 @@ async fn copy_from(
         let deadline = Instant::now() + timeout;
         loop {
             match client.snapshot_chunk(node, end, offset).await {
-                Err(ClientError::Refused(Refused::Busy)) if Instant::now() < deadline => {
-                    sleep(BUSY_PAUSE).await
-                }
+                Err(ClientError::Busy) if Instant::now() < deadline => sleep(BUSY_PAUSE).await,
                 answer => return answer,
             }
         }
