@@ -1,9 +1,10 @@
-//! Checks the files of the stopped nodes on this host.
+//! Checks the files of the nodes on this host.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use paxos_actors::log::{LockError, OpenError};
+use paxos_actors::bootstrap::DATA;
+use paxos_actors::log::{LockError, OpenError, Snapshots};
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::NodeId;
 use paxos_net::Credentials;
@@ -40,6 +41,21 @@ impl LocalFiles {
             }
             None => cluster.nodes.keys().copied().collect(),
         }
+    }
+
+    /// Reads the newest snapshot of a running or stopped node. Its next start needs that one.
+    pub(super) fn damaged_snapshot(&self, cluster_file: &Path, node: NodeId) -> Option<Problem> {
+        let config = NodeConfig::load(cluster_file, node, self.node_folder.clone()).ok()?;
+        let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
+        let newest = config.snapshots_in(&data, true).ok()?.pop()?;
+        let why = newest.trouble.filter(|why| Snapshots::is_damage(why))?;
+        let text = format!(
+            "{} is damaged: {why}. Check the disk. If the node runs, `backup --node {}` makes it \
+             save a new one",
+            newest.path.display(),
+            node.0
+        );
+        Some(Problem::new(Check::Data, Some(node), text))
     }
 
     /// Checks the data directory and the certificate of one of these nodes.

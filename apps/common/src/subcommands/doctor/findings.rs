@@ -63,7 +63,9 @@ impl From<&HealthFinding> for Problem {
         let check = match finding.symptom {
             Down | Refused | LinkDown => Check::Network,
             Forked | Blocked | Alarm => Check::Data,
-            DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow => Check::Disk,
+            DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow | SnapshotDamaged => {
+                Check::Disk
+            }
             Certificate => Check::Certificate,
             Starting => Check::Lease,
             _ => Check::Quorum,

@@ -118,8 +118,11 @@ impl DoctorCommand {
         }
         // A node that answers has accepted its files.
         let answers = |node: &NodeId| by_node.get(node).is_some_and(|it| it.report.is_ok());
-        for node in self.files.nodes(cluster, output).iter().filter(|node| !answers(node)) {
-            problems.extend(self.files.problems(&self.common.cluster_path(), *node));
+        for node in self.files.nodes(cluster, output) {
+            if !answers(&node) {
+                problems.extend(self.files.problems(&self.common.cluster_path(), node));
+            }
+            problems.extend(self.files.damaged_snapshot(&self.common.cluster_path(), node));
         }
         problems
     }
