@@ -95,6 +95,22 @@ fn released_segments_are_removed_and_their_promises_are_kept() {
 }
 
 #[test]
+fn damage_before_a_release_is_not_blamed_on_the_released_segment() {
+    let machine = Machine::new();
+    let mut log = machine.start();
+    for slot in 1..=20 {
+        log.append(&[accepted(slot, 1, &"v".repeat(1000))]).unwrap();
+    }
+    log.append(&[accepted(21, 1, "victim"), Record::Trimmed(Slot(15))]).unwrap();
+    assert!(log.release().unwrap() > 0);
+    let name = machine.at().names().into_iter().rfind(|name| name.ends_with(".seg")).unwrap();
+    let offset = machine.at().contents(&name).unwrap().windows(6).position(|it| it == b"victim");
+    machine.at().flip(&name, offset.unwrap(), 0);
+    let error = machine.open().err().unwrap();
+    assert!(error.to_string().contains(&format!("{name} is damaged")), "{error}");
+}
+
+#[test]
 fn disk6_the_log_does_not_open_if_any_segment_is_missing() {
     let machine = Machine::new();
     let mut log = machine.start();

@@ -17,8 +17,12 @@ use serde_json::Value;
 
 /// The value of a counter in a backup, read without a cluster.
 fn value_in_backup(cluster: &Cluster, backup: &Path, counter: &str) -> u64 {
-    let file = ClusterFile::load(&cluster.file()).unwrap();
-    let bytes = fs::read(backup.join("state.snap")).unwrap();
+    value_in_snapshot(&cluster.file(), &backup.join("state.snap"), counter)
+}
+
+pub fn value_in_snapshot(cluster_file: &Path, snapshot: &Path, counter: &str) -> u64 {
+    let file = ClusterFile::load(cluster_file).unwrap();
+    let bytes = fs::read(snapshot).unwrap();
     let (_, state) = Snapshots::state_of(file.cluster, bytes).unwrap();
     let replica = Replica::<Counters>::restore(&state).unwrap();
     match replica.machine().query(Query::Get { name: counter.to_owned() }) {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod addresses;
+mod backup_faults;
 mod backup_streams;
 mod backups;
 mod certificates;
