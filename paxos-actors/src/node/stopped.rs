@@ -155,7 +155,7 @@ impl StoppedNode {
         Some(self.data.join(LIVE)).filter(|folder| folder.is_dir())
     }
 
-    /// A damaged database and a full disk fail alike, so only an operator may choose an older state.
+    /// A damaged database and a full disk fail alike, so an operator must choose an older state.
     fn with_advice(&self, error: LogReplayError) -> LogReplayError {
         let Some(database) = self.database() else { return error };
         let database = database.display();

@@ -54,7 +54,7 @@ fn salvage(
         ));
     }
     warn(&format!(
-        "this is the state of node {} alone: commands acknowledged after slot {slot} may be missing",
+        "only node {} was read: commands acknowledged after slot {slot} may be missing",
         node.identity().node.0
     ));
     Ok(backup)
