@@ -23,13 +23,16 @@ mod memory;
 mod own_files;
 mod partial;
 mod pending_syncs;
+mod read_check;
 mod read_times;
 mod recovery;
+mod salvage;
 mod segment;
 mod segment_report;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
+mod staging;
 mod system;
 mod writer;
 
@@ -46,14 +49,17 @@ pub use memory::{Faults, MemoryDisk, SECTOR};
 pub(crate) use own_files::{FileChange, IDENTITY, OwnFiles};
 pub(crate) use pending_syncs::PendingSync;
 pub use read_times::ReadTimes;
+pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;
+pub(crate) use snapshot_file::name_of as snapshot_name;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };
+pub use staging::Staging;
 pub use writer::{DiskSpace, Log, LogOptions};
 
 #[doc(hidden)]
