@@ -39,6 +39,9 @@ const LARGE_CHUNK_FACTOR: u64 = 8;
 /// How long a part of an export waits for its sender, while other peers offer a new one.
 const SENDER_PATIENCE: Duration = Duration::from_secs(30);
 
+/// The same for a state in memory, which is smaller and needs no new export.
+const SENDER_PATIENCE_IN_MEMORY: Duration = Duration::from_secs(2);
+
 /// Limits and timeouts of snapshot transfers. On slow links, [`Measurements`] raise `retry` and
 /// `chunk_bytes`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -102,7 +105,7 @@ pub struct SnapshotSync {
     measured: Measurements,
     #[serde(default)]
     exports_on_demand: bool,
-    /// The peers that do not have the rest of `partial`, and when they said so.
+    /// The peers that do not have the rest of `partial`, and since when that is known.
     #[serde(default)]
     declined: BTreeMap<NodeId, Time>,
     dropped: u64,
@@ -184,15 +187,22 @@ impl SnapshotSync {
         if !self.needs(offered) || self.fetching.is_some() {
             return;
         }
+        // A snapshot on request is newer than those of all other peers, until their next one.
+        if self.partial.as_ref().is_some_and(|(snapshot, _)| snapshot.end > offered) {
+            self.declined.entry(peer).or_insert(now);
+        } else if !self.exports_on_demand {
+            self.declined.remove(&peer);
+        }
         if let Some(declined) = self.declined.get(&peer).filter(|_| self.partial.is_some()) {
-            if now < declined.after(SENDER_PATIENCE) {
+            let patience =
+                if self.exports_on_demand { SENDER_PATIENCE } else { SENDER_PATIENCE_IN_MEMORY };
+            if now < declined.after(patience) {
                 return;
             }
             self.declined.clear();
             self.partial = None;
         }
-        let partial = self.partial.take_if(|(snapshot, _)| snapshot.end <= offered);
-        let (snapshot, offset) = partial.unzip();
+        let (snapshot, offset) = self.partial.take().unzip();
         let end = snapshot.as_ref().map_or(offered, |snapshot| snapshot.end);
         let (offset, request_at) = (offset.unwrap_or(0), Some(now));
         let fetching = Fetching {
@@ -215,9 +225,8 @@ impl SnapshotSync {
         if has_chunks || self.partial.is_some() || !self.needs(snapshot.end) {
             return;
         }
-        let begun = self.fetching.take_if(|fetching| snapshot.end <= fetching.end);
         self.partial = Some((snapshot, offset));
-        if let Some(Fetching { peer, end, .. }) = begun {
+        if let Some(Fetching { peer, end, .. }) = self.fetching.take() {
             self.on_missing_slots(now, peer, end);
         }
     }

@@ -103,3 +103,18 @@ fn the_chunks_of_an_export_grow_with_the_bandwidth_up_to_a_limit() {
         assert!(matches!(answer[..], [Effect::ReadChunk { bytes, .. }] if bytes == expected));
     }
 }
+
+#[test]
+fn a_peer_with_an_older_snapshot_does_not_restart_an_interrupted_fetch() {
+    let partial = || LocalMessage::PartialSnapshot { snapshot: EXPORT, offset: 600 };
+    let older = || LocalMessage::MissingSlots { peer: NodeId(1), end: Slot(40) };
+    for has_database in [true, false] {
+        for messages in [[partial(), older()], [older(), partial()]] {
+            let mut receiver = node(3, Vec::new()).exports_on_demand(has_database);
+            messages.into_iter().for_each(|message| drop(local(&mut receiver, 0, message)));
+            assert_eq!(requested_offset(&offer(&mut receiver.clone(), 2)), Some(600));
+            let without_sender = local(&mut receiver, 30, older());
+            assert_eq!(requested_offset(&without_sender), Some(0));
+        }
+    }
+}
