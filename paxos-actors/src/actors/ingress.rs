@@ -238,6 +238,7 @@ impl Service for Ingress {
                     peers.heartbeats.lock().insert(from, heartbeat.clone());
                 }
                 self.note_lag(from, heartbeat);
+                self.router.chosen_log.retained.on_heartbeat(from, heartbeat.next);
                 self.refusals.lock().remove(&from);
                 let link = || self.router.upkeep.status().links.link(from);
                 self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);

@@ -5,6 +5,8 @@
 //! checks whether writes make progress and reports the condition of the disk to the election role,
 //! which then transfers leadership to another node. The router limits the queue meanwhile.
 
+mod reads;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +20,9 @@ use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion,
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
+use crate::runtime::chosen_log::ReadSegments;
 use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
@@ -43,9 +47,14 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// is 1 s. One check is not enough: after a pause of the whole process every write looks late.
 const STALLED_CHECKS: u32 = 4;
 
+/// The interval at which retained segments are compared with their holds and the free space.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
 /// Receives writes and passes them to the writer.
 pub struct LogActor {
     writer: Writer,
+    /// `None` if the disk cannot be read beside the writer.
+    reads: Option<SegmentReads>,
     router: SharedRouter,
     progress: Progress,
 }
@@ -112,6 +121,9 @@ impl LogActor {
         router: SharedRouter,
     ) -> std::io::Result<Self> {
         let progress = Progress::default();
+        let has_thread = matches!(writes, Writes::Thread);
+        let reads = log.chosen_reader().map(|disk| SegmentReads::new(disk, has_thread, &router));
+        let reads = reads.transpose()?;
         let mut queue = Queue::new(log, router.clone(), progress.done.clone());
         let writer = match writes {
             Writes::Delayed(delay) => {
@@ -129,7 +141,7 @@ impl LogActor {
                 Writer::Thread { jobs: Some(jobs), thread: Some(thread) }
             }
         };
-        Ok(LogActor { writer, router, progress })
+        Ok(LogActor { writer, reads, router, progress })
     }
 
     fn submit(&mut self, job: Job, context: &mut Context<Self>) {
@@ -240,6 +252,16 @@ impl Progress {
 
 impl Actor for LogActor {
     type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.run_interval(REVIEW_EVERY, |actor, context| {
+            // Every job ends with a release.
+            let is_due = actor.router.chosen_log.retained.pass_time(REVIEW_EVERY);
+            if is_due && actor.progress.done.load(Ordering::Relaxed) == actor.progress.submitted {
+                actor.submit(Job::default(), context);
+            }
+        });
+    }
 }
 
 impl Drop for LogActor {
@@ -285,6 +307,17 @@ impl Handler<LogInput> for LogActor {
         job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
         self.router.load.writing.fetch_add(job.bytes, Ordering::Relaxed);
         self.submit(job, context);
+    }
+}
+
+impl Handler<ReadSegments> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, read: ReadSegments, _: &mut Context<Self>) {
+        match &mut self.reads {
+            Some(reads) => reads.submit(read),
+            None => (read.answer)(Some(Vec::new())),
+        }
     }
 }
 
@@ -556,6 +589,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
+    use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
     use crate::runtime::load::Load;
@@ -592,6 +626,11 @@ pub(crate) mod tests {
             log: nobody.clone().recipient(),
             upkeep: UpkeepHandle::new(nobody.clone().recipient(), status),
             state: None,
+            chosen_log: ChosenLog {
+                retained: Default::default(),
+                learner: None,
+                disk: nobody.clone().recipient(),
+            },
             extended_roles: Vec::new(),
             lease_store: nobody.clone().recipient(),
             gateway: nobody.recipient(),

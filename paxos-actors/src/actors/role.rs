@@ -2,10 +2,13 @@
 //! rules.
 
 use actix::{Actor, ActorContext, Context, Handler};
+use paxos_core::protocol::LogFetch;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind};
 
 use super::deadline::DeadlineTimer;
+use crate::log::LogReaderId;
+use crate::runtime::chosen_log::{ReadChosen, ReadSegments, SegmentValues};
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
@@ -57,8 +60,10 @@ impl RoleActor {
             }
         }
         while let Some(effect) = self.role.poll_extended() {
-            if let ExtendedEffect::StoreLease(length) = effect {
-                self.router.lease_store.do_send(StoreLease(length));
+            match effect {
+                ExtendedEffect::StoreLease(it) => self.router.lease_store.do_send(StoreLease(it)),
+                ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
+                _ => {}
             }
         }
         self.router.dispatch(sends);
@@ -72,6 +77,18 @@ impl RoleActor {
         if !for_gateway.is_empty() {
             self.router.gateway.do_send(GatewayInput::Effects(for_gateway));
         }
+    }
+
+    fn read_log(&self, fetch: LogFetch) {
+        let LogFetch { peer, first, values_max, bytes_max, .. } = fetch;
+        let (reader, router) = (LogReaderId::Peer(peer), self.router.clone());
+        let answer = Box::new(move |values: SegmentValues| {
+            // The answer may make the peer ask for an export.
+            router.update_exports();
+            router.dispatch(values.map(|values| fetch.answer(values)));
+        });
+        let read = ReadSegments { reader, first, values_max, bytes_max, answer };
+        self.router.chosen_log.read_segments(read);
     }
 
     fn arm(&mut self, context: &mut Context<Self>) {
@@ -140,5 +157,75 @@ impl Handler<ExtendedRoleInput> for RoleActor {
         self.role.handle_extended(self.router.clock.now(), &input, &mut self.effects);
         self.perform();
         self.arm(context);
+    }
+}
+
+impl Handler<ReadChosen> for RoleActor {
+    type Result = ();
+
+    fn handle(&mut self, read: ReadChosen, _: &mut Context<Self>) {
+        // After a fork, the learner may have slots of both sides.
+        let learner = (!self.router.forks.has_stopped()).then_some(&*self.role);
+        self.router.chosen_log.serve(read, learner);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use actix::AsyncContext;
+    use paxos_core::{
+        Ballot, Batch, ClusterId, Configurations, Learner, MemberRole, Membership, NodeId, Record,
+        Recovered, Restored, Slot, Time, Value,
+    };
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::actors::log::LogActor;
+    use crate::actors::log::tests::router;
+    use crate::log::{DataIdentity, Log, LogOptions, MemoryDisk, format};
+    use crate::runtime::chosen_log::{ChosenLog, ChosenRead};
+    use crate::runtime::environment::Writes;
+    use crate::runtime::router::Router;
+
+    #[actix_rt::test]
+    async fn a_client_reads_old_values_from_disk_and_new_ones_from_the_learner() {
+        let (cluster, node, ballot) = (ClusterId(1), NodeId(1), Ballot::ZERO);
+        let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
+        let nothing = Restored::nothing(Configurations::genesis(genesis.clone()));
+        let mut disk = MemoryDisk::new().shared();
+        format(&mut disk, &DataIdentity { cluster, node, genesis, role: MemberRole::Voter })
+            .unwrap();
+        let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
+        let mut log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
+        let value = |slot| {
+            Value::Commands(Batch { stamp: Time(slot), by: ballot, bytes: vec![7; 100].into() })
+        };
+        let chosen = |slot| Record::Chosen { slot: Slot(slot), ballot, value: Some(value(slot)) };
+        log.append(&[2, 3, 4].map(chosen)).unwrap();
+        let mut recovered = Recovered::default();
+        (5..8).for_each(|slot| recovered.absorb(chosen(slot)));
+        let restored = Restored { next: Slot(5), ..nothing };
+        let learner = Learner::recover(node, Default::default(), restored, &recovered);
+
+        let mailbox = Context::<RoleActor>::new();
+        let chosen_log = ChosenLog {
+            retained: log.retained().clone(),
+            learner: Some(mailbox.address().recipient()),
+            disk: LogActor::new(log, None, Writes::Thread, router()).unwrap().start().recipient(),
+        };
+        let router = Arc::new(Router { chosen_log, ..Arc::into_inner(router()).unwrap() });
+        mailbox.run(RoleActor::new(RoleKind::Learner, Box::new(learner), router.clone()));
+        for (first, slots) in [(1, None), (2, Some(2..4)), (5, Some(5..7)), (8, Some(8..8))] {
+            let (answer, answered) = oneshot::channel();
+            let answer = |read| answer.send(read).unwrap();
+            router.chosen_log.read(LogReaderId::Client(1), Slot(first), 200, answer);
+            let expected = slots.map_or(ChosenRead::Missing, |slots| ChosenRead::Values {
+                values: slots.map(value).collect(),
+                end: Slot(8),
+            });
+            assert_eq!(answered.await.unwrap(), expected);
+        }
     }
 }

@@ -67,6 +67,9 @@ impl SnapshotStore {
         fetched: FetchedStates,
         router: SharedRouter,
     ) -> Self {
+        if database.is_none() {
+            report_size(&router, snapshots.bytes());
+        }
         SnapshotStore {
             service,
             snapshots: Arc::new(Mutex::new(snapshots)),
@@ -268,9 +271,18 @@ impl SnapshotStore {
                 exports.retention.set_files(&stored);
                 self.router.send_local(exports.stored());
             }
-            None => self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored }),
+            None => {
+                report_size(&self.router, stored.last().map_or(0, |newest| newest.bytes));
+                self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored });
+            }
         }
+        self.router.update_exports();
     }
+}
+
+/// The retained log leaves room for the next snapshot of a state in memory, which may have doubled.
+fn report_size(router: &SharedRouter, snapshot_bytes: u64) {
+    router.chosen_log.retained.set_state(snapshot_bytes, snapshot_bytes.saturating_mul(2));
 }
 
 /// The text of the alarm for a snapshot that cannot be decoded.

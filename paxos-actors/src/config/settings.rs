@@ -63,8 +63,8 @@ pub struct NodeSettings {
     pub http_requires_token: Option<bool>,
     /// A database commits after this many bytes of values. Default: 1 MiB.
     pub commit_bytes: Option<u64>,
-    /// After the export of a database, the node keeps this many bytes of values in memory for the
-    /// peer that imports it. Default: 128 MiB.
+    /// The node keeps this many bytes of trimmed log on disk for peers that catch up, if the disk
+    /// has room. Default: half the size of the state, and all that a running transfer needs.
     pub catch_up_bytes: Option<u64>,
 }
 

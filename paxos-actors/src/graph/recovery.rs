@@ -23,9 +23,8 @@ const LOG_TARGET: &str = "paxos_actors::start";
 /// A larger snapshot would delay the start. Its state is compared at the next snapshot.
 const HASHED_AT_START_MAX: usize = 16 << 20;
 
-/// The defaults of the settings of a node with a database.
+/// The default of the setting `commit_bytes`.
 const COMMIT_BYTES: u64 = 1 << 20;
-const CATCH_UP_BYTES: u64 = 128 << 20;
 
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
@@ -61,6 +60,11 @@ pub(super) fn recover(
     let GraphConfig { service, cluster, me, settings, .. } = config;
     service.check_runs(&cluster.service, cluster.service_version)?;
     let (log, recovered, identity) = Log::open(log, cluster.cluster, *me, cluster.log.clone())?;
+    if !identity.role.learns() || log.chosen_reader().is_none() {
+        log.retained().fix_size(0);
+    } else if let Some(bytes) = settings.catch_up_bytes {
+        log.retained().fix_size(bytes);
+    }
     let genesis = identity.genesis;
     service.check_runs(&genesis.service, genesis.service_version)?;
     let configurations = Configurations::genesis(genesis.clone());
@@ -155,7 +159,7 @@ impl State {
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
-            (committer, Exports::new(retention(config, &snapshots, &learner, next, log_bytes)))
+            (committer, Exports::new(retention(config, &snapshots, &learner, next)))
         });
         let (mut committer, exports) = database.unzip();
         let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
@@ -259,20 +263,11 @@ fn retention(
     snapshots: &Snapshots,
     learner: &Learner,
     next: Slot,
-    log_bytes: u64,
 ) -> Retention {
-    let catch_up_bytes = config.settings.catch_up_bytes.unwrap_or(CATCH_UP_BYTES);
-    let mut retention = Retention::new(config.cluster.snapshots.keep, catch_up_bytes);
+    let mut retention = Retention::new(config.cluster.snapshots.keep);
     retention.set_files(snapshots.stored());
     let first = learner.chosen(Slot::FIRST).next().map_or(next, |(slot, _)| slot.min(next));
-    let exported = Some(retention.exported_end()).filter(|end| (first..=next).contains(end));
-    for end in [Some(first), exported, Some(next)].into_iter().flatten() {
-        let later = learner.chosen(end).take_while(|(slot, _)| *slot < next);
-        let later_bytes = later.map(|(_, value)| value.size() as u64).sum();
-        if end > Slot::FIRST {
-            retention.add(end, log_bytes.saturating_sub(later_bytes), Some(end) == exported);
-        }
-    }
+    [first, next].into_iter().filter(|end| *end > Slot::FIRST).for_each(|end| retention.add(end));
     retention
 }
 

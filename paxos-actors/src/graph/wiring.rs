@@ -42,7 +42,8 @@ use crate::actors::role::{MAILBOX, RoleActor};
 use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
 use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
-use crate::log::OpenError;
+use crate::log::{OpenError, RetainedLog};
+use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::{Environment, Observer, Writes};
@@ -81,6 +82,7 @@ impl Graph {
             upkeep: upkeep.status().clone(),
             silent_until: acceptor.as_ref().map_or(Time(0), |it| it.silent_until()),
             exports: state.as_mut().and_then(|state| state.exports.take()),
+            retained: log.retained().clone(),
         };
         let (router, failures) = mailboxes.router(config, &run, known, clock, environment.observer);
         let leader = Arc::new(AtomicU64::new(0));
@@ -117,7 +119,7 @@ impl Graph {
         let mut first_messages = Vec::new();
         let mut database = None;
         if let Some(mut state) = state {
-            let learner = state.learner.beside_acceptor(run.hosted.accepts);
+            let learner = state.learner.beside_acceptor(run.hosted.accepts).with_log_on_disk(true);
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
             first_messages = state.first_messages;
@@ -179,6 +181,7 @@ impl Graph {
             let role = roles.remove(&kind).expect("there is a role for each mailbox");
             mailbox.run(RoleActor::new(kind, role, router.clone()));
         }
+        router.update_exports();
         first_messages.into_iter().for_each(|message| router.send_local(message));
         mailboxes.log.run(log);
         mailboxes.gateway.run(gateway);
@@ -232,6 +235,7 @@ struct KnownAtStart {
     upkeep: UpkeepStatus,
     silent_until: Time,
     exports: Option<Exports>,
+    retained: RetainedLog,
 }
 
 impl Mailboxes {
@@ -266,6 +270,11 @@ impl Mailboxes {
             extended_roles: self.roles.values().map(|role| role.address().recipient()).collect(),
             log: self.log.address().recipient(),
             lease_store: self.log.address().recipient(),
+            chosen_log: ChosenLog {
+                retained: known.retained,
+                learner: self.roles.get(&RoleKind::Learner).map(|it| it.address().recipient()),
+                disk: self.log.address().recipient(),
+            },
             state: run.hosted.learns.then(|| StateActors {
                 apply: Addr::new(self.apply.sender()).recipient(),
                 snapshot_store: self.snapshot_store.address().recipient(),

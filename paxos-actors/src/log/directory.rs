@@ -346,6 +346,15 @@ impl Disk for Directory {
     fn sync_dir(&mut self) -> Result<(), DiskError> {
         sync_directory(&self.path)
     }
+
+    fn for_reading(&self) -> Option<Box<dyn Disk + Send>> {
+        Some(Box::new(Directory::new(&self.path)))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let disk = rustix::fs::statvfs(&self.path).ok()?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
 }
 
 impl Drop for Directory {

@@ -114,6 +114,17 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Disk errors.
     fn sync_dir(&mut self) -> Result<(), DiskError>;
+
+    /// The same directory, for reads on another thread. Default: `None`, so a peer that lacks
+    /// trimmed slots always needs a snapshot.
+    fn for_reading(&self) -> Option<Box<dyn Disk + Send>> {
+        None
+    }
+
+    /// The free space of the disk in bytes. Default: `None`, it is unknown.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The state of a file preparation.

@@ -118,7 +118,21 @@ pub(super) fn parse(
     bytes: &[u8],
     offset: usize,
 ) -> Result<(Header, &[u8]), FrameError> {
-    let rest = &bytes[offset..];
+    parse_start(checksum, segment, &bytes[offset..], offset)
+}
+
+/// The size of the frame that begins these bytes, according to its unchecked header.
+pub(super) fn size(bytes: &[u8]) -> Option<usize> {
+    bytes.first_chunk().map(|head| HEADER + u32_at(head, 0) as usize)
+}
+
+/// Like [`parse`], for the bytes of a segment from `offset` on.
+pub(super) fn parse_start(
+    checksum: Checksum,
+    segment: u32,
+    rest: &[u8],
+    offset: usize,
+) -> Result<(Header, &[u8]), FrameError> {
     let (head, _) = rest.split_first_chunk::<HEADER>().ok_or(FrameError::Truncated)?;
     let length = u32_at(head, 0) as usize;
     if length == 0 || length > 2 * BODY_MAX || head[4] == 0 || head[5..8] != [0; 3] {

@@ -370,6 +370,14 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
         disk.pending.clear();
         Ok(())
     }
+
+    fn for_reading(&self) -> Option<Box<dyn Disk + Send>> {
+        Some(Box::new(self.clone()))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.lock().faults.no_space.then_some(0)
+    }
 }
 
 impl fmt::Debug for MemoryDisk {

@@ -10,8 +10,11 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
+//! [`RetainedLog`] keeps trimmed segments for nodes that catch up, and [`ChosenReader`] reads them.
+//!
 //! `docs/reference/storage-format.md` in the repository describes the files.
 
+mod chosen_reader;
 mod directory;
 mod disk;
 mod error;
@@ -24,6 +27,7 @@ mod own_files;
 mod partial;
 mod read_times;
 mod recovery;
+mod retained;
 mod segment;
 mod segment_report;
 mod snapshot_content;
@@ -32,6 +36,7 @@ mod snapshots;
 mod system;
 mod writer;
 
+pub use chosen_reader::ChosenReader;
 pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
@@ -44,6 +49,7 @@ pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
 pub(crate) use own_files::{IDENTITY, OwnFiles};
 pub use read_times::ReadTimes;
+pub use retained::{LogReaderId, RetainedLog};
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};

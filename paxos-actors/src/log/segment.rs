@@ -1,5 +1,7 @@
 //! Segments: the files of the log, their names and their seals.
 
+use std::ops::Range;
+
 use paxos_core::Slot;
 
 use super::frame::{self, Checksum, FrameError, Header};
@@ -41,7 +43,21 @@ pub(super) fn spare(number: u32) -> String {
     format!("spare-{number:010}.tmp")
 }
 
-/// Whether the file with this name holds no data and can become a segment.
+/// The file name of a released segment that is retained for readers. A start needs only this name.
+/// To earlier releases it is a spare file.
+pub(super) fn retained(number: u32, slots: Range<Slot>, bytes: u64) -> String {
+    format!("spare-{number:010}-{}-{}-{bytes}.tmp", slots.start.0, slots.end.0)
+}
+
+/// The arguments of [`retained`] that give this name.
+pub(super) fn parse_retained(name: &str) -> Option<(u32, Range<Slot>, u64)> {
+    let parts = name.strip_prefix("spare-")?.strip_suffix(".tmp")?.split('-');
+    let [number, first, end, bytes] = parts.collect::<Vec<_>>()[..] else { return None };
+    let slots = Slot(first.parse().ok()?)..Slot(end.parse().ok()?);
+    Some((number.parse().ok()?, slots, bytes.parse::<u32>().ok()?.into()))
+}
+
+/// Whether the file with this name holds no needed data and can become a segment.
 pub(super) fn is_spare(name: &str) -> bool {
     name == NEXT || (name.starts_with("spare-") && name.ends_with(".tmp"))
 }

@@ -6,11 +6,13 @@ use std::time::Duration;
 use paxos_core::{ClusterId, Fork, FrameworkVersion, NodeId, Record, Recovered, RunAncestry};
 use serde::Deserialize;
 
+use super::chosen_reader::ChosenReader;
 use super::disk::{Disk, Preparation};
 use super::error::{LogError, OpenError};
 use super::frame::{self, BODY_MAX, Checksum, HEADER, Header};
 use super::identity::{self, DataIdentity, DirectoryState, StoredAncestry};
 use super::recovery::{self, Found};
+use super::retained::RetainedLog;
 use super::segment::{self, Extent, FRAMES_FROM, NEXT};
 
 /// Segment sizes are multiples of this many bytes.
@@ -19,6 +21,10 @@ const SEGMENT_GRAIN: u64 = 4096;
 /// The maximum number of files removed per append. Removing a file takes time, and every sync waits
 /// for it.
 const REMOVALS_MAX: usize = 1;
+
+/// The same for a start and an idle log, while there are retained segments. Thousands of those can
+/// expire at once.
+const RETAINED_REMOVALS_MAX: usize = 8;
 
 /// This fraction of a segment is kept for records without values. A node with a full disk
 /// can still start, promise and trim its log.
@@ -96,6 +102,7 @@ pub struct Log {
     full: bool,
     /// Segments that no longer belong to the log and still have a file.
     released_files: VecDeque<u32>,
+    retained: RetainedLog,
     buffer: Vec<u8>,
     failure: Option<String>,
 }
@@ -148,7 +155,7 @@ impl Log {
     /// See [`LogError`].
     pub fn idle(&mut self) -> Result<bool, LogError> {
         self.stop_on_error(|log| {
-            log.remove_released(usize::MAX)?;
+            log.remove_released(log.idle_removals_max())?;
             if !log.unmarked {
                 return Ok(false);
             }
@@ -216,7 +223,13 @@ impl Log {
     }
 
     /// Retries the preparation of the next segment in the background if the disk was full.
+    /// Retained segments give up their space first.
     pub fn look_for_space(&mut self) {
+        if self.full && self.retained.has_files() {
+            self.review_retained();
+            // The next append reports an error.
+            self.stop_on_error(|log| log.remove_released(RETAINED_REMOVALS_MAX)).ok();
+        }
         let ended = matches!(self.disk.preparation(), Preparation::Nothing | Preparation::NoSpace);
         if self.full && ended {
             if let Some(spare) = self.spares.pop() {
@@ -224,6 +237,16 @@ impl Log {
             }
             self.disk.prepare(&self.next, self.segment_bytes());
         }
+    }
+
+    /// The trimmed slots that stay on disk.
+    pub fn retained(&self) -> &RetainedLog {
+        &self.retained
+    }
+
+    /// A reader of the chosen values, if the disk has [`Disk::for_reading`].
+    pub fn chosen_reader(&self) -> Option<ChosenReader> {
+        Some(ChosenReader::new(self.disk.for_reading()?, self.checksum, self.retained.clone()))
     }
 
     /// The incarnation: the number of starts of this node, including this one.
@@ -307,10 +330,18 @@ impl Log {
         identity: DataIdentity,
         directory: DirectoryState,
         options: LogOptions,
-        found: Found,
+        mut found: Found,
     ) -> Result<(Log, Recovered), LogError> {
         let mut recovered = found.recovered;
         recovered.incarnation += 1;
+        let retained = RetainedLog::recover(
+            &mut found.extents,
+            &mut found.spares,
+            found.first,
+            recovered.trimmed,
+        );
+        found.released.retain(|number| !found.extents.contains_key(number));
+        found.released.extend(found.extents.range(..found.first).map(|(number, _)| number));
         let mut log = Log {
             disk,
             options,
@@ -331,11 +362,16 @@ impl Log {
             spares: found.spares,
             full: false,
             released_files: found.released.into(),
+            retained,
             buffer: Vec::new(),
             failure: None,
         };
         log.state.absorb(head_of(&recovered));
         log.rewrite_tail(found.tail.unmarked, &found.tail.bytes)?;
+        if log.retained.has_files() {
+            // The disk may have filled up since the last run.
+            log.remove_released(RETAINED_REMOVALS_MAX)?;
+        }
         // This must follow the sync of the directory: the names of spare files may not have been
         // durable before.
         log.prepare();
@@ -347,7 +383,7 @@ impl Log {
             log.write_seal_back(left)?;
         }
         found.unsealed.into_iter().try_for_each(|segment| log.seal(segment))?;
-        log.remove_released(usize::MAX)?;
+        log.remove_released(log.idle_removals_max())?;
         Ok((log, recovered))
     }
 
@@ -398,10 +434,9 @@ impl Log {
         frame::finish(&mut self.buffer, self.checksum, self.segment, self.end, header);
         self.disk.write_at(&self.name, self.end, &self.buffer)?;
         self.end += self.buffer.len() as u64;
-        if let Some(highest) = records.iter().filter_map(recovery::slot_of).max() {
-            let known = self.extents.entry(self.segment).or_default();
-            known.highest = known.highest.max(highest);
-        }
+        let known = self.extents.entry(self.segment).or_default();
+        known.highest = records.iter().filter_map(recovery::slot_of).fold(known.highest, Ord::max);
+        self.retained.on_written(self.segment, *known);
         Ok(left)
     }
 
@@ -487,14 +522,44 @@ impl Log {
         self.disk.prepare(&self.next, size);
     }
 
-    /// Turns released segments into spare files. Surplus segments, and segments of another size,
-    /// are removed, at most `removals_max` per call.
+    fn idle_removals_max(&self) -> usize {
+        if self.retained.has_files() { RETAINED_REMOVALS_MAX } else { usize::MAX }
+    }
+
+    fn review_retained(&self) {
+        let free_bytes = (!self.full).then(|| self.disk.free_bytes().unwrap_or(u64::MAX));
+        self.retained.review(self.state.trimmed, self.first, free_bytes);
+    }
+
+    /// Renames the released segments that are retained. A start would remove them otherwise.
+    fn rename_retained(&mut self) -> Result<(), LogError> {
+        let mut renamed = false;
+        for number in self.released_files.iter().rev().copied() {
+            let Some(name) = self.retained.due_name(number) else { break };
+            self.retained.set_name(number, Some(name.clone()));
+            match self.disk.rename(&segment::name(number), &name) {
+                Err(error) if error.is_no_space() => self.retained.set_name(number, None),
+                done => renamed = done.map(|()| true)?,
+            }
+        }
+        if renamed {
+            self.disk.sync_dir()?;
+        }
+        Ok(())
+    }
+
+    /// Turns released segments into spare files, unless they are retained. Surplus segments, and
+    /// segments of another size, are removed, at most `removals_max` per call.
     ///
     /// A spare file is overwritten with zeros when it is prepared. This must not happen before the
     /// directory is synced, since until then a crash can restore its old name. The directory is
     /// also synced after the last removal; segments restored by an earlier crash do not belong to
     /// the log.
     fn remove_released(&mut self, removals_max: usize) -> Result<(), LogError> {
+        if self.retained.is_review_due(self.state.trimmed, self.first) {
+            self.review_retained();
+            self.rename_retained()?;
+        }
         let spares_max = self.options.spare_segments as usize;
         let (mut removals, mut renamed) = (0, false);
         while self.spares.len() > spares_max && removals < removals_max {
@@ -502,20 +567,28 @@ impl Log {
             self.disk.remove(&surplus)?;
             removals += 1;
         }
-        while let Some(number) = self.released_files.front().copied() {
-            let (name, known) = (segment::name(number), self.extents.get(&number));
+        while let Some(number) = self.released_files.front().copied()
+            && !self.retained.keeps(number)
+        {
+            let name = self.retained.file(number).map_or(segment::name(number), |file| file.name);
+            let known = self.extents.get(&number);
             let fits = known.is_some_and(|known| known.bytes == self.segment_bytes());
-            if fits && self.spares.len() < spares_max {
+            let done = if fits && self.spares.len() < spares_max {
                 let spare = segment::spare(number);
-                self.disk.rename(&name, &spare)?;
-                self.spares.push(spare);
                 renamed = true;
+                self.disk.rename(&name, &spare).map(|()| self.spares.push(spare))
             } else if removals < removals_max {
-                self.disk.remove(&name)?;
                 removals += 1;
+                self.disk.remove(&name)
             } else {
                 break;
+            };
+            match done {
+                // An operator may delete retained segments.
+                Err(error) if error.is_not_found() && segment::is_spare(&name) => {}
+                done => done?,
             }
+            self.retained.on_removed(number);
             self.extents.remove(&number);
             self.released_files.pop_front();
         }

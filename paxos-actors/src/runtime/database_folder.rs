@@ -13,7 +13,7 @@ use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{DiskSpace, OwnFiles, SNAPSHOTS, SnapshotContent, Snapshots};
+use crate::log::{DiskSpace, OwnFiles, RetainedLog, SNAPSHOTS, SnapshotContent, Snapshots};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
@@ -190,6 +190,12 @@ impl DatabaseFolder {
             Some(FreeSpace { free, reserve }) if free < reserve + needed => DiskSpace::Short,
             _ => DiskSpace::Enough,
         }
+    }
+
+    /// The retained log must never be the reason why [`DatabaseFolder::space`] is short.
+    pub(crate) fn report_size(&self, retained: &RetainedLog, needed: u64) {
+        let reserve = self.free_space().map_or(0, |space| space.reserve);
+        retained.set_state(self.bytes(), needed + reserve);
     }
 
     /// The size of the files of the live database.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{LocalMessage, Slot, Time};
+use paxos_core::{LocalMessage, Manifest, Slot, Time};
 
 use crate::database::{Retention, View};
 
@@ -13,6 +13,8 @@ use crate::database::{Retention, View};
 #[derive(Debug)]
 pub(crate) struct Exports {
     pub(crate) retention: Retention,
+    /// The exports that the roles offer to peers.
+    pub(crate) offered: Vec<Manifest>,
     /// Whether an operator or a peer waits for an export that has not begun.
     pub(crate) is_wanted: bool,
     /// What the snapshot store does with a view, until it has ended.
@@ -44,6 +46,7 @@ impl Exports {
     pub(crate) fn new(retention: Retention) -> Self {
         Exports {
             retention,
+            offered: Vec::new(),
             is_wanted: false,
             running: None,
             view: None,

@@ -18,6 +18,7 @@ use paxos_core::{
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::log::DiskSpace;
+use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::exports::{Exports, ViewGate};
@@ -64,6 +65,8 @@ pub struct Router {
     pub log: Recipient<LogInput>,
     /// The log, for the length of leases.
     pub(crate) lease_store: Recipient<StoreLease>,
+    /// The chosen values, for peers that catch up and for clients.
+    pub(crate) chosen_log: ChosenLog,
     /// The apply actor and the snapshot store, if this process stores it.
     pub state: Option<StateActors>,
     /// The gateway.
@@ -117,6 +120,26 @@ pub enum LogCapacity {
 impl Router {
     pub(crate) fn exports(&self) -> &Mutex<Exports> {
         self.exports.as_ref().expect("only a node with a database calls this")
+    }
+
+    /// Tells the roles which exports a peer can fetch, if that has changed.
+    ///
+    /// Invariant: a peer is offered an export only while the log after it is kept. Otherwise the
+    /// peer would need the next export as soon as it has imported this one.
+    pub(crate) fn update_exports(&self) {
+        let Some(mut exports) = self.exports.as_ref().map(Mutex::lock) else { return };
+        let offered = exports.retention.files_from(self.chosen_log.retained.first());
+        if offered != exports.offered {
+            exports.offered.clone_from(&offered);
+            self.send_to_roles(ExtendedInput::Exports(offered));
+        }
+    }
+
+    /// Whether a fetch should wait. The link of the peer would not repeat a dropped answer before
+    /// the state machine has run out of work.
+    fn delays_fetches(&self, log_capacity: LogCapacity) -> bool {
+        log_capacity == LogCapacity::Stalled
+            || self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 4 * 3
     }
 
     /// What the log accepts at the moment.
@@ -199,8 +222,8 @@ impl Router {
             let Envelope { from, to, message } = envelope;
             if to == self.me {
                 self.sort_by_role(&mut local, log_capacity, from, message);
-            } else if log_capacity == LogCapacity::Stalled && is_fetch(&message) {
-                // The answer would be dropped, so the request is not sent.
+            } else if is_fetch(&message) && self.delays_fetches(log_capacity) {
+                // The answer could be dropped, so the request is not sent.
             } else if let Some(peers) = self.peers.get() {
                 if is_fetch(&message) {
                     // The peer then knows of a fork before it would send the values of its side.

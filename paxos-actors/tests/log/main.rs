@@ -10,6 +10,7 @@ mod fetches;
 mod format;
 mod golden;
 mod inspect;
+mod retained;
 mod roles;
 mod snapshots;
 #[path = "../../../paxos-core/tests/support/sum.rs"]

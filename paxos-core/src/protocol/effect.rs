@@ -12,6 +12,7 @@ use crate::cluster::measurements::Measurements;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
 use crate::protocol::local::{LocalMessage, ReadLevel};
+use crate::protocol::log_fetch::LogFetch;
 use crate::protocol::record::Record;
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
@@ -53,7 +54,17 @@ pub trait Role {
     fn poll_extended(&mut self) -> Option<ExtendedEffect> {
         None
     }
+
+    /// The chosen values that the role has in memory from slot `first` on, and the first slot that
+    /// it does not know to be chosen. Default: `None`, because only a learner has them.
+    fn chosen_in_memory(&self, first: Slot) -> Option<(ChosenValues<'_>, Slot)> {
+        let _ = first;
+        None
+    }
 }
+
+/// The values of consecutive slots.
+pub type ChosenValues<'a> = Box<dyn Iterator<Item = &'a Value> + 'a>;
 
 /// The inputs that were added after [`Input`] was frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -76,6 +87,9 @@ pub enum ExtendedInput {
     },
     /// Whether the log of this node completes no write, so that its acceptor can promise nothing.
     LogStalled(bool),
+    /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
+    /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
+    Exports(Vec<Manifest>),
 }
 
 /// The effects that were added after [`Effect`] was frozen.
@@ -86,6 +100,9 @@ pub enum ExtendedEffect {
     /// [`ExtendedInput::LeaseStored`]. At each start, pass the stored length to
     /// [`Acceptor::with_stored_lease`](crate::Acceptor::with_stored_lease).
     StoreLease(Duration),
+    /// Read chosen values from the log on disk, and send [`LogFetch::answer`]. A busy driver may
+    /// drop it. Only a learner [`with_log_on_disk`](crate::Learner::with_log_on_disk) asks.
+    ReadLog(LogFetch),
 }
 
 /// An input of a role.

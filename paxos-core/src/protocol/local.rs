@@ -51,7 +51,7 @@ pub enum LocalMessage {
     /// Learner to snapshot sync and election: a peer has trimmed slots that are missing here. It
     /// offers a snapshot.
     MissingSlots {
-        /// The peer.
+        /// The peer; this node itself if it gets the values and needs no snapshot.
         peer: NodeId,
         /// The first slot that the snapshot does not cover.
         end: Slot,

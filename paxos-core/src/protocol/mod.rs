@@ -2,6 +2,7 @@
 
 pub mod effect;
 pub mod local;
+pub(crate) mod log_fetch;
 pub mod message;
 pub mod record;
 pub(crate) mod round_id;
@@ -9,4 +10,5 @@ pub mod routing;
 mod trace;
 pub mod value;
 
+pub use log_fetch::LogFetch;
 pub use round_id::RoundId;

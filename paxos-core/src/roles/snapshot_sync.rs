@@ -105,6 +105,9 @@ pub struct SnapshotSync {
     measured: Measurements,
     #[serde(default)]
     exports_on_demand: bool,
+    /// See [`ExtendedInput::Exports`].
+    #[serde(default)]
+    exports: Vec<Manifest>,
     /// The peers that do not have the rest of `partial`, and since when that is known.
     #[serde(default)]
     declined: BTreeMap<NodeId, Time>,
@@ -151,6 +154,7 @@ impl SnapshotSync {
             partial,
             measured: Measurements::default(),
             exports_on_demand: false,
+            exports: Vec::new(),
             declined: BTreeMap::new(),
             dropped,
         }
@@ -184,7 +188,7 @@ impl SnapshotSync {
     /// A peer has trimmed the slots that the learner requested, and offers a snapshot. If a part of
     /// a snapshot is stored here that the peer may still have, only the rest is requested.
     fn on_missing_slots(&mut self, now: Time, peer: NodeId, offered: Slot) {
-        if !self.needs(offered) || self.fetching.is_some() {
+        if peer == self.me || !self.needs(offered) || self.fetching.is_some() {
             return;
         }
         // A snapshot on request is newer than those of all other peers, until their next one.
@@ -259,11 +263,12 @@ impl SnapshotSync {
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
         let Some(newest) = self.newest() else { return };
-        let mut files = self.stored.iter().filter(|stored| !stored.is_unexported());
+        let files = self.exports.iter().chain(&self.stored).filter(|it| !it.is_unexported());
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
         // Two nodes export different slots, so the peer should look for the one that it began with.
         let may_begin_again = offset == 0 || !self.exports_on_demand;
-        let other = files.next_back().filter(|_| may_begin_again).map(|newest| (newest, 0));
+        let other =
+            files.max_by_key(|file| file.end).filter(|_| may_begin_again).map(|newest| (newest, 0));
         let Some((snapshot, offset)) = asked.or(other) else {
             let snapshot = Manifest::unexported(newest.end);
             if offset == 0 {
@@ -438,8 +443,10 @@ impl Role for SnapshotSync {
     }
 
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        if let ExtendedInput::Measured(measured) = input {
-            self.on_measured(now, measured);
+        match input {
+            ExtendedInput::Measured(measured) => self.on_measured(now, measured),
+            ExtendedInput::Exports(exports) => self.exports.clone_from(exports),
+            _ => {}
         }
     }
 

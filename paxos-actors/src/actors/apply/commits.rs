@@ -162,7 +162,7 @@ impl Committer {
             self.sync(replica, router, move |router| {
                 *router.load.snapshot_stored.lock() = Some(Instant::now());
                 let mut exports = router.exports().lock();
-                exports.retention.add(next, log_bytes, view_use == Some(ViewUse::Export));
+                exports.retention.add(next);
                 router.send_local(exports.stored());
                 drop(exports);
                 view_use.inspect(|_| use_view(router));
@@ -223,6 +223,9 @@ impl Committer {
             let written = self.folder.export_bytes().saturating_sub(stored);
             ((1 + copies) * bytes).saturating_sub(files + stored.min(bytes) + written.min(bytes))
         });
+        if self.has_threads {
+            self.folder.report_size(&router.chosen_log.retained, needed.unwrap_or(0));
+        }
         let space = self.folder.space(needed.unwrap_or(0)).max(match self.retry_at {
             None => DiskSpace::Enough,
             Some(_) if self.is_at_limit(replica) => DiskSpace::Full,

@@ -114,7 +114,7 @@ impl SnapshotStore {
             return Ok(false);
         }
         snapshots.store().inspect_err(|_| folder.discard(end))?;
-        router.exports().lock().retention.add(end, replica.log_bytes().unwrap_or(0), true);
+        router.exports().lock().retention.add(end);
         Ok(true)
     }
 }

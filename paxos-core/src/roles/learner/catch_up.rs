@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::protocol::effect::{Effect, Role};
 use crate::protocol::local::LocalMessage;
+use crate::protocol::log_fetch::LogFetch;
 use crate::protocol::message::LearnerMessage;
 use crate::protocol::value::Value;
 use crate::roles::learner::{Fetching, Learner, PendingSlot};
@@ -65,7 +66,7 @@ impl Learner {
         }
     }
 
-    pub(super) fn answer_fetch(&self, to: NodeId, first: Slot, out: &mut Vec<Effect>) {
+    pub(super) fn answer_fetch(&mut self, to: NodeId, first: Slot, out: &mut Vec<Effect>) {
         let window = 2 * self.configurations.alpha();
         let mut values_max = self.options.fill_values.min(window as usize);
         if self.arrivals.link(to).takes_large_answers() {
@@ -74,6 +75,12 @@ impl Learner {
         let (mut bytes, mut chosen) = (0, Vec::new());
         let snapshot =
             self.snapshot_ends.get(&self.me).copied().filter(|_| first < self.chosen_from);
+        if let Some(snapshot) = snapshot.filter(|_| self.has_log_on_disk) {
+            let (me, end, bytes_max) = (self.me, self.next, self.options.fill_bytes);
+            let fetch = LogFetch { peer: to, first, values_max, bytes_max, me, end, snapshot };
+            self.log_fetches.insert(to, fetch);
+            return;
+        }
         if snapshot.is_some() {
             values_max = 0;
         }
@@ -119,6 +126,11 @@ impl Learner {
             if !is_consistent {
                 break;
             }
+        }
+        // A peer can send far more values from its disk than a new leader has time to learn.
+        let saved = self.snapshot_ends.get(&from).map_or(Slot(0), |saved| end.min(*saved));
+        if self.has_log_on_disk && saved > self.next {
+            out.push(self.local(LocalMessage::MissingSlots { peer: self.me, end: saved }));
         }
         if self.fetching.as_ref().is_some_and(|fetching| fetching.peer == from) {
             self.fetching = None;

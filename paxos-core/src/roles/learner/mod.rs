@@ -13,8 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ExtendedInput, Input, MembershipStatus, Persist, Role};
+use crate::protocol::effect::{
+    ChosenValues, Effect, ExtendedEffect, ExtendedInput, Input, MembershipStatus, Persist, Role,
+};
 use crate::protocol::local::{LocalMessage, Restored};
+use crate::protocol::log_fetch::LogFetch;
 use crate::protocol::message::{AcceptorMessage, ElectionMessage, LearnerMessage};
 use crate::protocol::record::{Record, Recovered};
 use crate::protocol::routing::{Envelope, Message};
@@ -90,6 +93,11 @@ pub struct Learner {
     last_asked: NodeId,
     #[serde(default)]
     arrivals: ValueArrivals,
+    #[serde(default)]
+    has_log_on_disk: bool,
+    /// The fetches for the driver, at most one of each peer.
+    #[serde(default)]
+    log_fetches: BTreeMap<NodeId, LogFetch>,
     dropped: u64,
     alarms: u64,
 }
@@ -168,6 +176,8 @@ impl Learner {
             fetching: None,
             last_asked: NodeId(0),
             arrivals: ValueArrivals::default(),
+            has_log_on_disk: false,
+            log_fetches: BTreeMap::new(),
             dropped: 0,
             alarms: 0,
         }
@@ -177,6 +187,13 @@ impl Learner {
     pub fn beside_acceptor(mut self, beside_acceptor: bool) -> Self {
         self.options.beside_acceptor = beside_acceptor;
         self
+    }
+
+    /// The same learner, for a driver that performs [`ExtendedEffect::ReadLog`] or not. If not, a
+    /// peer that lacks trimmed slots always needs a snapshot.
+    #[must_use]
+    pub fn with_log_on_disk(self, has_log_on_disk: bool) -> Self {
+        Learner { has_log_on_disk, ..self }
     }
 
     /// A learner with an empty log.
@@ -441,6 +458,16 @@ impl Role for Learner {
         if let ExtendedInput::Measured(measured) = input {
             self.arrivals.on_measured(now, measured);
         }
+    }
+
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        self.log_fetches.pop_first().map(|(_, fetch)| ExtendedEffect::ReadLog(fetch))
+    }
+
+    fn chosen_in_memory(&self, first: Slot) -> Option<(ChosenValues<'_>, Slot)> {
+        let has_first = first >= self.chosen_from;
+        let values = self.chosen(first).map_while(move |(_, value)| has_first.then_some(value));
+        Some((Box::new(values), self.next))
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -1,0 +1,209 @@
+//! Reads chosen values from the segments of a running node.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use paxos_core::{Ballot, Record, Recovered, Slot, Value};
+
+use super::disk::{Disk, DiskError};
+use super::frame::{self, Checksum, FrameError, HEADER};
+use super::recovery::slot_of;
+use super::retained::{LogReaderId, RetainedLog};
+use super::segment::{self, FRAMES_FROM};
+
+/// Segments are read in blocks of this many bytes, or of one larger frame.
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// The positions of this many readers are kept. Others begin at the start of a segment.
+const CURSORS_MAX: usize = 4;
+
+/// A cursor keeps this many bytes of records of later slots. It reads further ones a second time.
+const AHEAD_BYTES_MAX: usize = 16 << 20;
+
+/// Reads the values that a [`RetainedLog`] has. It can run beside the log, on another thread.
+///
+/// Invariant: it returns only values that [`Recovered::chosen`] derives from intact records.
+#[derive(Debug)]
+pub struct ChosenReader {
+    disk: Box<dyn Disk + Send>,
+    checksum: Checksum,
+    log: RetainedLog,
+    /// The most recently used comes first.
+    cursors: VecDeque<(LogReaderId, SegmentCursor)>,
+}
+
+#[derive(Debug)]
+struct SegmentCursor {
+    segment: u32,
+    /// The offset of the next frame.
+    offset: usize,
+    /// The slot to return next.
+    next: Slot,
+    /// The records before the offset, of the slots from `next` to `horizon`.
+    ahead: BTreeMap<Slot, Vec<Record>>,
+    ahead_bytes: usize,
+    horizon: Slot,
+    /// The trim point at the offset. No record of a lower slot follows.
+    trimmed: Slot,
+}
+
+impl ChosenReader {
+    pub(super) fn new(disk: Box<dyn Disk + Send>, checksum: Checksum, log: RetainedLog) -> Self {
+        ChosenReader { disk, checksum, log, cursors: VecDeque::new() }
+    }
+
+    /// The chosen values of consecutive slots from `first` on; none if the disk lacks that slot.
+    /// They end after `values_max`, or with the value that reaches `bytes_max`.
+    ///
+    /// A gap or a damaged file raises [`RetainedLog::first`], so that readers take a snapshot.
+    pub fn read(
+        &mut self,
+        reader: LogReaderId,
+        first: Slot,
+        values_max: usize,
+        bytes_max: usize,
+    ) -> Vec<(Ballot, Value)> {
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        let Some(mut cursor) = self.cursor(reader, first) else { return values };
+        while values.len() < values_max && bytes < bytes_max && cursor.next < cursor.horizon {
+            if let Some((ballot, value)) = cursor.take_chosen() {
+                bytes += value.size();
+                values.push((ballot, value));
+            } else if cursor.next < cursor.trimmed {
+                // This node has skipped the slot with a snapshot, or had no space for its value.
+                if values.is_empty() {
+                    self.log.give_up_below(cursor.trimmed);
+                }
+                break;
+            } else if !self.advance(&mut cursor) {
+                break;
+            }
+        }
+        self.cursors.push_front((reader, cursor));
+        self.cursors.truncate(CURSORS_MAX);
+        values
+    }
+
+    fn cursor(&mut self, reader: LogReaderId, first: Slot) -> Option<SegmentCursor> {
+        let known = self.cursors.iter().position(|(owner, _)| *owner == reader);
+        let known = known.and_then(|at| self.cursors.remove(at)).map(|(_, cursor)| cursor);
+        let segment = self.log.find(first)?;
+        let mut cursor = known
+            .filter(|it| it.segment >= segment && (it.next..it.horizon).contains(&first))
+            .unwrap_or_else(|| SegmentCursor::new(segment));
+        cursor.skip_to(first);
+        Some(cursor)
+    }
+
+    /// Reads on. Returns false if there is nothing more to read.
+    fn advance(&mut self, cursor: &mut SegmentCursor) -> bool {
+        let Some(file) = self.log.file(cursor.segment) else { return false };
+        let error = match self.read_block(cursor) {
+            Ok(block) if block.iter().take(HEADER).all(|byte| *byte == 0) => {
+                if file.is_complete {
+                    (cursor.segment, cursor.offset) = (cursor.segment + 1, FRAMES_FROM);
+                }
+                return file.is_complete;
+            }
+            Ok(block) => match cursor.add_frames(self.checksum, &block) {
+                Ok(()) => return true,
+                // The log may be writing this frame, but not one of a trimmed slot.
+                Err(_) if !file.is_complete && !self.log.has_trimmed(cursor.next) => return false,
+                Err(error) => error.to_string(),
+            },
+            Err(error) => error.to_string(),
+        };
+        if self.log.keeps(cursor.segment) {
+            let path = self.disk.path().join(file.name);
+            tracing::warn!(path = %path.display(), error, "cannot read old slots from a segment");
+            self.log.give_up_below(file.end);
+        }
+        false
+    }
+
+    fn read_block(&mut self, cursor: &SegmentCursor) -> Result<Vec<u8>, DiskError> {
+        let block = self.read_at(cursor, BLOCK_BYTES)?;
+        match frame::size(&block) {
+            Some(size) if size > block.len() => self.read_at(cursor, size),
+            _ => Ok(block),
+        }
+    }
+
+    /// The log announces the new name of a segment before it renames the file. So this order of
+    /// attempts cannot miss it.
+    fn read_at(&mut self, cursor: &SegmentCursor, length: usize) -> Result<Vec<u8>, DiskError> {
+        let mut read = |name: &str| self.disk.read_at(name, cursor.offset as u64, length);
+        read(&segment::name(cursor.segment))
+            .or_else(|error| read(&self.log.file(cursor.segment).ok_or(error)?.name))
+    }
+}
+
+impl SegmentCursor {
+    fn new(segment: u32) -> Self {
+        SegmentCursor {
+            segment,
+            offset: FRAMES_FROM,
+            next: Slot(0),
+            ahead: BTreeMap::new(),
+            ahead_bytes: 0,
+            horizon: Slot(u64::MAX),
+            trimmed: Slot(0),
+        }
+    }
+
+    /// Adds the whole frames at the start of a block. Fails if there is none.
+    fn add_frames(&mut self, checksum: Checksum, block: &[u8]) -> Result<(), FrameError> {
+        let start = self.offset;
+        self.add_frame(checksum, block)?;
+        while self.add_frame(checksum, &block[self.offset - start..]).is_ok() {}
+        Ok(())
+    }
+
+    fn add_frame(&mut self, checksum: Checksum, bytes: &[u8]) -> Result<(), FrameError> {
+        let (_, body) = frame::parse_start(checksum, self.segment, bytes, self.offset)?;
+        frame::decode(body)?.into_iter().for_each(|record| self.add(record));
+        self.offset += HEADER + body.len();
+        Ok(())
+    }
+
+    fn add(&mut self, record: Record) {
+        if let Record::Trimmed(trimmed) | Record::Head { trimmed, .. } = record {
+            self.trimmed = self.trimmed.max(trimmed);
+        }
+        if let Some(slot) = slot_of(&record).filter(|it| (self.next..self.horizon).contains(it)) {
+            self.ahead_bytes += memory_of(&record);
+            self.ahead.entry(slot).or_default().push(record);
+        }
+        // A voter that catches up has votes far ahead of its chosen slots.
+        while self.ahead_bytes > AHEAD_BYTES_MAX
+            && let Some(last) = self.ahead.last_entry().filter(|last| *last.key() > self.next)
+        {
+            self.horizon = *last.key();
+            self.ahead_bytes -= last.remove().iter().map(memory_of).sum::<usize>();
+        }
+    }
+
+    fn take_chosen(&mut self) -> Option<(Ballot, Value)> {
+        let mut recovered = Recovered::default();
+        self.ahead.get(&self.next)?.iter().for_each(|record| recovered.absorb(record.clone()));
+        let chosen = recovered.chosen(self.next).remove(&self.next)?;
+        self.skip_to(self.next.next());
+        Some(chosen)
+    }
+
+    fn skip_to(&mut self, next: Slot) {
+        self.next = next;
+        while let Some(passed) = self.ahead.first_entry().filter(|first| *first.key() < next) {
+            self.ahead_bytes -= passed.remove().iter().map(memory_of).sum::<usize>();
+        }
+    }
+}
+
+/// About the bytes that a record takes in a cursor.
+fn memory_of(record: &Record) -> usize {
+    match record {
+        Record::Accepted { value, .. } | Record::Chosen { value: Some(value), .. } => {
+            value.size() + 512
+        }
+        _ => 512,
+    }
+}

@@ -1,0 +1,321 @@
+//! Decides how much of the trimmed log stays on disk, for nodes that catch up and for backups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use paxos_core::{NodeId, Slot};
+
+use super::segment::{self, Extent};
+
+/// A hold ends after this time without a request or progress of its reader.
+const HOLD_TIME: Duration = Duration::from_secs(60);
+
+/// Further clients get no hold. The membership limits the peers.
+const CLIENTS_MAX: usize = 16;
+
+/// A reader of chosen values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum LogReaderId {
+    /// A node that catches up.
+    Peer(NodeId),
+    /// A client, by a number of its own.
+    Client(u64),
+    /// The readers of the previous run, until they have had time to ask again.
+    BeforeStart,
+}
+
+/// The segments of a log, and the *holds* of their readers. Clones share them, and no call waits
+/// for the disk. [`Log::release`](super::Log::release) acts on the changes.
+///
+/// Without a hold, half the size of the state is retained: beyond that, a snapshot is the shorter
+/// way. Retained segments never take more than half of the space that the state does not need.
+///
+/// Invariant: no start and no promise depends on a retained segment.
+#[derive(Clone, Debug, Default)]
+pub struct RetainedLog(Arc<Mutex<Index>>);
+
+#[derive(Debug, Default)]
+struct Index {
+    /// The retained segments and those of the log, without gaps.
+    segments: BTreeMap<u32, IndexedSegment>,
+    /// No lower slot is read. It never decreases.
+    first: Slot,
+    /// The trim point and the first segment of the log, at the last review.
+    trimmed: Slot,
+    first_of_log: u32,
+    is_review_due: bool,
+    holds: BTreeMap<LogReaderId, Hold>,
+    fixed_bytes: Option<u64>,
+    state_bytes: u64,
+    needed_bytes: u64,
+}
+
+#[derive(Debug)]
+struct IndexedSegment {
+    /// All records up to this segment belong to lower slots.
+    end: Slot,
+    bytes: u64,
+    /// Its file, once it is retained.
+    renamed: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Hold {
+    first: Slot,
+    age: Duration,
+    /// The end of the log at the last heartbeat of a peer.
+    goal: Option<Slot>,
+    /// The retained bytes that a peer lacked when it began to read values.
+    initial_backlog: Option<u64>,
+}
+
+/// Where a segment is, for its reader.
+pub(super) struct SegmentFile {
+    pub(super) name: String,
+    pub(super) end: Slot,
+    /// Whether the log has continued in the next segment.
+    pub(super) is_complete: bool,
+}
+
+impl RetainedLog {
+    /// The first slot that can be read.
+    pub fn first(&self) -> Slot {
+        self.0.lock().first
+    }
+
+    /// Keeps the slots from `first` on for 60 s, as far as they exist. It replaces the previous
+    /// hold of this reader.
+    pub fn hold(&self, reader: LogReaderId, first: Slot) {
+        let holds = &mut self.0.lock().holds;
+        let is_client = |reader: &&LogReaderId| matches!(reader, LogReaderId::Client(_));
+        let others = holds.keys().filter(is_client).filter(|other| **other != reader);
+        if !is_client(&&reader) || others.count() < CLIENTS_MAX {
+            let hold = holds.entry(reader).or_default();
+            (hold.first, hold.age) = (first, Duration::ZERO);
+        }
+    }
+
+    /// A peer knows every slot below `next`. Its hold follows it until it has caught up, also while
+    /// it reads from another node.
+    pub fn on_heartbeat(&self, peer: NodeId, next: Slot) {
+        let (mut index, reader) = (self.0.lock(), LogReaderId::Peer(peer));
+        let end = index.end_before(u32::MAX);
+        let Some(hold) = index.holds.get_mut(&reader) else { return };
+        if next >= hold.goal.replace(end).unwrap_or(end).max(hold.first.next()) {
+            index.holds.remove(&reader);
+        } else if next > hold.first {
+            (hold.first, hold.age) = (next, Duration::ZERO);
+        }
+    }
+
+    /// Call it about once a second. Returns whether a release could have work without an append.
+    pub fn pass_time(&self, elapsed: Duration) -> bool {
+        let mut index = self.0.lock();
+        index.holds.values_mut().for_each(|hold| hold.age += elapsed);
+        index.holds.retain(|_, hold| hold.age < HOLD_TIME);
+        index.is_review_due = index.first < index.trimmed || index.released().next().is_some();
+        index.is_review_due
+    }
+
+    /// Sets the size of the state, and how many bytes of the disk must stay free for it.
+    pub fn set_state(&self, bytes: u64, needed_bytes: u64) {
+        let mut index = self.0.lock();
+        (index.state_bytes, index.needed_bytes) = (bytes, needed_bytes);
+    }
+
+    /// Retains this many bytes if the disk allows it, regardless of the state and of holds.
+    pub fn fix_size(&self, bytes: u64) {
+        self.0.lock().fixed_bytes = Some(bytes);
+    }
+
+    /// The index at a start. Takes the segments that directly precede the log out of `spares`, and
+    /// adds them to `extents`.
+    pub(super) fn recover(
+        extents: &mut BTreeMap<u32, Extent>,
+        spares: &mut Vec<String>,
+        first_of_log: u32,
+        trimmed: Slot,
+    ) -> Self {
+        let mut index = Index { first: trimmed, trimmed, first_of_log, ..Index::default() };
+        let mut oldest = first_of_log;
+        for name in std::mem::take(spares).into_iter().rev() {
+            match segment::parse_retained(&name) {
+                Some((number, slots, bytes))
+                    if oldest.checked_sub(1) == Some(number) && slots.end <= trimmed =>
+                {
+                    (oldest, index.first) = (number, slots.start.min(trimmed));
+                    let found = IndexedSegment { end: slots.end, bytes, renamed: Some(name) };
+                    index.segments.insert(number, found);
+                    index.holds.insert(LogReaderId::BeforeStart, Hold::default());
+                    index.is_review_due = true;
+                    extents.insert(number, Extent { bytes, ..Extent::default() });
+                }
+                _ => spares.insert(0, name),
+            }
+        }
+        index.first = index.first.max(Slot::FIRST);
+        let log = RetainedLog(Arc::new(Mutex::new(index)));
+        extents.range(first_of_log..).for_each(|(number, it)| log.on_written(*number, *it));
+        log
+    }
+
+    pub(super) fn on_written(&self, number: u32, Extent { highest, bytes }: Extent) {
+        let mut index = self.0.lock();
+        let end = index.end_before(number).max(highest.next());
+        index.segments.insert(number, IndexedSegment { end, bytes, renamed: None });
+    }
+
+    pub(super) fn is_review_due(&self, trimmed: Slot, first_of_log: u32) -> bool {
+        let index = self.0.lock();
+        index.is_review_due || (index.trimmed, index.first_of_log) != (trimmed, first_of_log)
+    }
+
+    /// Gives up the slots that are not needed, or that do not fit. `None`: the disk is full.
+    pub(super) fn review(&self, trimmed: Slot, first_of_log: u32, free_bytes: Option<u64>) {
+        let mut index = self.0.lock();
+        (index.trimmed, index.first_of_log, index.is_review_due) = (trimmed, first_of_log, false);
+        index.end_losing_holds();
+        let held = index.holds.values().map(|hold| hold.first);
+        let wanted = match index.fixed_bytes {
+            Some(bytes) => index.first_within(bytes),
+            None => held.fold(index.first_within(index.state_bytes / 2), Slot::min),
+        };
+        let space = free_bytes.map_or(0, |free| free.saturating_add(index.backlog(Slot(0))));
+        let fitting = index.first_within(space.saturating_sub(index.needed_bytes) / 2);
+        index.first = index.first.max(wanted.max(fitting).min(trimmed));
+    }
+
+    /// No reader can pass a slot below this one.
+    pub(super) fn give_up_below(&self, first: Slot) {
+        let mut index = self.0.lock();
+        index.first = index.first.max(first.min(index.trimmed));
+    }
+
+    pub(super) fn has_trimmed(&self, slot: Slot) -> bool {
+        slot < self.0.lock().trimmed
+    }
+
+    pub(super) fn keeps(&self, number: u32) -> bool {
+        let index = self.0.lock();
+        index.segments.get(&number).is_some_and(|segment| segment.end > index.first)
+    }
+
+    pub(super) fn has_files(&self) -> bool {
+        self.0.lock().released().any(|segment| segment.renamed.is_some())
+    }
+
+    /// The name that a released segment must get, if it is retained and still has its old one.
+    pub(super) fn due_name(&self, number: u32) -> Option<String> {
+        let index = self.0.lock();
+        let due = index.segments.get(&number);
+        let due = due.filter(|it| it.renamed.is_none() && it.end > index.first)?;
+        let first = index.end_before(number).max(index.first);
+        Some(segment::retained(number, first..due.end, due.bytes))
+    }
+
+    pub(super) fn set_name(&self, number: u32, name: Option<String>) {
+        self.0.lock().segments.entry(number).and_modify(|segment| segment.renamed = name);
+    }
+
+    pub(super) fn on_removed(&self, number: u32) {
+        self.0.lock().segments.remove(&number);
+    }
+
+    /// The first segment that can have a record of this slot, if the slot can be read.
+    pub(super) fn find(&self, slot: Slot) -> Option<u32> {
+        let index = self.0.lock();
+        let found = index.segments.iter().find(|(_, segment)| segment.end > slot);
+        found.filter(|_| slot >= index.first).map(|(number, _)| *number)
+    }
+
+    pub(super) fn file(&self, number: u32) -> Option<SegmentFile> {
+        let index = self.0.lock();
+        let found = index.segments.get(&number)?;
+        Some(SegmentFile {
+            name: found.renamed.clone().unwrap_or_else(|| segment::name(number)),
+            end: found.end,
+            is_complete: index.segments.range(number..).nth(1).is_some(),
+        })
+    }
+}
+
+impl Index {
+    fn released(&self) -> impl DoubleEndedIterator<Item = &IndexedSegment> {
+        self.segments.range(..self.first_of_log).map(|(_, segment)| segment)
+    }
+
+    fn end_before(&self, number: u32) -> Slot {
+        self.segments.range(..number).next_back().map_or(Slot(0), |(_, segment)| segment.end)
+    }
+
+    /// The size of the released segments that a reader of this slot needs.
+    fn backlog(&self, first: Slot) -> u64 {
+        self.released().filter(|segment| segment.end > first).map(|segment| segment.bytes).sum()
+    }
+
+    /// The trimmed slots in the first segment of the log count as that whole segment.
+    fn first_segment_bytes(&self) -> u64 {
+        self.segments.get(&self.first_of_log).map_or(0, |segment| segment.bytes)
+    }
+
+    /// The first slot that remains if this many bytes are retained.
+    fn first_within(&self, bytes: u64) -> Slot {
+        let Some(mut left) = bytes.checked_sub(self.first_segment_bytes()) else {
+            return self.trimmed;
+        };
+        for segment in self.released().rev() {
+            let Some(rest) = left.checked_sub(segment.bytes) else { return segment.end };
+            left = rest;
+        }
+        Slot(0)
+    }
+
+    /// A peer that is slower than the cluster would fall behind for ever. With snapshots, its state
+    /// stays recent.
+    fn end_losing_holds(&mut self) {
+        let mut holds = std::mem::take(&mut self.holds);
+        holds.retain(|reader, hold| {
+            if !matches!(reader, LogReaderId::Peer(_)) || hold.first < self.first {
+                hold.initial_backlog = None;
+                return true;
+            }
+            let backlog = self.backlog(hold.first);
+            let initial = *hold.initial_backlog.get_or_insert(backlog);
+            // A trim releases many segments at once.
+            let log: u64 = self.segments.range(self.first_of_log..).map(|(_, it)| it.bytes).sum();
+            backlog <= (2 * (initial + log)).saturating_add(self.state_bytes)
+        });
+        self.holds = holds;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_gets_half_of_the_space_that_the_state_does_not_need() {
+        let log = RetainedLog::default();
+        for number in 1..=11 {
+            log.on_written(number, Extent { highest: Slot(number.into()), bytes: 100 });
+        }
+        log.hold(LogReaderId::Client(1), Slot::FIRST);
+        log.set_state(0, 5000);
+        let firsts = [6200, 5000, 4000].map(|free| {
+            log.review(Slot(11), 11, Some(free));
+            log.first().0
+        });
+        assert_eq!(firsts, [1, 7, 11]);
+    }
+
+    #[test]
+    fn clients_cannot_take_the_hold_of_a_peer() {
+        let log = RetainedLog::default();
+        (0..100).for_each(|client| log.hold(LogReaderId::Client(client), Slot::FIRST));
+        log.hold(LogReaderId::Peer(NodeId(2)), Slot::FIRST);
+        assert_eq!(log.0.lock().holds.len(), CLIENTS_MAX + 1);
+    }
+}

@@ -1,0 +1,119 @@
+//! The chosen values of a node for its readers: new ones from the learner, old ones from disk.
+
+use actix::{Message, Recipient};
+use paxos_core::{Ballot, Role, Slot, Value};
+
+use crate::log::{LogReaderId, RetainedLog};
+
+/// The answer to a client has at most this many values.
+const VALUES_MAX: usize = 8192;
+
+/// Any thread can call it, and no call waits.
+pub(crate) struct ChosenLog {
+    pub(crate) retained: RetainedLog,
+    /// `None` on a witness.
+    pub(crate) learner: Option<Recipient<ReadChosen>>,
+    pub(crate) disk: Recipient<ReadSegments>,
+}
+
+/// The result of [`ChosenLog::read`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ChosenRead {
+    /// The values from the requested slot on, and the first slot that is not known to be chosen.
+    Values { values: Vec<Value>, end: Slot },
+    /// This node does not have the requested slot.
+    Missing,
+    /// Too many reads wait for the disk, or one of the same reader.
+    Busy,
+}
+
+/// To the learner: answer from memory, or pass the request on to the disk.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReadChosen {
+    reader: LogReaderId,
+    first: Slot,
+    bytes_max: usize,
+    answer: Box<dyn FnOnce(ChosenRead) + Send>,
+}
+
+/// To the log: the arguments of [`ChosenReader::read`](crate::log::ChosenReader::read).
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReadSegments {
+    pub(crate) reader: LogReaderId,
+    pub(crate) first: Slot,
+    pub(crate) values_max: usize,
+    pub(crate) bytes_max: usize,
+    pub(crate) answer: Box<dyn FnOnce(SegmentValues) + Send>,
+}
+
+/// The values that the disk has; `None` if it is busy.
+pub(crate) type SegmentValues = Option<Vec<(Ballot, Value)>>;
+
+impl ChosenLog {
+    /// Reads from slot `first` on, up to the value that reaches `bytes_max`, and holds that slot.
+    /// `answer` may run on the thread of the roles.
+    #[cfg_attr(not(test), expect(dead_code, reason = "no call of a client reads the log"))]
+    pub(crate) fn read(
+        &self,
+        reader: LogReaderId,
+        first: Slot,
+        bytes_max: usize,
+        answer: impl FnOnce(ChosenRead) + Send + 'static,
+    ) {
+        let Some(learner) = &self.learner else { return answer(ChosenRead::Missing) };
+        self.hold(reader, first);
+        let (bytes_max, answer) = (bytes_max.max(1), Box::new(answer));
+        if let Err(refused) = learner.try_send(ReadChosen { reader, first, bytes_max, answer }) {
+            (refused.into_inner().answer)(ChosenRead::Busy);
+        }
+    }
+
+    /// See [`RetainedLog::hold`].
+    pub(crate) fn hold(&self, reader: LogReaderId, first: Slot) {
+        if self.learner.is_some() {
+            self.retained.hold(reader, first);
+        }
+    }
+
+    /// A reader that needs a snapshot gets its answer at once, even if the disk hangs. Its hold
+    /// keeps the log after that snapshot.
+    pub(crate) fn read_segments(&self, read: ReadSegments) {
+        self.hold(read.reader, read.first);
+        match read.first < self.retained.first() {
+            true => (read.answer)(Some(Vec::new())),
+            false => self.disk.do_send(read),
+        }
+    }
+
+    /// Serves a read in the actor of the learner. `None`: the node gives no values to anybody.
+    pub(crate) fn serve(&self, read: ReadChosen, learner: Option<&dyn Role>) {
+        let ReadChosen { reader, first, bytes_max, answer } = read;
+        let Some((in_memory, end)) = learner.and_then(|it| it.chosen_in_memory(first)) else {
+            return answer(ChosenRead::Missing);
+        };
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        for value in in_memory.take(VALUES_MAX) {
+            values.push(value.clone());
+            bytes += value.size();
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        if !values.is_empty() || first >= end {
+            return answer(ChosenRead::Values { values, end });
+        }
+        let answer = Box::new(move |read: SegmentValues| {
+            answer(match read {
+                None => ChosenRead::Busy,
+                Some(read) if read.is_empty() => ChosenRead::Missing,
+                Some(read) => {
+                    ChosenRead::Values { values: read.into_iter().map(|it| it.1).collect(), end }
+                }
+            });
+        });
+        let values_max = (end.0 - first.0).min(VALUES_MAX as u64) as usize;
+        self.read_segments(ReadSegments { reader, first, values_max, bytes_max, answer });
+    }
+}
