@@ -1,6 +1,8 @@
 //! Passes incoming data from the network to the actors. Every method returns at once. If a queue is
 //! full, a request is refused, and a message is dropped and counted.
 
+mod vote_limit;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
     ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, LocalMessage,
-    LostData, Message, NodeId, PeerRun, RunAncestry, Synced, Time,
+    LostData, Message, NodeId, PeerRun, RunAncestry, SnapshotMessage, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
@@ -22,6 +24,7 @@ use paxos_net::{
 };
 use tokio::sync::oneshot;
 
+use self::vote_limit::VoteLimit;
 use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
@@ -45,6 +48,7 @@ pub struct Ingress {
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
     heartbeats: Mutex<HeartbeatLog>,
+    votes: Mutex<VoteLimit>,
     /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
     refusals: Mutex<BTreeMap<NodeId, String>>,
     /// The settings that the node reports.
@@ -73,7 +77,8 @@ impl Ingress {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
         let (runs, heartbeats) = (Mutex::new(runs), Mutex::default());
-        Ingress { router, leader, ancestry, runs, heartbeats, refusals: Mutex::default(), settings }
+        let (votes, refusals) = Default::default();
+        Ingress { router, leader, ancestry, runs, heartbeats, votes, refusals, settings }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -155,6 +160,13 @@ impl Ingress {
         }
     }
 
+    fn limit_votes(&self, messages: &mut Vec<Message>) {
+        let (mut votes, count) = (self.votes.lock(), messages.len());
+        let applied = || Some(self.router.upkeep.status().replica?.next);
+        messages.retain(|message| votes.admits(message, applied));
+        self.router.load.dropped.fetch_add((count - messages.len()) as u64, Ordering::Relaxed);
+    }
+
     fn note_lag(&self, from: NodeId, heartbeat: &Heartbeat) {
         let router = &self.router;
         if heartbeat.leading.is_some()
@@ -162,6 +174,8 @@ impl Ingress {
             && let Some(replica) = router.upkeep.status().replica
         {
             router.load.lag.lock().on_heartbeat(router.clock.now(), heartbeat.next, replica.next);
+            let mut catch_up = router.load.catch_up.lock();
+            catch_up.on_heartbeat(router.clock.now(), heartbeat.next, replica.next);
         }
     }
 
@@ -230,8 +244,12 @@ impl Service for Ingress {
         answered
     }
 
-    fn messages(&self, from: NodeId, messages: Vec<Message>) {
+    fn messages(&self, from: NodeId, mut messages: Vec<Message>) {
         for message in &messages {
+            if let Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, .. }) = message {
+                let now = self.router.clock.now();
+                self.router.load.catch_up.lock().on_chunk(now, snapshot, *offset);
+            }
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
                 self.note_synced(from, heartbeat.synced);
                 if let Some(peers) = self.router.peers.get() {
@@ -244,6 +262,7 @@ impl Service for Ingress {
                 self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);
             }
         }
+        self.limit_votes(&mut messages);
         self.router.receive(from, messages);
     }
 

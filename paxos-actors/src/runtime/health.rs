@@ -56,7 +56,8 @@ fn lag(router: &Router) -> Option<(Symptom, String)> {
     let lag = router.load.lag.lock().at(router.clock.now(), applied);
     let symptom = if lag < UNREADY_AFTER { Symptom::Behind } else { Symptom::FarBehind };
     let advice = "wait until it has caught up, or read its log";
-    let text = || format!("it is behind the leader by {} s or more: {advice}", lag.as_secs());
+    let step = router.load.catch_up.lock().describe().map_or(String::new(), |it| format!("; {it}"));
+    let text = || format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
     (lag >= Lag::NOTABLE).then(|| (symptom, text()))
 }
 

@@ -11,6 +11,7 @@ use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
 use crate::log::DiskSpace;
+use crate::runtime::catch_up::CatchUpProgress;
 use crate::runtime::lag::Lag;
 use crate::runtime::throughput::Throughput;
 
@@ -31,6 +32,7 @@ pub struct Load {
     /// The same for the check of the files.
     pub(crate) check_stall: Mutex<Duration>,
     pub(crate) lag: Mutex<Lag>,
+    pub(crate) catch_up: Mutex<CatchUpProgress>,
     /// Bytes that wait for the state machine.
     pub applying: AtomicUsize,
     /// The gateway's ticket for the queries that the state machine started to answer last.

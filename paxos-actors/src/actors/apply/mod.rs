@@ -248,6 +248,9 @@ impl ApplyActor {
         self.report_keys();
         self.snapshot_schedule.restored();
         self.watches.restored(next);
+        // The skipped slots must not count towards the rate at which the node catches up.
+        self.report_to_upkeep();
+        *self.router.load.catch_up.lock() = Default::default();
         self.router.gateway.do_send(GatewayInput::Restored(next));
         Ok(())
     }

@@ -31,6 +31,15 @@ struct Interruptible<S, C> {
     crc: u32,
 }
 
+/// A received export. It reports how far it is read, and fails as soon as [`check`] does.
+struct ImportedFile<'a, S> {
+    stream: S,
+    router: &'a Router,
+    folder: &'a DatabaseFolder,
+    offset: u64,
+    total: u64,
+}
+
 /// A peer needs a snapshot, and this node has no export with the log after it.
 pub(super) fn request_for_peer(router: &Router, to: NodeId, snapshot: Manifest) {
     let mut exports = router.exports().lock();
@@ -103,9 +112,11 @@ impl SnapshotStore {
         let end = replica.next();
         tracing::info!(target: LOG_TARGET, %end, "importing a snapshot");
         let mut snapshots = self.snapshots.lock();
-        let (stream, check) = (snapshots.read_received(offset), || check(router, Some(folder)));
-        let file = Interruptible { stream, check, crc: 0 };
+        let total = snapshots.partial().map_or(0, |(snapshot, _)| snapshot.bytes);
+        let file =
+            ImportedFile { stream: snapshots.read_received(offset), router, folder, offset, total };
         let imported = folder.import(replica, &mut BufReader::with_capacity(BUFFER_BYTES, file));
+        *router.load.catch_up.lock() = Default::default();
         if let Err(error) = imported {
             tracing::error!(target: LOG_TARGET, %end, %error, "an import failed, retrying later");
             folder.discard(end);
@@ -156,10 +167,13 @@ fn check(router: &Router, written_beside: Option<&DatabaseFolder>) -> io::Result
     }
 }
 
-impl<S: Read, C: FnMut() -> io::Result<()>> Read for Interruptible<S, C> {
+impl<S: Read> Read for ImportedFile<'_, S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (self.check)()?;
-        self.stream.read(buffer)
+        check(self.router, Some(self.folder))?;
+        let (count, now) = (self.stream.read(buffer)?, self.router.clock.now());
+        self.offset += count as u64;
+        self.router.load.catch_up.lock().on_import(now, self.offset, self.total);
+        Ok(count)
     }
 }
 

@@ -1,0 +1,76 @@
+//! Limits the votes of a node that catches up. Its acceptor keeps them in memory until the replica
+//! has reached their slots, which can take an hour.
+
+use paxos_core::{AcceptorMessage, Message, Slot};
+
+/// The bytes of values for slots that the replica has not reached, beyond which the node votes only
+/// if the leader needs it.
+const UNAPPLIED_MAX: usize = 64 << 20;
+
+/// Drops proposals as a lossy network would.
+#[derive(Debug, Default)]
+pub(super) struct VoteLimit {
+    /// The bytes admitted since the proposal for slot `since`.
+    bytes: usize,
+    since: Slot,
+    /// The highest slot of a dropped proposal.
+    dropped: Slot,
+}
+
+impl VoteLimit {
+    /// Whether the roles get this message. `applied` returns the first slot that the replica lacks,
+    /// or `None` on a witness.
+    pub(super) fn admits(
+        &mut self,
+        message: &Message,
+        applied: impl FnOnce() -> Option<Slot>,
+    ) -> bool {
+        let Message::Acceptor(AcceptorMessage::Accept { slot, value, .. }) = message else {
+            return true;
+        };
+        // A leader repeats only a proposal that lacks a quorum.
+        if self.bytes >= UNAPPLIED_MAX
+            && *slot > self.dropped
+            && applied().is_some_and(|next| next <= self.since)
+        {
+            self.dropped = *slot;
+            return false;
+        }
+        if !(1..UNAPPLIED_MAX).contains(&self.bytes) {
+            (self.bytes, self.since) = (0, *slot);
+        }
+        self.bytes += value.size();
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{Ballot, Batch, Time, Value};
+
+    use super::*;
+
+    /// The proposals that pass. Each comes with its slot and with the position of the replica.
+    fn admitted(proposals: impl IntoIterator<Item = (u64, Option<u64>)>) -> Vec<u64> {
+        let (ballot, bytes) = (Ballot::ZERO, vec![0; UNAPPLIED_MAX / 2].into());
+        let value = Value::Commands(Batch { stamp: Time(0), by: ballot, bytes });
+        let mut limit = VoteLimit::default();
+        let admit = |(slot, next): (u64, Option<u64>)| {
+            let accept = AcceptorMessage::Accept { ballot, slot: Slot(slot), value: value.clone() };
+            limit.admits(&Message::Acceptor(accept), || next.map(Slot)).then_some(slot)
+        };
+        proposals.into_iter().filter_map(admit).collect()
+    }
+
+    #[test]
+    fn a_witness_and_a_current_replica_always_vote() {
+        assert_eq!(admitted((1..9).map(|slot| (slot, None))).len(), 8);
+        assert_eq!(admitted((1..9).map(|slot| (slot, Some(slot - 1)))).len(), 8);
+    }
+
+    #[test]
+    fn beyond_the_limit_a_lagging_replica_votes_only_if_it_is_needed() {
+        let slots = [11, 12, 13, 14, 14, 15, 16];
+        assert_eq!(admitted(slots.map(|slot| (slot, Some(1)))), [11, 12, 14, 15]);
+    }
+}

@@ -1,0 +1,119 @@
+//! How far a replica is with catching up, and how long the present step will take.
+
+use std::time::Duration;
+
+use paxos_core::{Manifest, Slot, Time};
+
+/// A transfer without a chunk for this long is not shown.
+const TRANSFER_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The rate is that of the last one or two such intervals.
+const RATE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A shorter measurement gives no estimate.
+const MEASURED_MIN: Duration = Duration::from_secs(2);
+
+/// The step that a replica has last worked on.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUpProgress {
+    step: Step,
+    /// The bytes of the snapshot.
+    total: u64,
+    /// The bytes or slots that were left: at the start of the measurement, at the start of the next
+    /// one, and last.
+    samples: Option<[(Time, u64); 3]>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    Export,
+    Copy,
+    Import,
+    #[default]
+    Log,
+}
+
+impl CatchUpProgress {
+    /// A peer has sent the chunk at this offset, or has asked this node to wait.
+    pub(crate) fn on_chunk(&mut self, now: Time, snapshot: &Manifest, offset: u64) {
+        let step = if snapshot.is_unexported() { Step::Export } else { Step::Copy };
+        if self.step != Step::Import {
+            self.note(now, step, snapshot.bytes, snapshot.bytes.saturating_sub(offset));
+        }
+    }
+
+    pub(crate) fn on_import(&mut self, now: Time, read: u64, total: u64) {
+        self.note(now, Step::Import, total, total.saturating_sub(read));
+    }
+
+    /// A heartbeat of the leader has arrived. Both slots are the first ones that are missing.
+    pub(crate) fn on_heartbeat(&mut self, now: Time, chosen: Slot, applied: Slot) {
+        let is_silent = self.samples.is_none_or(|it| now.since(it[2].0) >= TRANSFER_SILENCE_MAX);
+        if self.step == Step::Log || (is_silent && self.step != Step::Import) {
+            self.samples.take_if(|_| is_silent);
+            self.note(now, Step::Log, 0, chosen.0.saturating_sub(applied.0));
+        }
+    }
+
+    /// The step and the time left, for an operator.
+    pub(crate) fn describe(&self) -> Option<String> {
+        let [(since, before), _, (now, left)] = self.samples?;
+        let (done, total) = (self.total.saturating_sub(left) as f64 / 1e6, self.total as f64 / 1e6);
+        let step = match self.step {
+            Step::Export => return Some("it waits for the export of a peer".to_owned()),
+            Step::Copy => format!("it has copied {done:.1} of {total:.1} MB of a snapshot"),
+            Step::Import => format!("it has imported {done:.1} of {total:.1} MB of a snapshot"),
+            Step::Log if left == 1 => "it has 1 slot to apply".to_owned(),
+            Step::Log => format!("it has {left} slots to apply"),
+        };
+        let measured = now.since(since);
+        Some(match before.saturating_sub(left) {
+            _ if measured < MEASURED_MIN => step,
+            0 => format!("{step} and does not gain on the leader"),
+            gained => {
+                let seconds = measured.as_secs_f64() * left as f64 / gained as f64;
+                format!("{step}, about {} s left", seconds.ceil())
+            }
+        })
+    }
+
+    fn note(&mut self, now: Time, step: Step, total: u64, left: u64) {
+        let sample = (now, left);
+        self.samples =
+            Some(match self.samples.filter(|_| (self.step, self.total) == (step, total)) {
+                None => [sample; 3],
+                Some([_, next, _]) if now.since(next.0) >= RATE_INTERVAL => [next, sample, sample],
+                Some([start, next, _]) => [start, next, sample],
+            });
+        (self.step, self.total) = (step, total);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: u64) -> Time {
+        Time(second * 1_000_000)
+    }
+
+    #[test]
+    fn the_time_left_allows_for_new_slots() {
+        let mut progress = CatchUpProgress::default();
+        progress.on_heartbeat(at(0), Slot(1000), Slot(0));
+        progress.on_heartbeat(at(5), Slot(1400), Slot(600));
+        assert_eq!(progress.describe().unwrap(), "it has 800 slots to apply, about 20 s left");
+        progress.on_heartbeat(at(9), Slot(2000), Slot(700));
+        assert!(progress.describe().unwrap().ends_with("does not gain on the leader"));
+    }
+
+    #[test]
+    fn a_heartbeat_does_not_hide_an_import() {
+        let mut progress = CatchUpProgress::default();
+        progress.on_import(at(0), 0, 4_000_000);
+        progress.on_import(at(10), 1_000_000, 4_000_000);
+        progress.on_heartbeat(at(60), Slot(9), Slot(1));
+        let expected = "it has imported 1.0 of 4.0 MB of a snapshot, about 30 s left";
+        assert_eq!(progress.describe().unwrap(), expected);
+    }
+}
