@@ -59,7 +59,7 @@ impl Kind {
             Kind::Lock => plan.with_service(Service::Lock),
             Kind::MixedFrameworks => plan.with_mixed_frameworks(),
         };
-        plan.with_adaptation().with_late_faults()
+        plan.with_adaptation().with_retained_log().with_late_faults()
     }
 }
 
@@ -183,6 +183,7 @@ impl Sums {
             quiet_seconds,
             late_batches,
             direct_snapshots,
+            slots_from_disk,
             hash_reports,
             blocked_services,
             planned_steps: _,
@@ -197,6 +198,7 @@ impl Sums {
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
              encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
+             {slots_from_disk} trimmed slots read from disk; \
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
              expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \
              {blocked_services} blocked services; {}",

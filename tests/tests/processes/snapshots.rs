@@ -190,3 +190,24 @@ fn disk4_a_node_with_a_damaged_or_missing_snapshot_does_not_start() {
     cluster.await_caught_up();
     assert_eq!(cluster.get_via("hits", 3), acknowledged);
 }
+
+#[test]
+fn a_node_reads_trimmed_slots_from_the_disks_of_its_peers() {
+    let mut cluster = Cluster::init();
+    cluster.edit("every_bytes = 33554432", "every_bytes = 5000");
+    cluster.edit("segment_bytes = 16777216", "segment_bytes = 16384");
+    for node in [1, 2] {
+        let settings = cluster.node_folder(node).join("settings.toml");
+        fs::write(settings, "catch_up_bytes = 100_000_000\n").unwrap();
+        cluster.start(node);
+    }
+    let load = Load::start(cluster.client_config(), CLIENTS, "hits");
+    let retained = |node| files(&cluster, node, "", "-16384.tmp").len();
+    until("segments are retained", || (retained(1).min(retained(2)) >= 3).then_some(()));
+    cluster.start(3);
+    let acknowledged = load.stop();
+    cluster.await_caught_up();
+    assert_eq!(cluster.get_via("hits", 3), acknowledged);
+    let log = cluster.node(3).stderr();
+    assert!(!log.contains("snapshot fetched"), "{log}");
+}

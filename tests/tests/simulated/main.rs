@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod canaries;
+mod catching_up;
 mod database;
 mod distant_clients;
 mod fuzz_corpus;

@@ -30,6 +30,7 @@ mod planted_bug;
 mod quiet_hours;
 mod report;
 mod requests;
+mod retained_log;
 mod roles;
 mod service_timers;
 pub mod services;

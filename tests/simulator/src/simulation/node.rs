@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
-    self, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk, Snapshots,
+    self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
+    RetainedLog, Snapshots,
 };
 use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
@@ -128,7 +129,9 @@ impl Host {
         now: Time,
         bug: &mut dyn PlantedBug,
     ) -> Result<(Running, Recovered), String> {
-        let options = LogOptions { segment_bytes: SEGMENT, ..LogOptions::default() };
+        // Small segments let a short run retain several.
+        let segment_bytes = plan.retains_for_state.map_or(SEGMENT, |_| SEGMENT / 4);
+        let options = LogOptions { segment_bytes, ..LogOptions::default() };
         let disk = bug.disk(self.me, &self.disk);
         let (log, mut recovered, _) =
             Log::open(disk, CLUSTER, self.me, options).map_err(|error| error.to_string())?;
@@ -219,6 +222,10 @@ pub struct Running {
     /// do not cover.
     pub restored: BTreeMap<Slot, Replica<Services>>,
     log: Log,
+    /// `None` if the node serves no trimmed slots.
+    pub(super) chosen_reader: Option<ChosenReader>,
+    /// When its holds have last aged.
+    pub(super) holds_aged_at: Option<Time>,
     /// Whether its disk is full. The log then accepts no values.
     pub full: bool,
     /// The last value of `full` that was reported to the upkeep.
@@ -260,6 +267,12 @@ impl Running {
             membership_status.as_ref().map_or_else(initial, |it| it.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
         let learner = learner.map(|learner| learner.beside_acceptor(hosted.accepts));
+        let retains = hosted.learns && host.release > FrameworkVersion::V1;
+        let chosen_reader = plan.retains_for_state.filter(|_| retains).and_then(|bytes| {
+            log.retained().set_state(bytes, 0);
+            log.chosen_reader()
+        });
+        let learner = learner.map(|learner| learner.with_log_on_disk(chosen_reader.is_some()));
         let election = Election::new(me, incarnation, settings.election, initial(), seed, now)
             .with_service_version(host.service_version);
         let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0)
@@ -308,6 +321,8 @@ impl Running {
             fetching: None,
             restored: BTreeMap::new(),
             log,
+            chosen_reader,
+            holds_aged_at: None,
             full: false,
             reported_full: false,
             busy: false,
@@ -424,6 +439,10 @@ impl Running {
     /// The incarnation of the node.
     pub fn incarnation(&self) -> u64 {
         self.log.incarnation()
+    }
+
+    pub(super) fn retained(&self) -> &RetainedLog {
+        self.log.retained()
     }
 
     fn role(&mut self, kind: RoleKind) -> Option<AnyRole<'_>> {

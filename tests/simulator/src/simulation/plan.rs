@@ -81,6 +81,9 @@ pub struct Plan {
     pub late_faults: LateFaults,
     /// Whether an operator takes a step at the end: see [`Plan::with_planned_steps`].
     pub has_planned_steps: bool,
+    /// Nodes retain trimmed log as for a state of this many bytes. `None`: they offer only
+    /// snapshots, as release 0.2.0 does.
+    pub retains_for_state: Option<u64>,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -257,6 +260,7 @@ impl Plan {
             closed_ports: third.below(2) == 0,
             wrong_dates: minority(&mut third, membership.members.len() as u64),
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
+            retains_for_state: None,
             late_faults: LateFaults::default(),
             has_planned_steps: false,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),

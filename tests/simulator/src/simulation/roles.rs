@@ -30,6 +30,9 @@ impl World<'_> {
             return Ok(());
         }
         running.service_timers.on_delivery(&envelope.message);
+        if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = &envelope.message {
+            running.retained().on_heartbeat(envelope.from, heartbeat.next);
+        }
         envelope.hash(&mut self.hash);
         self.trace(envelope.to, || envelope.to_string());
         self.links.on_arrival(&envelope, self.now);
@@ -113,10 +116,14 @@ impl World<'_> {
         };
         let mut effects = std::mem::take(&mut self.effects);
         running.handle(kind, host.clock.time_at(self.now), input, &mut effects, self.bug);
-        if let Some(ExtendedEffect::StoreLease(length)) = running.poll_extended(kind) {
-            running.requested_lease = length;
-            let write = Event::WriteLease(node, running.incarnation());
-            self.schedule_store_step(write);
+        match running.poll_extended(kind) {
+            Some(ExtendedEffect::StoreLease(length)) => {
+                running.requested_lease = length;
+                let write = Event::WriteLease(node, running.incarnation());
+                self.schedule_store_step(write);
+            }
+            Some(ExtendedEffect::ReadLog(fetch)) => self.read_log(node, fetch)?,
+            _ => {}
         }
         self.schedule_timer(node, kind);
         let done = effects.drain(..).try_for_each(|effect| self.perform(node, effect));
@@ -292,6 +299,8 @@ impl World<'_> {
         if running.incarnation() != incarnation {
             return Ok(());
         }
+        let aged_at = running.holds_aged_at.replace(self.now).unwrap_or(self.now);
+        running.retained().pass_time(self.now.since(aged_at));
         let written = running.complete_write();
         self.report_disk_condition(node);
         let (records, then) = match written {

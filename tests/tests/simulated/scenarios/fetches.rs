@@ -1,8 +1,8 @@
 //! Scenarios of snapshot transfers while senders and receivers fail.
 
-use paxos_core::SnapshotSyncOptions;
-use paxos_simulator::simulation::Plan;
+use paxos_core::{FrameworkVersion, SnapshotSyncOptions};
 use paxos_simulator::simulation::cluster::Cluster;
+use paxos_simulator::simulation::{Plan, run_with};
 
 use super::{clusters_with, millis, seconds};
 
@@ -87,4 +87,40 @@ fn b26_a_node_that_fetches_a_snapshot_does_not_become_leader() {
         });
         cluster.finish();
     }
+}
+
+/// All of the log stays on disk, and an answer has one value.
+fn from_disk(mut plan: Plan) -> Plan {
+    plan.settings.learner.fill_values = 1;
+    Plan { retains_for_state: Some(1 << 30), ..plan }
+}
+
+#[test]
+fn b26_a_node_that_reads_trimmed_slots_does_not_become_leader() {
+    for mut cluster in clusters_with(3, 0..2, from_disk) {
+        let leader = cluster.run_until_led();
+        let lags = leader % 3 + 1;
+        cluster.isolate(lags);
+        cluster.run_until_more(2000);
+        let applied = cluster.applied(lags);
+        cluster.heal();
+        cluster.run_until("it fetches", seconds(60), |it| it.applied(lags) > applied + 9);
+        let answered = cluster.answered();
+        cluster.crash(leader);
+        cluster.run_until("operations are answered", seconds(2), |cluster| {
+            assert!(!cluster.leads(lags));
+            cluster.answered() >= answered + 10
+        });
+        let report = cluster.finish();
+        assert!(report.restored == 0 && report.counts.slots_from_disk > 500, "{report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_faults_read_trimmed_slots_from_disk() {
+    let change = |plan: Plan| {
+        Plan { framework: FrameworkVersion::LATEST, ..plan.with_usual_faults() }.with_retained_log()
+    };
+    let slots = (0..12).map(|seed| run_with(seed, change).unwrap().counts.slots_from_disk);
+    assert!(slots.sum::<u64>() > 0);
 }
