@@ -69,7 +69,7 @@ enum Command {
     Failover,
     /// Fill etcd with keys, and print its figures as JSON, for `tests/peers/stores`
     Store { keys: u64, fill_bytes: usize, get_seconds: u64 },
-    /// Print the bytes per second at which bare QUIC copies a file, for `large-state`
+    /// Print the bytes per second at which bare QUIC copies a file
     Copy { file: PathBuf },
 }
 
