@@ -68,7 +68,8 @@ fn lag(router: &Router) -> Option<(Symptom, String)> {
     let lag = known.at(now, applied);
     let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
-    let text = || format!("it is behind the leader by {} s or more: {advice}", lag.as_secs());
+    let step = router.load.catch_up.lock().describe().map_or(String::new(), |it| format!("; {it}"));
+    let text = || format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
     (lag >= Lag::NOTABLE).then(|| (symptom, text()))
 }
 
