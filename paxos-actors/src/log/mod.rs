@@ -10,8 +10,11 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
+//! [`RetainedLog`] keeps trimmed segments for nodes that catch up, and [`ChosenReader`] reads them.
+//!
 //! `docs/reference/storage-format.md` in the repository describes the files.
 
+mod chosen_reader;
 mod directory;
 mod disk;
 mod error;
@@ -25,6 +28,7 @@ mod partial;
 mod read_check;
 mod read_times;
 mod recovery;
+mod retained;
 mod salvage;
 mod segment;
 mod segment_report;
@@ -35,6 +39,7 @@ mod staging;
 mod system;
 mod writer;
 
+pub use chosen_reader::ChosenReader;
 pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
@@ -47,6 +52,7 @@ pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
 pub(crate) use own_files::{IDENTITY, OwnFiles};
 pub use read_times::ReadTimes;
+pub use retained::{LogReaderId, RetainedLog};
 pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;

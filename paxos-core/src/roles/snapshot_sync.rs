@@ -39,6 +39,9 @@ const LARGE_CHUNK_FACTOR: u64 = 8;
 /// How long a part of an export waits for its sender, while other peers offer a new one.
 const SENDER_PATIENCE: Duration = Duration::from_secs(30);
 
+/// The same for a state in memory, which is smaller and needs no new export.
+const SENDER_PATIENCE_IN_MEMORY: Duration = Duration::from_secs(2);
+
 /// Limits and timeouts of snapshot transfers. On slow links, [`Measurements`] raise `retry` and
 /// `chunk_bytes`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -102,7 +105,10 @@ pub struct SnapshotSync {
     measured: Measurements,
     #[serde(default)]
     exports_on_demand: bool,
-    /// The peers that do not have the rest of `partial`, and when they said so.
+    /// See [`ExtendedInput::Exports`].
+    #[serde(default)]
+    exports: Vec<Manifest>,
+    /// The peers that do not have the rest of `partial`, and since when that is known.
     #[serde(default)]
     declined: BTreeMap<NodeId, Time>,
     dropped: u64,
@@ -148,6 +154,7 @@ impl SnapshotSync {
             partial,
             measured: Measurements::default(),
             exports_on_demand: false,
+            exports: Vec::new(),
             declined: BTreeMap::new(),
             dropped,
         }
@@ -181,18 +188,25 @@ impl SnapshotSync {
     /// A peer has trimmed the slots that the learner requested, and offers a snapshot. If a part of
     /// a snapshot is stored here that the peer may still have, only the rest is requested.
     fn on_missing_slots(&mut self, now: Time, peer: NodeId, offered: Slot) {
-        if !self.needs(offered) || self.fetching.is_some() {
+        if peer == self.me || !self.needs(offered) || self.fetching.is_some() {
             return;
         }
+        // A snapshot on request is newer than those of all other peers, until their next one.
+        if self.partial.as_ref().is_some_and(|(snapshot, _)| snapshot.end > offered) {
+            self.declined.entry(peer).or_insert(now);
+        } else if !self.exports_on_demand {
+            self.declined.remove(&peer);
+        }
         if let Some(declined) = self.declined.get(&peer).filter(|_| self.partial.is_some()) {
-            if now < declined.after(SENDER_PATIENCE) {
+            let patience =
+                if self.exports_on_demand { SENDER_PATIENCE } else { SENDER_PATIENCE_IN_MEMORY };
+            if now < declined.after(patience) {
                 return;
             }
             self.declined.clear();
             self.partial = None;
         }
-        let partial = self.partial.take_if(|(snapshot, _)| snapshot.end <= offered);
-        let (snapshot, offset) = partial.unzip();
+        let (snapshot, offset) = self.partial.take().unzip();
         let end = snapshot.as_ref().map_or(offered, |snapshot| snapshot.end);
         let (offset, request_at) = (offset.unwrap_or(0), Some(now));
         let fetching = Fetching {
@@ -215,9 +229,8 @@ impl SnapshotSync {
         if has_chunks || self.partial.is_some() || !self.needs(snapshot.end) {
             return;
         }
-        let begun = self.fetching.take_if(|fetching| snapshot.end <= fetching.end);
         self.partial = Some((snapshot, offset));
-        if let Some(Fetching { peer, end, .. }) = begun {
+        if let Some(Fetching { peer, end, .. }) = self.fetching.take() {
             self.on_missing_slots(now, peer, end);
         }
     }
@@ -250,11 +263,12 @@ impl SnapshotSync {
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
         let Some(newest) = self.newest() else { return };
-        let mut files = self.stored.iter().filter(|stored| !stored.is_unexported());
+        let files = self.exports.iter().chain(&self.stored).filter(|it| !it.is_unexported());
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
         // Two nodes export different slots, so the peer should look for the one that it began with.
         let may_begin_again = offset == 0 || !self.exports_on_demand;
-        let other = files.next_back().filter(|_| may_begin_again).map(|newest| (newest, 0));
+        let other =
+            files.max_by_key(|file| file.end).filter(|_| may_begin_again).map(|newest| (newest, 0));
         let Some((snapshot, offset)) = asked.or(other) else {
             let snapshot = Manifest::unexported(newest.end);
             if offset == 0 {
@@ -429,8 +443,10 @@ impl Role for SnapshotSync {
     }
 
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        if let ExtendedInput::Measured(measured) = input {
-            self.on_measured(now, measured);
+        match input {
+            ExtendedInput::Measured(measured) => self.on_measured(now, measured),
+            ExtendedInput::Exports(exports) => self.exports.clone_from(exports),
+            _ => {}
         }
     }
 
