@@ -1,6 +1,7 @@
 //! Applies chosen values to the client sessions and the state machine.
 
 mod clock;
+mod cursor;
 mod keys;
 mod migrated;
 mod persistence;
@@ -9,6 +10,7 @@ mod snapshot;
 mod types;
 mod verification;
 
+pub use cursor::LogCursor;
 pub use snapshot::{relabel_snapshot, service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
@@ -287,10 +289,7 @@ impl<S: StateMachine> Replica<S> {
         if self.is_extended() {
             self.extension.values = hash_after(self.extension.values, value);
             self.extension.log_bytes = self.extension.log_bytes.saturating_add(bytes_of(value));
-            let (from, newest) = self.configurations.newest();
-            if *from == self.next && newest.quorums != self.configurations.at(slot).quorums {
-                self.extension.offsets.on_new_quorums();
-            }
+            self.extension.offsets.on_slot(slot, &self.configurations);
         }
         self.lineage.push(value);
         if framework < FrameworkVersion::V3 && self.framework >= FrameworkVersion::V3 {

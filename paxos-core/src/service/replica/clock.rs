@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{Ballot, Time};
+use crate::base::ids::{Ballot, Slot, Time};
+use crate::cluster::membership::Configurations;
 use crate::protocol::value::Batch;
 
 /// What separates the highest stamp from replicated time and from the date.
@@ -54,8 +55,11 @@ impl StampOffsets {
         batch.by < self.newest_leader && !self.has_new_quorums
     }
 
-    pub(super) fn on_new_quorums(&mut self) {
-        self.has_new_quorums = true;
+    /// `configurations` are the memberships after the slot.
+    pub(super) fn on_slot(&mut self, slot: Slot, configurations: &Configurations) {
+        let (from, newest) = configurations.newest();
+        self.has_new_quorums |=
+            *from == slot.next() && newest.quorums != configurations.at(slot).quorums;
     }
 
     /// `highest` is the highest stamp before the batch. `date` is the one that the batch announces.

@@ -254,3 +254,29 @@ fn a_snapshot_needs_a_valid_previous_one_and_every_value_after_it() {
     assert!(next_snapshot(Some(&first), &values[2..]).is_err(), "a slot is missing");
     assert!(next_snapshot(Some(b"invalid"), &values[1..]).is_err());
 }
+
+proptest::proptest! {
+    #[test]
+    fn a_cursor_has_the_date_and_the_hash_of_a_replica(steps: Vec<(u8, u8, u16)>) {
+        let mut replica = new();
+        let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).unwrap();
+        for (kind, round, time) in steps {
+            let date = Duration::from_micros(time.into());
+            let bytes = match kind % 8 {
+                0 => ExtendedEntry::Announce(Announcement { date, types: None }).encode(),
+                1 => ExtendedEntry::Upgrade(FrameworkVersion::V3).encode(),
+                _ => Bytes::new(),
+            };
+            let by = Ballot { round: (round % 3).into(), ..Ballot::ZERO };
+            let batch = Value::Commands(Batch { stamp: Time(time.into()), by, bytes });
+            let value = if kind % 8 == 2 { Value::Noop } else { batch };
+            replica.apply(replica.next(), &value).unwrap();
+            cursor.advance(&value);
+            assert_eq!(cursor.date(), replica.date());
+            assert_eq!(cursor.values_hash(), replica.log_digest().values());
+            if kind > 240 {
+                cursor = LogCursor::after_snapshot(&replica.snapshot()).unwrap();
+            }
+        }
+    }
+}

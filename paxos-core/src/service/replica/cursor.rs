@@ -1,0 +1,89 @@
+//! Follows a log without its service: the date of each slot, and the hash of all values.
+
+use std::time::Duration;
+
+use super::clock::StampOffsets;
+use super::hash_after;
+use super::snapshot::Snapshot;
+use crate::base::ids::{Slot, Time};
+use crate::base::version::FrameworkVersion;
+use crate::cluster::membership::Configurations;
+use crate::extension::ExtendedEntry;
+use crate::protocol::value::Value;
+use crate::service::state_machine::RestoreError;
+
+/// A position in the log after a snapshot.
+///
+/// Invariant: its date and hash equal those of a replica that has applied the same values.
+#[derive(Clone, Debug)]
+pub struct LogCursor {
+    next: Slot,
+    configurations: Configurations,
+    is_extended: bool,
+    stamp: Time,
+    offsets: StampOffsets,
+    hash: u64,
+}
+
+impl LogCursor {
+    /// The position at the end of a snapshot.
+    ///
+    /// # Errors
+    /// [`RestoreError`] if the bytes are not a valid snapshot.
+    pub fn after_snapshot(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let snapshot = Snapshot::decode(bytes)?;
+        Ok(LogCursor {
+            next: snapshot.next,
+            configurations: snapshot.configurations,
+            is_extended: snapshot.framework >= FrameworkVersion::V2,
+            stamp: snapshot.time,
+            offsets: snapshot.extension.offsets,
+            hash: snapshot.extension.values,
+        })
+    }
+
+    /// The slot of the next value.
+    pub fn next_slot(&self) -> Slot {
+        self.next
+    }
+
+    /// See [`Replica::date`](super::Replica::date).
+    pub fn date(&self) -> Option<Duration> {
+        self.offsets.date()
+    }
+
+    /// See [`LogDigest::values`](crate::LogDigest::values).
+    pub fn values_hash(&self) -> u64 {
+        self.hash
+    }
+
+    /// Passes the value of the next slot.
+    pub fn advance(&mut self, value: &Value) {
+        let slot = self.next;
+        match value {
+            Value::Noop => {}
+            Value::Reconfigure(change) => {
+                if let Ok(changed) = self.configurations.changed(slot, change) {
+                    self.configurations = changed;
+                }
+            }
+            Value::Commands(batch) => {
+                let (date, switches) = match ExtendedEntry::decode(&batch.bytes) {
+                    None | Some(ExtendedEntry::Migrated(_)) => (None, false),
+                    Some(ExtendedEntry::Announce(announced)) => (Some(announced.date), true),
+                    Some(entry) => (None, entry.since() >= FrameworkVersion::V2),
+                };
+                if self.is_extended || date.is_some() {
+                    self.offsets.on_batch(self.stamp, batch, date);
+                }
+                self.stamp = self.stamp.max(batch.stamp);
+                self.is_extended |= switches;
+            }
+        }
+        self.next = slot.next();
+        if self.is_extended {
+            self.hash = hash_after(self.hash, value);
+            self.offsets.on_slot(slot, &self.configurations);
+        }
+    }
+}
