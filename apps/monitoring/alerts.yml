@@ -60,6 +60,21 @@ groups:
         for: 1m
         annotations:
           summary: "A client has nearly used up its share of idempotency keys: see `keys show`"
+      - alert: PaxosBackupLags
+        # A node that the backup does not reach has an old report.
+        expr: min by (job) (paxos_backup_lag_seconds and paxos_backups > 0) > 30
+        for: 2m
+        annotations:
+          summary: "`backup --follow` is {{ $value }} s behind: check that it runs, and read its log"
+      - alert: PaxosBackupGone
+        expr: max by (job) (paxos_backups) < max by (job) (max_over_time(paxos_backups[1d]))
+        for: 2m
+        annotations:
+          summary: "A `backup --follow` of the last day no longer reports: start it again"
+      - alert: PaxosBackupGap
+        expr: max by (job) (paxos_backup_gaps) > 0
+        annotations:
+          summary: "Some moments cannot be restored: `backup --verify` names them"
       - alert: PaxosLeaderChanges
         expr: max by (job) (sum by (job, instance) (increase(paxos_leader_changes_total[10m]))) > 5
         annotations:

@@ -40,3 +40,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="PaxosLinkDown", instance="1"}', value: 1}
           - {labels: '{alertname="PaxosDiskFull", instance="0.2.0"}', value: 1}
+  - interval: 15s
+    input_series:
+      - {series: 'paxos_backups{job="late", instance="1"}', values: 1+0x60}
+      - {series: 'paxos_backup_lag_seconds{job="late", instance="1"}', values: 0+15x60}
+      - {series: 'paxos_backups{job="late", instance="restarted"}', values: 0+0x60}
+      - {series: 'paxos_backup_lag_seconds{job="late", instance="restarted"}', values: 0+0x60}
+      - {series: 'paxos_backups{job="gone"}', values: 1+0x10 0+0x50}
+      - {series: 'paxos_backups{job="gap"}', values: 1+0x60}
+      - {series: 'paxos_backup_lag_seconds{job="gap"}', values: 1+0x60}
+      - {series: 'paxos_backup_gaps{job="gap"}', values: 1+0x60}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing", alertname=~"PaxosBackup.*"})
+        exp_samples:
+          - {labels: '{alertname="PaxosBackupLags", job="late"}', value: 1}
+          - {labels: '{alertname="PaxosBackupGone", job="gone"}', value: 1}
+          - {labels: '{alertname="PaxosBackupGap", job="gap"}', value: 1}

@@ -25,6 +25,7 @@ use paxos_net::{
 use tokio::sync::oneshot;
 
 use self::vote_limit::VoteLimit;
+use super::backup_calls;
 use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
@@ -286,11 +287,28 @@ impl Service for Ingress {
             ExtendedCall::ChangeKeyLimits(change) => {
                 self.change_setting(caller, &ExtendedEntry::KeyLimits(change))
             }
+            ExtendedCall::ReportBackup(progress) => {
+                backup_calls::report(&self.router, caller, progress)
+            }
             ExtendedCall::Heartbeats(first) => {
                 let page = self.heartbeats.lock().page(self.router.clock.now(), first);
                 ExtendedResponse::Heartbeats(page)
             }
             _ => ExtendedResponse::Refused(Refused::Unsupported),
+        }
+    }
+
+    fn begin_extended_call(
+        &self,
+        caller: &Caller,
+        call: ExtendedCall,
+        answer: Box<dyn FnOnce(ExtendedResponse) + Send>,
+    ) {
+        match call {
+            ExtendedCall::ReadLog(request) => {
+                backup_calls::read_log(&self.router, caller, request, answer)
+            }
+            call => answer(self.extended_call(caller, call)),
         }
     }
 

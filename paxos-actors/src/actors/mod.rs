@@ -1,6 +1,7 @@
 //! The actors of a node. They know each other only through the router; `graph` connects them.
 
 pub(crate) mod apply;
+mod backup_calls;
 mod deadline;
 pub mod gateway;
 mod heartbeat_log;

@@ -2,7 +2,7 @@
 
 use metrics::describe_gauge;
 
-const HELP: [(&str, &str); 34] = [
+const HELP: [(&str, &str); 37] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -25,6 +25,9 @@ const HELP: [(&str, &str); 34] = [
     ("paxos_queue_bytes", "Bytes that wait in a queue."),
     ("paxos_waiting_requests", "Requests that wait at the gateway."),
     ("paxos_sessions", "Open client sessions."),
+    ("paxos_backups", "Continuous backups that have reported within an hour."),
+    ("paxos_backup_lag_seconds", "The longest lag of these backups."),
+    ("paxos_backup_gaps", "The most gaps in the log of one of these backups."),
     ("paxos_link_up", "1 if the link to a peer is connected."),
     ("paxos_link_sent_total", "Messages sent to a peer."),
     ("paxos_link_dropped_total", "Messages for a peer that were dropped."),

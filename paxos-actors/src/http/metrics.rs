@@ -73,6 +73,7 @@ impl Metrics {
             self.describe_cluster(report);
             self.describe_log(report);
             self.describe_keys();
+            self.describe_backups();
             self.describe_network(report);
         });
         recorder.handle().render() + &self.recorder.handle().render()
@@ -121,6 +122,15 @@ impl Metrics {
         gauge!("paxos_waiting_requests").set(load.waiting.load(Ordering::Relaxed) as f64);
         gauge!("paxos_sessions").set(load.sessions.load(Ordering::Relaxed) as f64);
         gauge!("paxos_log_has_space").set(f64::from(load.space.load(Ordering::Relaxed) == 0));
+    }
+
+    fn describe_backups(&self) {
+        let backups = self.router.load.backups.lock().at(self.router.clock.now());
+        gauge!("paxos_backups").set(backups.len() as f64);
+        let lag = backups.iter().map(|(lag, _)| *lag).max();
+        gauge!("paxos_backup_lag_seconds").set(lag.unwrap_or_default());
+        let gaps = backups.iter().map(|(_, gaps)| *gaps).max();
+        gauge!("paxos_backup_gaps").set(gaps.unwrap_or_default() as f64);
     }
 
     fn describe_keys(&self) {

@@ -54,7 +54,6 @@ pub(crate) type SegmentValues = Option<Vec<(Ballot, Value)>>;
 impl ChosenLog {
     /// Reads from slot `first` on, up to the value that reaches `bytes_max`, and holds that slot.
     /// `answer` may run on the thread of the roles.
-    #[cfg_attr(not(test), expect(dead_code, reason = "no call of a client reads the log"))]
     pub(crate) fn read(
         &self,
         reader: LogReaderId,

@@ -11,6 +11,7 @@ use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
 use crate::log::DiskSpace;
+use crate::runtime::backups::KnownBackups;
 use crate::runtime::catch_up::CatchUpProgress;
 use crate::runtime::lag::Lag;
 use crate::runtime::snapshot_damage::SnapshotDamage;
@@ -51,6 +52,7 @@ pub struct Load {
     pub saving: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
+    pub(crate) backups: Mutex<KnownBackups>,
     pub(crate) snapshot_damage: SnapshotDamage,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,

@@ -2,6 +2,7 @@
 //! fails, the error says whether it may have had an effect. It does not cache answers, and needs
 //! only a tokio runtime.
 
+mod backup;
 mod calls;
 mod cluster;
 mod cluster_file;
@@ -59,6 +60,7 @@ use self::sessions::{Session, SessionPool};
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
 
+pub use self::backup::LogConnection;
 pub use self::cluster_status::{ClusterStatus, NodeStatus, Observation, ObservedChange};
 pub use self::error::ClientError;
 pub use self::failover::Failover;

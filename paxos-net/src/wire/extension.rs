@@ -14,6 +14,7 @@ use paxos_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::wire::backup::{BackupProgress, LogPage, LogPageRequest};
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::Refused;
 
@@ -35,6 +36,10 @@ pub enum ExtendedCall {
     Heartbeats(u64),
     /// Propose a change of the limits on idempotency keys, with the rules of `ChangeLease`.
     ChangeKeyLimits(KeyLimitsChange),
+    /// Return a [`LogPage`]. Only an admin may ask, and only over the network.
+    ReadLog(LogPageRequest),
+    /// Note the progress of a continuous backup. Only an admin may ask.
+    ReportBackup(BackupProgress),
 }
 
 impl ExtendedCall {
@@ -45,6 +50,7 @@ impl ExtendedCall {
             | ExtendedCall::ChangeLease(_)
             | ExtendedCall::Heartbeats(_)
             | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
+            ExtendedCall::ReadLog(_) | ExtendedCall::ReportBackup(_) => FrameworkVersion::V3,
         }
     }
 }
@@ -61,6 +67,10 @@ pub enum ExtendedResponse {
     Proposed,
     /// The answer to [`ExtendedCall::Heartbeats`].
     Heartbeats(HeartbeatPage),
+    /// The answer to [`ExtendedCall::ReadLog`]; `None` if the node does not have the slot.
+    Log(Option<LogPage>),
+    /// The answer to [`ExtendedCall::ReportBackup`].
+    Noted,
 }
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks

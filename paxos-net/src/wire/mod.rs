@@ -1,6 +1,7 @@
 //! What travels over a connection: the messages, their two encodings, the frames that carry them,
 //! and the codes with which a connection is closed.
 
+pub(crate) mod backup;
 pub(crate) mod close;
 pub mod codec;
 pub(crate) mod extension;
@@ -9,6 +10,7 @@ pub mod frame;
 pub mod protocol;
 pub(crate) mod receipts;
 
+pub use backup::{BackupProgress, LogPage, LogPageRequest};
 pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,

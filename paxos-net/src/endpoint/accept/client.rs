@@ -153,7 +153,7 @@ async fn serve_requests(
 /// immediately.
 fn accept_requests(
     shared: &Shared,
-    client: &ClientConnection,
+    client: &Arc<ClientConnection>,
     caller: &Caller,
     frames: &[Bytes],
 ) -> Result<(), Close> {
@@ -216,18 +216,19 @@ fn accept_requests(
 /// Answers an extended or unknown call. Returns false if the frame is no request at all.
 fn answer_other_call(
     shared: &Shared,
-    client: &ClientConnection,
+    client: &Arc<ClientConnection>,
     caller: &Caller,
     frame: &[u8],
 ) -> bool {
     if let Ok(VersionEnvelope { body, .. }) =
         client.codec.decode::<VersionEnvelope<ExtendedFrame>>(frame)
     {
-        let response = match body.content() {
-            Some(call) => shared.service.extended_call(caller, call),
-            None => ExtendedResponse::Refused(Refused::Unsupported),
-        };
-        client.respond_extended(body.id, &response);
+        let (client, id) = (client.clone(), body.id);
+        let answer = move |response| client.respond_extended(id, &response);
+        match body.content() {
+            Some(call) => shared.service.begin_extended_call(caller, call, Box::new(answer)),
+            None => answer(ExtendedResponse::Refused(Refused::Unsupported)),
+        }
         return true;
     }
     let Some(id) = id_of_unknown_call(client.codec, frame) else { return false };

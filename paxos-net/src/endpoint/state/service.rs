@@ -73,6 +73,17 @@ pub trait Service: Send + Sync + 'static {
         let _ = (caller, call);
         ExtendedResponse::Refused(Refused::Unsupported)
     }
+
+    /// Like [`Service::extended_call`], for a client on the network. The answer may come later, and
+    /// from any thread. Default: the answer of that method.
+    fn begin_extended_call(
+        &self,
+        caller: &Caller,
+        call: ExtendedCall,
+        answer: Box<dyn FnOnce(ExtendedResponse) + Send>,
+    ) {
+        answer(self.extended_call(caller, call));
+    }
 }
 
 /// The sender of requests.

@@ -1,0 +1,99 @@
+//! The calls of a continuous backup. They need an admin's certificate.
+
+use std::time::Duration;
+
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::{NodeId, Slot, Value};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::calls::{ALL_NODES_TIMEOUT, ask_extended_over};
+use super::error::ClientError;
+use super::wire::Wire;
+use super::{Client, unexpected};
+use crate::wire::backup::{BackupProgress, LogPageRequest};
+use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+
+/// No value has this many bytes.
+const VALUE_MAX: usize = 16 * COMMAND_MAX;
+
+/// Reads chosen values from one run of one node.
+pub struct LogConnection {
+    wire: Wire,
+    backup: u64,
+}
+
+impl Client {
+    /// The nodes that this client knows, with the leader last: it is busy with other clients.
+    pub fn log_sources(&self) -> Vec<NodeId> {
+        let (mut nodes, leader) = (self.inner.nodes.callable(), self.inner.nodes.leader());
+        nodes.sort_by_key(|node| Some(*node) == leader);
+        nodes
+    }
+
+    /// Connects to a node, for the backup with this [number](LogPageRequest::backup).
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn connect_to_log(
+        &self,
+        node: NodeId,
+        backup: u64,
+        timeout: Duration,
+    ) -> Result<LogConnection, ClientError> {
+        Ok(LogConnection { wire: self.dial(node, Instant::now() + timeout).await?, backup })
+    }
+
+    /// Sends the progress of a backup to all nodes that answer within 2 s. They keep their log for
+    /// 60 s, if they have the space.
+    pub async fn report_backup(&self, progress: BackupProgress) {
+        let (deadline, mut calls) = (Instant::now() + ALL_NODES_TIMEOUT, JoinSet::new());
+        for node in self.inner.nodes.callable() {
+            let (client, call) = (self.clone(), ExtendedCall::ReportBackup(progress));
+            calls.spawn(async move {
+                let wire = client.dial(node, deadline).await?;
+                ask_extended_over(&wire, call, client.answer_deadline(&wire, deadline)).await
+            });
+        }
+        calls.join_all().await;
+    }
+}
+
+impl LogConnection {
+    /// Some values from slot `first` on, and the first slot that the node does not know to be
+    /// chosen. It does not wait for new values. `None` if the node no longer has `first`.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Witnesses and nodes before release 0.3.0 do not support the call.
+    pub async fn read(
+        &self,
+        first: Slot,
+        timeout: Duration,
+    ) -> Result<Option<(Vec<Value>, Slot)>, ClientError> {
+        let (deadline, mut bytes) = (Instant::now() + timeout, Vec::new());
+        while bytes.len() < VALUE_MAX {
+            let request = LogPageRequest { backup: self.backup, first, offset: bytes.len() };
+            let page = match ask_extended_over(&self.wire, ExtendedCall::ReadLog(request), deadline)
+                .await?
+            {
+                ExtendedResponse::Log(Some(page)) => page,
+                ExtendedResponse::Log(None) => return Ok(None),
+                ExtendedResponse::Refused(refused) => return Err(refused.into()),
+                _ => break,
+            };
+            bytes.extend_from_slice(&page.bytes);
+            let (mut values, mut rest) = (Vec::new(), &*bytes);
+            while let Ok((value, later)) = postcard::take_from_bytes(rest) {
+                values.push(value);
+                rest = later;
+            }
+            if !values.is_empty() || bytes.is_empty() {
+                return Ok(Some((values, page.end)));
+            }
+            if page.bytes.is_empty() {
+                break;
+            }
+        }
+        Err(unexpected())
+    }
+}

@@ -1,0 +1,62 @@
+//! What a continuous backup and a node send to each other.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::value::payload;
+use paxos_core::{Slot, Value};
+use serde::{Deserialize, Serialize};
+
+/// Asks for chosen values. The node then keeps its log from `first` on for a while.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogPageRequest {
+    /// A random number that identifies the backup.
+    pub backup: u64,
+    /// The first slot.
+    pub first: Slot,
+    /// The bytes of its value that earlier pages have had.
+    pub offset: usize,
+}
+
+/// Values of consecutive slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogPage {
+    /// One value after the other. The last one may be cut, because a value can exceed a frame.
+    #[serde(with = "payload")]
+    pub(crate) bytes: Bytes,
+    /// The first slot that the node does not know to be chosen.
+    pub(crate) end: Slot,
+}
+
+/// The condition of a continuous backup. Nodes keep the log for it, and show it in their metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupProgress {
+    /// See [`LogPageRequest::backup`].
+    pub backup: u64,
+    /// The first slot that it may still read.
+    pub needs: Slot,
+    /// It has all commands that were acknowledged this long ago; `None` until it has caught up.
+    pub lag: Option<Duration>,
+    /// The number of places at which its log lacks slots.
+    pub gaps: u64,
+}
+
+impl LogPage {
+    /// A node reads values up to the one that reaches this size. Most pages then need no cut.
+    pub const VALUE_BYTES: usize = COMMAND_MAX / 2;
+
+    /// The answer to a request. `end` is the first slot that is not known to be chosen.
+    pub fn new(request: &LogPageRequest, values: &[Value], end: Slot) -> Self {
+        let append = |bytes, value| postcard::to_extend(value, bytes).expect("a value encodes");
+        let all = Bytes::from(values.iter().fold(Vec::new(), append));
+        let mut bytes = all.slice(request.offset.min(all.len())..);
+        bytes.truncate(COMMAND_MAX);
+        LogPage { bytes, end }
+    }
+}
