@@ -4,6 +4,7 @@
 
 mod addresses;
 mod backup_faults;
+mod backup_follow;
 mod backup_streams;
 mod backups;
 mod certificates;

@@ -94,14 +94,14 @@ Examples:
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
-  {app} backup /var/backups/{app}-1 --identity admin
+  {app} backup --follow /var/backups/{app} --identity admin
   {app} backup B --cluster D/cluster.toml --identity D/admin
   {app} backup - --identity admin | gzip > backup.tar.gz";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   {app} restore B --nodes h1:7400,h2:7400,h3:7400 --dir new
-  {app} restore /var/backups/{app}-1 --nodes 127.0.0.1:7501,127.0.0.1:7502,127.0.0.1:7503
+  {app} restore /var/backups/{app} --until 2027-01-05T14:30:00Z --nodes 127.0.0.1:7501
   {app} restore - --nodes h1:7400 --dir alone < backup.tar";
 
 const LOG_EXAMPLES: &str = "\

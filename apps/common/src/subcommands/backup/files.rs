@@ -326,7 +326,7 @@ fn no_backup(path: &Path, error: &io::Error) -> Fault {
     Fault::new(exit, format!("{} is not a backup: {error}", path.display()))
 }
 
-fn damaged(path: &Path, why: impl Display) -> Fault {
+pub(super) fn damaged(path: &Path, why: impl Display) -> Fault {
     Fault::new(Exit::Disk, format!("{} is damaged: {why}; use another backup", path.display()))
 }
 

@@ -2,9 +2,17 @@
 
 mod download;
 mod files;
+mod folder;
+mod follow;
+mod listing;
+mod moment;
 mod restore;
 mod restore_source;
+mod rewind;
+mod slot_file;
 mod spool;
+mod verify;
+mod walk;
 
 use std::path::PathBuf;
 
@@ -14,8 +22,11 @@ use paxos_core::{NodeId, StateMachine};
 
 use self::download::{SnapshotDownload, StateDecoder};
 use self::files::BackupPlace;
+use self::folder::BackupFolder;
+use self::follow::FollowOptions;
+use self::moment::LogMoment;
 pub use self::restore::RestoreCommand;
-use crate::cli::exit::Exit;
+use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
@@ -42,6 +53,34 @@ pub struct BackupCommand {
     #[arg(long)]
     without_quorum: bool,
 
+    /// Keep the backup in DIR current until a signal arrives, or continue an earlier run
+    ///
+    /// Stores a base, then every chosen command, and a new base from time to time. With those,
+    /// `restore --until` can return to any moment.
+    #[arg(long, conflicts_with_all = ["node", "without_quorum", "verify", "commands"])]
+    follow: bool,
+
+    #[command(flatten)]
+    follow_options: FollowOptions,
+
+    /// Check every file of the backup in DIR, and print the slots that can be restored
+    #[arg(long, conflicts_with_all = ["node", "without_quorum", "commands", "keep", "base_every"])]
+    verify: bool,
+
+    /// List the commands that --follow has stored in DIR, with slot, date and identity
+    #[arg(long, conflicts_with_all = ["node", "without_quorum", "keep", "base_every"])]
+    commands: bool,
+
+    /// With --commands: the first slot, or a date such as 2027-01-05T14:30:00Z
+    #[arg(long, value_name = "SLOT|DATE", requires = "commands")]
+    #[arg(conflicts_with_all = ["follow", "verify", "node", "without_quorum"])]
+    from: Option<LogMoment>,
+
+    /// With --commands: the last slot or date
+    #[arg(long, value_name = "SLOT|DATE", requires = "commands")]
+    #[arg(conflicts_with_all = ["follow", "verify", "node", "without_quorum"])]
+    until: Option<LogMoment>,
+
     #[command(flatten)]
     common: Common,
 }
@@ -54,6 +93,9 @@ impl BackupCommand {
     /// See [`paxos_net::ClientError`]. Also if no quorum answers, if the certificate is not an
     /// administrator's, or if the folder is not empty. In these cases nothing is written.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+        if self.commands {
+            return Err(Fault::usage("--commands needs the program of the service").into());
+        }
         self.run_with(output, |_| Ok(()))
     }
 
@@ -62,10 +104,24 @@ impl BackupCommand {
     /// # Errors
     /// As for [`BackupCommand::run`]. Also if the service cannot decode the copy.
     pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
+        if self.commands {
+            let folder = BackupFolder::open(&self.dir)?;
+            return listing::list_commands::<S>(&folder, self.from, self.until, output);
+        }
         self.run_with(output, decode_state::<S>)
     }
 
     fn run_with(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<Exit> {
+        if self.verify {
+            return verify::verify(&self.dir, decode, output);
+        }
+        if self.follow {
+            return self.follow_options.run(
+                &self.dir,
+                &self.common,
+                self.download(output, decode)?,
+            );
+        }
         let place = BackupPlace::of(&self.dir);
         let target = place.claim()?;
         let download = self.download(output, decode)?;

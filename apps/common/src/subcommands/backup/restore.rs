@@ -11,6 +11,7 @@ use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 
 use super::files::{CheckedBackup, claim_folder};
+use super::moment::LogMoment;
 use super::restore_source::read_state;
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
@@ -27,6 +28,12 @@ pub struct RestoreCommand {
     /// Also the data directory of a stopped node, up to its last intact slot.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
+
+    /// The last slot to restore, or a date such as 2027-01-05T14:30:00Z [default: the newest]
+    ///
+    /// For a folder of `backup --follow`. A data directory takes only a slot.
+    #[arg(long, value_name = "SLOT|DATE")]
+    until: Option<LogMoment>,
 
     /// Addresses of the new nodes, numbered from 1 in this order
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',', required = true)]
@@ -56,7 +63,7 @@ impl RestoreCommand {
         extended.overrides_lease = self.lease.is_given();
         let scratch = claim_folder(&self.dir, "restore")?;
         let CheckedBackup { manifest, content, mut snapshot } =
-            read_state::<S>(&self.backup, scratch.path(), output)?;
+            read_state::<S>(&self.backup, self.until, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let preset = self.lease.apply(preset);
         let options =

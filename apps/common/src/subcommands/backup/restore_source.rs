@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use paxos_actors::node::StoppedNode;
-use paxos_core::StateMachine;
+use paxos_core::{Slot, StateMachine};
 
 use super::files::{BackupPlace, CheckedBackup};
+use super::folder::BackupFolder;
+use super::moment::LogMoment;
+use super::rewind::state_at;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
@@ -14,13 +17,28 @@ use crate::cli::progress::Progress;
 /// folder `scratch`.
 pub(super) fn read_state<S: StateMachine>(
     path: &Path,
+    until: Option<LogMoment>,
     scratch: &Path,
     output: &Output,
 ) -> anyhow::Result<CheckedBackup> {
     let progress = Progress::start(output, "reading the backup".to_owned(), None);
     let warn = |text: &str| output.message(format_args!("warning: {text}"));
-    if let Some(data) = StoppedNode::find(path) {
-        return salvage(&StoppedNode::open::<S>(&data)?, path, scratch, &warn);
+    if BackupFolder::is_at(path) {
+        let folder = BackupFolder::open(path)?;
+        let snapshot = state_at::<S>(&folder, until, scratch, &warn)?;
+        return Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?);
+    }
+    let data = StoppedNode::find(path);
+    let last = match until {
+        None => None,
+        Some(LogMoment::Slot(slot)) if data.is_some() => Some(Slot(slot)),
+        Some(_) => {
+            let text = "--until needs a folder of `backup --follow`, or a slot of a data directory";
+            return Err(Fault::usage(text).into());
+        }
+    };
+    if let Some(data) = data {
+        return salvage(&StoppedNode::open::<S>(&data)?, path, last, scratch, &warn);
     }
     if path.extension().is_some_and(|it| it == "snap")
         && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
@@ -38,15 +56,24 @@ pub(super) fn read_state<S: StateMachine>(
 fn salvage(
     node: &StoppedNode,
     path: &Path,
+    last: Option<Slot>,
     scratch: &Path,
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<CheckedBackup> {
-    let salvaged = node.salvage(None, scratch).map_err(|error| {
+    let salvaged = node.salvage(last, scratch).map_err(|error| {
         Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
     })?;
     salvaged.damage.iter().for_each(|text| warn(text));
     let backup = CheckedBackup::of_snapshot(node.identity().cluster, &salvaged.snapshot)?;
     let (slot, known) = (backup.manifest.slot, salvaged.last_known.0);
+    match last {
+        Some(Slot(last)) if last == slot => return Ok(backup),
+        Some(_) => {
+            let text = format!("the log in {} reaches only slot {slot}", path.display());
+            return Err(Fault::usage(text).into());
+        }
+        None => {}
+    }
     if known > slot {
         warn(&format!(
             "slots {} to {known} are left out: the first is unreadable, or not known to be chosen",

@@ -1,0 +1,174 @@
+//! Selects the node from which a continuous backup reads the log.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use paxos_core::{NodeId, Slot, Value};
+use paxos_net::client::{Client, ClientError, LogConnection};
+use paxos_net::protocol::Refused;
+
+use crate::cli::exit::{Exit, Fault};
+
+/// The time for one answer. It is short, because a dead node adds it to the lag, and it grows on a
+/// slow link.
+const PATIENCE: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(60);
+
+/// A node that is down delays the next one by at most this time.
+const CONNECT_MAX: Duration = Duration::from_secs(4);
+
+/// A node is left after this many answers in a row that end before a confirmed slot.
+const STALE_ANSWERS_MAX: u32 = 3;
+
+/// A slot counts as lost after this many rounds over all nodes without it.
+const MISSING_ROUNDS_MAX: u32 = 3;
+
+pub(super) struct LogSource<'a> {
+    client: &'a Client,
+    backup: u64,
+    /// The present node, and those that follow in this round.
+    nodes: VecDeque<NodeId>,
+    connection: Option<LogConnection>,
+    patience: Duration,
+    stale_answers: u32,
+    /// A slot, and in how many rounds a node has not had it.
+    missing: (Slot, u32),
+}
+
+enum Miss {
+    Trimmed,
+    Behind,
+    OtherHistory,
+    Failed(ClientError),
+}
+
+impl<'a> LogSource<'a> {
+    pub(super) fn new(client: &'a Client, backup: u64) -> Self {
+        LogSource {
+            client,
+            backup,
+            nodes: VecDeque::new(),
+            connection: None,
+            patience: *PATIENCE.start(),
+            stale_answers: 0,
+            missing: (Slot::FIRST, 0),
+        }
+    }
+
+    /// Whether no node that answers has this slot any more.
+    pub(super) fn has_lost(&self, slot: Slot) -> bool {
+        self.missing.0 == slot && self.missing.1 >= MISSING_ROUNDS_MAX
+    }
+
+    /// The values from slot `next` on, and whether more are waiting. `last` is the value before
+    /// them. All slots below `confirmed` are chosen. It fails only if a repetition cannot help.
+    pub(super) async fn read(
+        &mut self,
+        next: Slot,
+        last: Option<&Value>,
+        confirmed: Slot,
+    ) -> anyhow::Result<(Vec<Value>, bool)> {
+        let is_whole_round = self.nodes.is_empty();
+        if is_whole_round {
+            self.nodes = self.client.log_sources().into();
+        }
+        let mut misses = Vec::new();
+        while let Some(&node) = self.nodes.front() {
+            let began = Instant::now();
+            let read = self.read_from(node, next, last).await;
+            self.adapt_patience(began.elapsed(), read.is_ok());
+            match read {
+                Ok((values, end)) => {
+                    self.stale_answers = if end < confirmed { self.stale_answers + 1 } else { 0 };
+                    if self.stale_answers >= STALE_ANSWERS_MAX {
+                        self.leave_node();
+                    }
+                    let has_more = !values.is_empty() && next.plus(values.len() as u64) < end;
+                    if !values.is_empty() || end >= confirmed {
+                        self.missing.1 = 0;
+                    } else if !misses.is_empty() {
+                        // A node that is stuck must not hide what the others have answered.
+                        self.judge(next, misses, false)?;
+                    }
+                    return Ok((values, has_more));
+                }
+                Err(miss) => misses.push(miss),
+            }
+            self.leave_node();
+        }
+        self.judge(next, misses, is_whole_round).map(|()| (Vec::new(), false))
+    }
+
+    /// Invariant: a new connection first shows the last stored value again, if its node has that.
+    /// After old disks have returned, a cluster can have other values in the same slots.
+    async fn read_from(
+        &mut self,
+        node: NodeId,
+        next: Slot,
+        last: Option<&Value>,
+    ) -> Result<(Vec<Value>, Slot), Miss> {
+        let connection = match &self.connection {
+            Some(connection) => connection,
+            None => {
+                let timeout = self.patience.min(CONNECT_MAX);
+                let new = self.client.connect_to_log(node, self.backup, timeout).await?;
+                if let Some(last) = last
+                    && let Some((values, _)) = new.read(Slot(next.0 - 1), self.patience).await?
+                    && values.first().ok_or(Miss::Behind)? != last
+                {
+                    return Err(Miss::OtherHistory);
+                }
+                self.connection.insert(new)
+            }
+        };
+        connection.read(next, self.patience).await?.ok_or(Miss::Trimmed)
+    }
+
+    fn leave_node(&mut self) {
+        self.nodes.pop_front();
+        (self.connection, self.stale_answers) = (None, 0);
+    }
+
+    fn adapt_patience(&mut self, took: Duration, has_answer: bool) {
+        let patience = match has_answer {
+            true => (self.patience * 7 / 8).max(took * 4),
+            false => self.patience.max(took * 2),
+        };
+        self.patience = patience.clamp(*PATIENCE.start(), *PATIENCE.end());
+    }
+
+    /// Draws the conclusions from attempts that have brought no value.
+    fn judge(&mut self, next: Slot, misses: Vec<Miss>, is_whole_round: bool) -> anyhow::Result<()> {
+        if misses.iter().any(|miss| matches!(miss, Miss::Trimmed)) {
+            let rounds = if self.missing.0 == next { self.missing.1 } else { 0 };
+            self.missing = (next, rounds.saturating_add(1));
+        }
+        if is_whole_round && misses.iter().any(|miss| matches!(miss, Miss::OtherHistory)) {
+            let text = format!(
+                "the cluster has another value in slot {} than the backup, as after a start on \
+                 old disks: keep this folder, and follow into a new one",
+                next.0 - 1
+            );
+            return Err(Fault::new(Exit::Configuration, text).into());
+        }
+        let is_lasting = |miss: &Miss| {
+            let Miss::Failed(error) = miss else { return false };
+            matches!(Exit::of_code(error.exit_code()), Exit::Certificate | Exit::Configuration)
+        };
+        let is_hopeless = is_whole_round && misses.iter().all(is_lasting);
+        match misses.into_iter().next().filter(|_| is_hopeless) {
+            Some(Miss::Failed(ClientError::Refused(Refused::Unsupported))) => {
+                let text = "no node sends its log: that needs release 0.3.0 or later, and a state";
+                Err(Fault::new(Exit::Configuration, text).into())
+            }
+            Some(Miss::Failed(error)) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl From<ClientError> for Miss {
+    fn from(error: ClientError) -> Self {
+        Miss::Failed(error)
+    }
+}

@@ -1,0 +1,69 @@
+//! A point in the history of a cluster, as an operator names it and reads it.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::str::FromStr;
+
+use jiff::Timestamp;
+use paxos_core::Slot;
+use paxos_core::service::replica::LogCursor;
+use serde::{Serialize, Serializer};
+
+/// The value of `--from` or `--until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LogMoment {
+    Slot(u64),
+    Date(Timestamp),
+}
+
+/// A slot with its date, in whole microseconds: a printed date selects its own slot.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct DatedSlot {
+    pub(super) slot: u64,
+    /// `None` until a leader has announced a date.
+    #[serde(serialize_with = "as_text")]
+    pub(super) date: Option<Timestamp>,
+}
+
+impl LogMoment {
+    /// Whether the end of a base alone shows that the base is newer.
+    pub(super) fn precedes_base(self, end: Slot) -> bool {
+        matches!(self, Self::Slot(slot) if Slot(slot).next() < end)
+    }
+}
+
+impl DatedSlot {
+    /// The last slot that a cursor has passed.
+    pub(super) fn of(cursor: &LogCursor) -> Self {
+        let micros = cursor.date().and_then(|date| date.as_micros().try_into().ok());
+        let date = micros.and_then(|micros| Timestamp::from_microsecond(micros).ok());
+        DatedSlot { slot: cursor.next_slot().0.saturating_sub(1), date }
+    }
+
+    pub(super) fn compare(&self, moment: LogMoment) -> Ordering {
+        match moment {
+            LogMoment::Slot(slot) => self.slot.cmp(&slot),
+            LogMoment::Date(date) => self.date.cmp(&Some(date)),
+        }
+    }
+}
+
+impl FromStr for LogMoment {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.parse().map(Self::Slot).or_else(|_| text.parse().map(Self::Date));
+        parsed.map_err(|_| "name a slot, or a date with its offset such as 2027-01-05T14:30:00Z")
+    }
+}
+
+impl fmt::Display for DatedSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "slot {}", self.slot)?;
+        self.date.map_or(Ok(()), |date| write!(f, " ({date:.6})"))
+    }
+}
+
+fn as_text<S: Serializer>(date: &Option<Timestamp>, serializer: S) -> Result<S::Ok, S::Error> {
+    date.map(|date| format!("{date:.6}")).serialize(serializer)
+}

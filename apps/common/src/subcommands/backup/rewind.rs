@@ -1,0 +1,100 @@
+//! Computes the state of one moment from a base and the log after it.
+
+use std::path::{Path, PathBuf};
+
+use paxos_actors::InitError;
+use paxos_actors::node::LogReplay;
+use paxos_core::StateMachine;
+use paxos_core::service::replica::{LogCursor, service_of_snapshot};
+
+use super::folder::BackupFolder;
+use super::moment::{DatedSlot, LogMoment};
+use super::walk::LogWalk;
+use crate::cli::exit::{Exit, Fault};
+
+const SEE_RANGE: &str = "`backup --verify` prints what can be restored";
+
+/// Writes a snapshot of the last slot that is not after `until` into the folder `scratch`.
+pub(super) fn state_at<S: StateMachine>(
+    folder: &BackupFolder,
+    until: Option<LogMoment>,
+    scratch: &Path,
+    warn: &dyn Fn(&str),
+) -> anyhow::Result<PathBuf> {
+    let base = newest_base::<S>(folder, until, warn)?;
+    // A bad file shows here, before an import that can take minutes.
+    let last = last_slot(folder, base.clone(), until, warn)?;
+    let path = folder.base_path(base.next_slot());
+    if DatedSlot::of(&base).slot == last {
+        return Ok(path);
+    }
+    let failed = |error| {
+        Fault::new(Exit::Disk, format!("cannot apply the log to {}: {error}", path.display()))
+    };
+    let mut replay = LogReplay::open::<S>(folder.label.cluster, &path, scratch).map_err(failed)?;
+    let mut walk = LogWalk::new(folder, base);
+    while replay.next_slot().0 <= last {
+        let value = walk.advance().map_err(|problem| Fault::new(Exit::Disk, problem))?;
+        let changed = || Fault::new(Exit::TryAgain, "the backup has become shorter: try again");
+        replay.apply(&value.ok_or_else(changed)?).map_err(failed)?;
+    }
+    Ok(replay.save(scratch).map_err(failed)?)
+}
+
+fn newest_base<S: StateMachine>(
+    folder: &BackupFolder,
+    until: Option<LogMoment>,
+    warn: &dyn Fn(&str),
+) -> anyhow::Result<LogCursor> {
+    let mut error = None;
+    let ends = folder.bases.iter().rev();
+    for end in ends.filter(|end| until.is_none_or(|until| !until.precedes_base(**end))) {
+        error.take().inspect(|error| warn(&format!("trying an older base: {error}")));
+        match folder.read_base(*end) {
+            Ok((cursor, _))
+                if until.is_some_and(|it| DatedSlot::of(&cursor).compare(it).is_gt()) => {}
+            Ok((cursor, state)) => {
+                let (runs, _) = service_of_snapshot(&state)?;
+                return match runs == S::NAME {
+                    true => Ok(cursor),
+                    false => Err(InitError::OtherService { runs, program: S::NAME }.into()),
+                };
+            }
+            Err(unusable) => error = Some(unusable),
+        }
+    }
+    let text = format!("{} has no base before that moment: {SEE_RANGE}", folder.path.display());
+    Err(error.unwrap_or(Fault::usage(text)).into())
+}
+
+fn last_slot(
+    folder: &BackupFolder,
+    base: LogCursor,
+    until: Option<LogMoment>,
+    warn: &dyn Fn(&str),
+) -> Result<u64, Fault> {
+    let mut walk = LogWalk::new(folder, base);
+    let mut last = walk.position();
+    while until != Some(LogMoment::Slot(last.slot)) {
+        let value = walk.advance().map_err(|problem| {
+            let advice = format!("`--until {}` restores the state before that", last.slot);
+            Fault::new(Exit::Disk, format!("{problem}; {advice}"))
+        })?;
+        if value.is_none() {
+            folder.tail_warning().inspect(|text| warn(text));
+            if matches!(until, Some(LogMoment::Slot(_))) {
+                return Err(Fault::usage(format!("the backup ends with {last}: {SEE_RANGE}")));
+            }
+            warn(&format!("the backup ends with {last}, and has no later commands"));
+            break;
+        }
+        if until.is_some_and(|until| walk.position().compare(until).is_gt()) {
+            break;
+        }
+        last = walk.position();
+    }
+    if matches!(until, Some(LogMoment::Date(_))) && last.date.is_none() {
+        return Err(Fault::usage(format!("no slot has a date before that moment: {SEE_RANGE}")));
+    }
+    Ok(last.slot)
+}

@@ -1,0 +1,121 @@
+//! A file with the values of consecutive slots: a frame with a head, then frames with values.
+
+use paxos_core::{ClusterId, Slot, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The length of the body, its checksum, and a checksum of both. With the last one, a damaged
+/// length does not look like an unfinished write.
+const FRAME_HEADER: usize = 12;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SlotFileHead {
+    pub(super) cluster: ClusterId,
+    pub(super) first: Slot,
+    /// The ends of the bases that the folder had when this file began.
+    pub(super) bases: Vec<Slot>,
+}
+
+/// The intact beginning of a file.
+#[derive(Default)]
+pub(super) struct SlotFile {
+    pub(super) bases: Vec<Slot>,
+    pub(super) values: Vec<Value>,
+    /// What is wrong with the rest.
+    pub(super) flaw: Option<FileFlaw>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum FileFlaw {
+    #[error("is cut")]
+    Cut,
+    #[error("is damaged")]
+    Damaged,
+    #[error("belongs to another cluster or to other slots")]
+    Foreign,
+    #[error("cannot be read ({0})")]
+    Unreadable(String),
+}
+
+impl SlotFileHead {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        frame(self)
+    }
+}
+
+impl SlotFile {
+    /// The frame for the values from slot `first` on.
+    pub(super) fn encode(first: Slot, values: &[Value]) -> Vec<u8> {
+        frame(&(first, values))
+    }
+
+    pub(super) fn decode(cluster: ClusterId, first: Slot, bytes: &[u8]) -> Self {
+        let mut file = SlotFile::default();
+        file.flaw = file.add_frames(cluster, first, bytes).err();
+        file
+    }
+
+    fn add_frames(
+        &mut self,
+        cluster: ClusterId,
+        first: Slot,
+        mut bytes: &[u8],
+    ) -> Result<(), FileFlaw> {
+        let head: SlotFileHead = take_frame(&mut bytes)?;
+        if (head.cluster, head.first) != (cluster, first) {
+            return Err(FileFlaw::Foreign);
+        }
+        self.bases = head.bases;
+        while !bytes.is_empty() {
+            let (slot, values): (Slot, Vec<Value>) = take_frame(&mut bytes)?;
+            if slot != first.plus(self.values.len() as u64) {
+                return Err(FileFlaw::Damaged);
+            }
+            self.values.extend(values);
+        }
+        Ok(())
+    }
+}
+
+fn frame(body: &impl Serialize) -> Vec<u8> {
+    let body = postcard::to_stdvec(body).expect("plain data always encodes");
+    let start = [body.len() as u32, crc32c::crc32c(&body)].map(u32::to_le_bytes).concat();
+    [&start[..], &crc32c::crc32c(&start).to_le_bytes(), &body].concat()
+}
+
+fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
+    let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER>().ok_or(FileFlaw::Cut)?;
+    let number = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
+    if crc32c::crc32c(&header[..8]) != number(8) {
+        return Err(FileFlaw::Damaged);
+    }
+    let (body, rest) = rest.split_at_checked(number(0) as usize).ok_or(FileFlaw::Cut)?;
+    if crc32c::crc32c(body) != number(4) {
+        return Err(FileFlaw::Damaged);
+    }
+    *bytes = rest;
+    postcard::from_bytes(body).map_err(|_| FileFlaw::Damaged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_never_looks_like_a_cut() {
+        let (cluster, first) = (ClusterId(7), Slot(5));
+        let head = SlotFileHead { cluster, first, bases: vec![first] }.encode();
+        let values = SlotFile::encode(first, &[Value::Noop, Value::Noop]);
+        let intact = [&head[..], &values].concat();
+        let flaw = |bytes: &[u8]| SlotFile::decode(cluster, first, bytes).flaw;
+        assert_eq!(SlotFile::decode(cluster, first, &intact).values.len(), 2);
+        for at in 0..intact.len() {
+            assert_eq!(flaw(&intact[..at]), (at != head.len()).then_some(FileFlaw::Cut));
+            let mut changed = intact.clone();
+            changed[at] ^= 64;
+            assert_eq!(flaw(&changed), Some(FileFlaw::Damaged));
+        }
+        assert_eq!(flaw(&[&intact[..], &values].concat()), Some(FileFlaw::Damaged));
+        assert_eq!(SlotFile::decode(ClusterId(8), first, &intact).flaw, Some(FileFlaw::Foreign));
+    }
+}
