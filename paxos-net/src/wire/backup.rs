@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::value::payload;
-use paxos_core::{Slot, Value};
+use paxos_core::{Slot, Value, payload};
 use serde::{Deserialize, Serialize};
 
 /// Asks for chosen values. The node then keeps its log from `first` on for a while.

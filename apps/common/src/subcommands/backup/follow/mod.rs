@@ -123,7 +123,7 @@ impl FollowOptions {
         if let Some((&first, None)) = folder.logs.last_key_value()
             && let Some(problem) = folder.problem_of(first, &folder.read_log(first))
         {
-            output.message(format_args!("warning: {problem}: reading these slots again"));
+            output.message(format_args!("warning: {problem}"));
         }
         let source = LogSource::new(client, folder.label.backup.into());
         let writer = FolderWriter::resume(folder, staging.path())?;
@@ -185,7 +185,7 @@ impl Follower<'_> {
                 if end > next {
                     let (first, last) = (next.0, end.0 - 1);
                     self.output.message(format_args!(
-                        "warning: the backup has a gap: no node had slots {first} to {last} any more"
+                        "warning: the backup has a gap: no node has slots {first} to {last}"
                     ));
                 }
                 self.report("base", end)?;

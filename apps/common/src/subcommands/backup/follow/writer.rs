@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use paxos_core::{Slot, Value};
 
 use crate::subcommands::backup::folder::BackupFolder;
-use crate::subcommands::backup::slot_file::{SlotFile, SlotFileHead};
+use crate::subcommands::backup::slot_file::{FileFlaw, SlotFile, SlotFileHead};
 
 /// The open file is finished when it has this many bytes, or this age and a value.
 const FILE_BYTES: u64 = 16 << 20;
@@ -36,7 +36,16 @@ impl FolderWriter {
     /// Continues after the intact part of the newest file, or else after the newest base.
     pub(super) fn resume(mut folder: BackupFolder, scratch: &Path) -> io::Result<Self> {
         let (first, mut values) = match folder.logs.last_key_value() {
-            Some((&first, None)) => (first, folder.read_log(first).values),
+            Some((&first, None)) => {
+                let file = folder.read_log(first);
+                // Such a file may be intact, so it is not replaced.
+                if matches!(file.flaw, Some(FileFlaw::Foreign | FileFlaw::Unreadable(_))) {
+                    return Err(io::Error::other(
+                        folder.problem_of(first, &file).unwrap_or_default(),
+                    ));
+                }
+                (first, file.values)
+            }
             Some((_, Some(end))) => (*end, Vec::new()),
             None => (folder.bases.last().copied().unwrap_or(Slot::FIRST), Vec::new()),
         };
