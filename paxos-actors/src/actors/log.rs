@@ -5,6 +5,8 @@
 //! checks whether writes make progress and reports the condition of the disk to the election role,
 //! which then transfers leadership to another node. The router limits the queue meanwhile.
 
+mod reads;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +16,13 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record};
+use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
+use crate::runtime::chosen_log::ReadSegments;
 use crate::runtime::environment::{NodeStep, Writes};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
@@ -43,9 +47,14 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// is 1 s. One check is not enough: after a pause of the whole process every write looks late.
 const STALLED_CHECKS: u32 = 4;
 
+/// The interval at which retained segments are compared with their holds and the free space.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
 /// Receives writes and passes them to the writer.
 pub struct LogActor {
     writer: Writer,
+    /// `None` if the disk cannot be read beside the writer.
+    reads: Option<SegmentReads>,
     router: SharedRouter,
     progress: Progress,
 }
@@ -112,6 +121,9 @@ impl LogActor {
         router: SharedRouter,
     ) -> std::io::Result<Self> {
         let progress = Progress::default();
+        let has_thread = matches!(writes, Writes::Thread);
+        let reads = log.chosen_reader().map(|disk| SegmentReads::new(disk, has_thread, &router));
+        let reads = reads.transpose()?;
         let mut queue = Queue::new(log, router.clone(), progress.done.clone());
         let writer = match writes {
             Writes::Delayed(delay) => {
@@ -129,7 +141,7 @@ impl LogActor {
                 Writer::Thread { jobs: Some(jobs), thread: Some(thread) }
             }
         };
-        Ok(LogActor { writer, router, progress })
+        Ok(LogActor { writer, reads, router, progress })
     }
 
     fn submit(&mut self, job: Job, context: &mut Context<Self>) {
@@ -240,6 +252,16 @@ impl Progress {
 
 impl Actor for LogActor {
     type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.run_interval(REVIEW_EVERY, |actor, context| {
+            // Every job ends with a release.
+            let is_due = actor.router.chosen_log.retained.pass_time(REVIEW_EVERY);
+            if is_due && actor.progress.done.load(Ordering::Relaxed) == actor.progress.submitted {
+                actor.submit(Job::default(), context);
+            }
+        });
+    }
 }
 
 impl Drop for LogActor {
@@ -288,6 +310,17 @@ impl Handler<LogInput> for LogActor {
     }
 }
 
+impl Handler<ReadSegments> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, read: ReadSegments, _: &mut Context<Self>) {
+        match &mut self.reads {
+            Some(reads) => reads.submit(read),
+            None => (read.answer)(Some(Vec::new())),
+        }
+    }
+}
+
 impl Handler<RaiseFormat> for LogActor {
     type Result = ();
 
@@ -322,6 +355,12 @@ fn size(record: &Record) -> usize {
         }
         _ => RECORD_BYTES,
     }
+}
+
+/// Whether this node has learned an empty batch without a vote for it. The guard of membership
+/// changes proposes such batches, and must find out whether the disk of a learner syncs.
+fn is_probe(record: &Record) -> bool {
+    matches!(record, Record::Chosen { value: Some(Value::Commands(it)), .. } if it.bytes.is_empty())
 }
 
 impl Delayed {
@@ -397,7 +436,7 @@ impl Queue {
     fn write(&mut self, group: SyncGroup) -> Result<(), LogError> {
         // Status reports contain this duration, so it must follow virtual time too.
         let begun = Instant::now();
-        let written = self.log.append(&group.records);
+        let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
         // Groups without a sync take microseconds, and would hide a slow disk.
         if group.records.iter().any(Record::needs_sync) {
             self.router.load.add_write(begun.elapsed());
@@ -556,6 +595,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
+    use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
     use crate::runtime::load::Load;
@@ -592,6 +632,11 @@ pub(crate) mod tests {
             log: nobody.clone().recipient(),
             upkeep: UpkeepHandle::new(nobody.clone().recipient(), status),
             state: None,
+            chosen_log: ChosenLog {
+                retained: Default::default(),
+                learner: None,
+                disk: nobody.clone().recipient(),
+            },
             extended_roles: Vec::new(),
             lease_store: nobody.clone().recipient(),
             gateway: nobody.recipient(),
@@ -647,6 +692,25 @@ pub(crate) mod tests {
             assert!(log.segments() <= 3, "{} segments, thread: {thread}", log.segments());
             let slots: Vec<_> = recovered.accepted.keys().map(|slot| slot.0).collect();
             assert_eq!(slots, [15, 16, 17, 18, 19, 20]);
+        }
+    }
+
+    #[actix_rt::test]
+    async fn a_learner_syncs_the_probe_of_the_guard_but_no_commands() {
+        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
+        let genesis = Membership::of_voters([(NodeId(2), "h2:1".to_owned())]).unwrap();
+        let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
+        format(&mut disk, &identity).unwrap();
+        let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
+        let log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
+        let mut queue = Queue::new(log, router(), Arc::default());
+        queue.idle().unwrap();
+        for (slot, bytes, is_synced) in [(1, "command", false), (2, "", true)] {
+            let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: bytes.into() };
+            let value = Some(Value::Commands(batch));
+            let records = vec![Record::Chosen { slot: Slot(slot), ballot: Ballot::ZERO, value }];
+            queue.write(SyncGroup { records, ..SyncGroup::default() }).unwrap();
+            assert_eq!(queue.log.idle().unwrap(), is_synced);
         }
     }
 }

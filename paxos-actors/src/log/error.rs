@@ -72,8 +72,9 @@ pub enum OpenError {
     /// The data directory is missing or empty.
     #[error(
         "the data directory {} is missing or empty. Check the path first. If the data is lost, \
-         start the node with `--rejoin`, or replace it by a new member under a new id. Never give \
-         it an older or newly created directory: the node could break its earlier promises",
+         the node must come back as a new member under a new id: use `members replace`, \
+         or keep the id with `serve --rejoin`. Never \
+         create an empty directory for the old id: the node could break its earlier promises",
         path.display()
     )]
     MissingData {
@@ -85,7 +86,8 @@ pub enum OpenError {
         "{} is missing from a data directory that is not empty. Check the path first. If the \
          creation of the directory was interrupted and the node has never run, remove it and \
          create it again; otherwise data is lost and the node must come back as a new member \
-         under a new id, or with `--rejoin`",
+         under a new id: use `members replace`, \
+         or keep the id with `serve --rejoin`",
         path.display()
     )]
     NoIdentity {
@@ -95,7 +97,8 @@ pub enum OpenError {
     /// The identity file is damaged.
     #[error(
         "{} is damaged: {reason}. Nothing was changed. The node must come back as a new member \
-         under a new id, or with `--rejoin`",
+         under a new id: use `members replace`, \
+         or keep the id with `serve --rejoin`",
         path.display()
     )]
     DamagedIdentity {
@@ -165,8 +168,9 @@ pub enum OpenError {
     /// A segment is missing.
     #[error(
         "the log segment {} is missing. Nothing was changed. Restore the file if you have an \
-         unmodified copy; otherwise the node must come back as a new member under a new id, \
-         or with `--rejoin`",
+         unmodified copy; otherwise the node must come back as a new member under a new id: use \
+         `members replace`, \
+         or keep the id with `serve --rejoin`",
         path.display()
     )]
     MissingSegment {
@@ -177,7 +181,9 @@ pub enum OpenError {
     #[error(
         "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may \
          contain a promise. Nothing was changed. The node must come back as a new member \
-         under a new id, or with `--rejoin`",
+         under a new id: use `members replace`, \
+         or keep the id with `serve --rejoin`. If no quorum is left, `restore` makes a new \
+         cluster of this directory",
         path.display(), next_valid_record(*follows)
     )]
     Damaged {

@@ -10,8 +10,11 @@
 //! [`Disk`]: [`Directory`] is a real directory, [`MemoryDisk`] is a disk in memory that a simulator
 //! can crash and damage.
 //!
+//! [`RetainedLog`] keeps trimmed segments for nodes that catch up, and [`ChosenReader`] reads them.
+//!
 //! `docs/reference/storage-format.md` in the repository describes the files.
 
+mod chosen_reader;
 mod directory;
 mod disk;
 mod error;
@@ -22,16 +25,22 @@ mod lock;
 mod memory;
 mod own_files;
 mod partial;
+mod pending_syncs;
+mod read_check;
 mod read_times;
 mod recovery;
+mod retained;
+mod salvage;
 mod segment;
 mod segment_report;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
+mod staging;
 mod system;
 mod writer;
 
+pub use chosen_reader::ChosenReader;
 pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
@@ -44,16 +53,21 @@ pub use inspection::Inspection;
 pub(crate) use lock::LOCK;
 pub use lock::{DirectoryLock, LockError};
 pub use memory::{Faults, MemoryDisk, SECTOR};
-pub(crate) use own_files::{IDENTITY, OwnFiles};
+pub(crate) use own_files::{FileChange, IDENTITY, OwnFiles};
+pub(crate) use pending_syncs::PendingSync;
 pub use read_times::ReadTimes;
+pub use retained::{LogReaderId, RetainedLog};
+pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;
+pub(crate) use snapshot_file::name_of as snapshot_name;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };
+pub use staging::Staging;
 pub use writer::{DiskSpace, Log, LogOptions};
 
 #[doc(hidden)]

@@ -13,11 +13,13 @@ use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot
 
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
-use crate::log::{DiskSpace, OwnFiles, SNAPSHOTS, SnapshotContent, Snapshots};
+use crate::log::{
+    DiskSpace, OwnFiles, PendingSync, RetainedLog, SNAPSHOTS, SnapshotContent, Snapshots,
+};
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The folder of the database that serves clients.
-const LIVE: &str = "database";
+pub(crate) const LIVE: &str = "database";
 
 /// The names of all other folders of databases begin with this. They can be removed at a start,
 /// because an export is stored before its import replaces the live database.
@@ -122,10 +124,17 @@ impl DatabaseFolder {
         self.check(replica)?;
         let (head, next) = (replica.snapshot(), replica.next());
         let mark = mark_of(self.cluster, &head);
+        // By default, a commit includes its sync.
+        let _pending = self.begin_sync();
         let committed =
             database_of(replica).usable().and_then(|it| it.commit_unsynced(next, &mark));
         let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
         committed.map(|has_room| has_room.then_some(head)).map_err(failed)
+    }
+
+    /// The node reports a stalled disk if the result lives too long.
+    pub(crate) fn begin_sync(&self) -> PendingSync {
+        self.own.syncs.begin()
     }
 
     /// The data of the commit that was just made.
@@ -197,6 +206,12 @@ impl DatabaseFolder {
         }
     }
 
+    /// The retained log must never be the reason why [`DatabaseFolder::space`] is short.
+    pub(crate) fn report_size(&self, retained: &RetainedLog, needed: u64) {
+        let reserve = self.free_space().map_or(0, |space| space.reserve);
+        retained.set_state(self.bytes(), needed + reserve);
+    }
+
     /// The size of the files of the live database.
     pub(crate) fn bytes(&self) -> u64 {
         bytes_in(&self.data.join(LIVE))
@@ -221,8 +236,10 @@ impl DatabaseFolder {
         self.own.forget(&folder);
         let watched = database_of(live).usable().and_then(|database| {
             let files = database.lasting_files().iter().map(|name| folder.join(name));
-            files.filter(|file| file.exists()).try_for_each(|file| self.own.add(&file))?;
-            self.own.add(&folder)
+            files
+                .filter(|file| file.exists())
+                .try_for_each(|file| self.own.add_of_database(&file))?;
+            self.own.add_of_database(&folder)
         });
         watched.map_err(|error| self.failed(error))
     }

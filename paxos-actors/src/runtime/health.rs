@@ -3,19 +3,24 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use paxos_core::Life;
 use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
-use crate::runtime::rejoins;
 use crate::runtime::router::Router;
 
 /// A disk has stalled if one operation takes this long.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// A node cannot serve if its disk, its replica or an election takes this long. That is twice the
+/// A node cannot serve if its disk or an election takes this long. That is twice the
 /// default timeout of a client.
 const UNREADY_AFTER: Duration = Duration::from_secs(10);
+
+/// The same two limits for snapshots and the database. A busy database takes seconds for a sync,
+/// and commands continue meanwhile.
+const SYNC_STALLED_AFTER: Duration = Duration::from_secs(10);
+const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// The details with the fields that [`HealthFinding::of_node`] reads.
 pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
@@ -27,12 +32,18 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
         [fork, stall(router), space(router), lag(router), no_leader(router), rejoin(router)];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
+    details.findings.extend(router.load.snapshot_damage.finding().map(finding));
     details
 }
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {
-    let stall = Some(router.load.disk_stall()).filter(|stall| *stall >= STALLED_AFTER)?;
-    let symptom = if stall < UNREADY_AFTER { Symptom::DiskStalled } else { Symptom::DiskHung };
+    let stalls = [
+        (router.load.disk_stall(), STALLED_AFTER, UNREADY_AFTER),
+        (*router.load.sync_stall.lock(), SYNC_STALLED_AFTER, SYNC_HUNG_AFTER),
+    ];
+    let found = stalls.into_iter().filter(|(stall, stalled, _)| stall >= stalled);
+    let (is_hung, stall) = found.map(|(stall, _, hung)| (stall >= hung, stall)).max()?;
+    let symptom = if is_hung { Symptom::DiskHung } else { Symptom::DiskStalled };
     let seconds = stall.as_secs();
     Some((
         symptom,
@@ -55,10 +66,12 @@ fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
 
 fn lag(router: &Router) -> Option<(Symptom, String)> {
     let applied = router.upkeep.status().replica?.next;
-    let lag = router.load.lag.lock().at(router.clock.now(), applied);
-    let symptom = if lag < UNREADY_AFTER { Symptom::Behind } else { Symptom::FarBehind };
+    let (now, known) = (router.clock.now(), router.load.lag.lock());
+    let lag = known.at(now, applied);
+    let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
-    let text = || format!("it is behind the leader by {} s or more: {advice}", lag.as_secs());
+    let step = router.load.catch_up.lock().describe().map_or(String::new(), |it| format!("; {it}"));
+    let text = || format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
     (lag >= Lag::NOTABLE).then(|| (symptom, text()))
 }
 
@@ -68,7 +81,8 @@ fn no_leader(router: &Router) -> Option<(Symptom, String)> {
 }
 
 fn rejoin(router: &Router) -> Option<(Symptom, String)> {
-    let node = rejoins::incomplete(router)?.0;
-    let text = format!("the rejoin of node {node} is not complete: stop no node yet");
-    Some((Symptom::Rejoining, text))
+    let applied = router.upkeep.status().replica?.next;
+    let member = router.peers.get()?.known().configurations.life_at(router.me, applied);
+    let text = "it has rejoined without its data: wait until it has caught up";
+    (member < Life::of(router.incarnation)).then(|| (Symptom::Rejoining, text.to_owned()))
 }

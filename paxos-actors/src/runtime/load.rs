@@ -11,7 +11,10 @@ use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
 use crate::log::DiskSpace;
+use crate::runtime::backups::KnownBackups;
+use crate::runtime::catch_up::CatchUpProgress;
 use crate::runtime::lag::Lag;
+use crate::runtime::snapshot_damage::SnapshotDamage;
 use crate::runtime::throughput::Throughput;
 
 /// After this long without a write, the average time of writes is forgotten.
@@ -30,7 +33,10 @@ pub struct Load {
     pub(crate) log_stall: Mutex<Duration>,
     /// The same for the check of the files.
     pub(crate) check_stall: Mutex<Duration>,
+    /// The same for the oldest sync of any file, such as a snapshot or the database.
+    pub(crate) sync_stall: Mutex<Duration>,
     pub(crate) lag: Mutex<Lag>,
+    pub(crate) catch_up: Mutex<CatchUpProgress>,
     /// Bytes that wait for the state machine.
     pub applying: AtomicUsize,
     /// The gateway's ticket for the queries that the state machine started to answer last.
@@ -48,6 +54,8 @@ pub struct Load {
     pub saving: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
+    pub(crate) backups: Mutex<KnownBackups>,
+    pub(crate) snapshot_damage: SnapshotDamage,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,
     /// Messages dropped because a queue or the disk was full.

@@ -1,6 +1,9 @@
 //! What the actors of a node share: their inputs, the router that delivers them, the clock, and
 //! the service.
 
+mod backups;
+pub(crate) mod catch_up;
+pub(crate) mod chosen_log;
 pub mod clock;
 pub(crate) mod database_folder;
 pub(crate) mod environment;
@@ -16,6 +19,7 @@ pub(crate) mod peers;
 pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
+mod snapshot_damage;
 mod system;
 pub(crate) mod throughput;
 pub(crate) mod upkeep;

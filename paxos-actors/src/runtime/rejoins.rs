@@ -1,7 +1,6 @@
-//! What a running node knows about rejoins: whether a member may begin one, and which one is not
-//! complete.
+//! Whether a member may begin a rejoin.
 
-use paxos_core::{FrameworkVersion, Life, MembershipStatus, NodeId, Slot};
+use paxos_core::{FrameworkVersion, MembershipStatus, NodeId};
 
 use crate::runtime::router::Router;
 
@@ -23,21 +22,4 @@ pub(crate) fn obstacle(router: &Router, known: &MembershipStatus, node: NodeId) 
              `restore`"
         ))
     }
-}
-
-/// The node with a rejoin that is not complete, as far as this one knows. A witness knows of none.
-pub(crate) fn incomplete(router: &Router) -> Option<NodeId> {
-    let applied = router.upkeep.status().replica?.next;
-    let known = router.peers.get()?.known();
-    let life = Life::of(router.incarnation);
-    match known.configurations.life_at(router.me, applied) < life {
-        true => Some(router.me),
-        false => known.configurations.newest_rejoin().filter(|_| !is_complete(&known, applied)),
-    }
-}
-
-/// A membership with too few replicas never settles. Its witnesses keep their whole log.
-fn is_complete(known: &MembershipStatus, applied: Slot) -> bool {
-    let (from, newest) = known.configurations.newest();
-    known.settled || (!newest.can_have_enough_snapshots() && *from <= applied)
 }

@@ -30,7 +30,10 @@ fn a_life_begins_with_its_membership_and_outlasts_later_changes() {
     assert_eq!([259, 260].map(|slot| known.life_at(THREE, Slot(slot))), [Life::FIRST, second()]);
     assert!(known.changed(Slot(300), &request).is_err(), "a late copy must not end that life");
     let later = known.changed(Slot(300), &rejoin(&known, NodeId(1))).unwrap();
-    assert_eq!((later.newest_life(THREE), later.newest_rejoin()), (second(), Some(NodeId(1))));
+    assert_eq!(
+        [1, 2, 3].map(|node| later.newest_life(NodeId(node))),
+        [second(), Life::FIRST, second()]
+    );
 }
 
 #[test]

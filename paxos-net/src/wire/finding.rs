@@ -50,9 +50,9 @@ pub enum Symptom {
     Refused,
     /// The node has stopped serving, because histories have forked.
     Forked,
-    /// A disk operation has lasted 10 s.
+    /// A disk operation has lasted 10 s, or 30 s for a snapshot or the database.
     DiskHung,
-    /// A disk operation has lasted 2 s.
+    /// A disk operation has lasted 2 s, or 10 s for a snapshot or the database.
     DiskStalled,
     /// The log or the database has no space.
     DiskFull,
@@ -60,6 +60,8 @@ pub enum Symptom {
     DiskShort,
     /// Writes to the log take over 50 ms on average.
     DiskSlow,
+    /// The node has found its newest snapshot damaged.
+    SnapshotDamaged,
     /// A call into the service does not return.
     Blocked,
     /// The node reaches neither a quorum nor a leader.
@@ -70,9 +72,9 @@ pub enum Symptom {
     NoElection,
     /// The cluster has no leader, or the node has known none for 10 s or since its start.
     NoLeader,
-    /// The rejoin of this node or another one is not complete.
+    /// The node has rejoined, and still lacks slots from before that.
     Rejoining,
-    /// The replica is 10 s behind the leader.
+    /// The replica is 10 s behind the leader, or has much to catch up after an absence.
     FarBehind,
     /// The replica is 2 s behind the leader, or has yet to catch up after an absence.
     Behind,
@@ -123,6 +125,7 @@ impl Symptom {
         Self::DiskFull,
         Self::DiskShort,
         Self::DiskSlow,
+        Self::SnapshotDamaged,
         Self::Blocked,
         Self::CutOff,
         Self::NoLeader,
@@ -137,11 +140,11 @@ impl Symptom {
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
-            DiskSlow | Certificate | Changing => Severity::Warning,
-            Refused | DiskShort | LinkDown | NoElection | Rejoining | Alarm | Other => {
+            DiskSlow | SnapshotDamaged | Certificate => Severity::Warning,
+            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | Other => {
                 Severity::Fault
             }
-            DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
+            DiskStalled | DiskFull | Rejoining | Behind | Starting => Severity::Unreliable,
             Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,
             Blocked => Severity::Stuck,
         }

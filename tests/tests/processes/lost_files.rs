@@ -56,7 +56,9 @@ fn a_node_stops_if_one_file_is_deleted_or_overwritten() {
         file.write_all_at(&zeros, 0).unwrap();
         cluster.node(3).has_exited().then_some(())
     });
-    assert_all_stop(cluster, [".snap", ".seg", ".seg was overwritten"]);
+    let snapshot = ".snap was deleted or moved while the node was running. It holds no votes";
+    let segment = ".seg was deleted or moved while the node was running. Put the original back";
+    assert_all_stop(cluster, [snapshot, segment, ".seg was overwritten"]);
 }
 
 #[test]
@@ -88,5 +90,26 @@ fn a_node_stops_if_its_database_or_a_part_of_it_is_deleted() {
         remove(&cluster, 2, part);
         remove(&cluster, 3, "identity.json");
         assert_all_stop(cluster, ["data/database", "data/database", "identity.json was deleted"]);
+    }
+}
+
+#[test]
+fn a_node_stops_if_an_older_copy_is_written_over_its_store() {
+    for (program, part, command) in [
+        ("disk_kv", "/1/current", &["command", r#"{"Put":{"key":"a","value":"b"}}"#][..]),
+        ("sql", "data.sqlite-wal", &["exec", "CREATE TABLE t (a)"]),
+    ] {
+        let mut cluster = Cluster::started_app(program);
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+        let file = find(&data(&cluster, 1), part).unwrap();
+        let older = fs::read(&file).unwrap();
+        cluster.run_as_admin(command).assert_ok();
+        cluster.await_caught_up();
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+        until("node 1 notices", || {
+            fs::write(&file, &older).unwrap();
+            cluster.node(1).has_exited().then_some(())
+        });
+        cluster.take(1).wait().assert_error(74, &[&format!("{part} was overwritten")]);
     }
 }

@@ -213,9 +213,9 @@ fn the_check_fails_until_enough_replicas_have_the_state() {
     cluster.kill(6);
     wipe(&mut cluster, 1);
     cluster.start(1);
-    until("the check names the rejoin", || {
+    until("the check names the change", || {
         let check = cluster.run(&["status", "--check"]);
-        let is_named = format!("{check:?}").contains("the rejoin of node 1 is not complete");
+        let is_named = format!("{check:?}").contains("membership is not complete");
         (is_named && check.code != Some(0)).then_some(())
     });
     cluster.start_all();

@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod canaries;
+mod catching_up;
 mod database;
 mod distant_clients;
 mod fuzz_corpus;
 mod linearizability;
+mod lock_expiry;
 mod model;
 mod old_disks;
 mod operators;

@@ -1,6 +1,6 @@
 //! Sessions expire although the leader keeps changing, and never too early.
 
-use paxos_core::{Context, Random, Slot};
+use paxos_core::{Context, FrameworkVersion, Random, Slot};
 
 use super::*;
 use crate::{LockCommand, LockService};
@@ -44,7 +44,7 @@ impl Scenario {
     fn next_batch_in(&self) -> u64 {
         let now = self.driver.replica.time().0;
         let due = self.driver.replica.next_deadline().map_or(u64::MAX, |due| due.0);
-        (due.min(now - now % SECOND + SECOND) - now).max(50_000)
+        due.min(now - now % SECOND + SECOND) - now
     }
 }
 
@@ -148,13 +148,38 @@ fn old_versions_keep_their_rule_until_the_upgrade() {
 #[test]
 fn a_service_that_contains_the_first_type_keeps_the_old_rule_in_any_version() {
     let (mut locks, mut events) = (LockService::default(), Vec::new());
-    let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events);
+    let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events)
+        .with_framework_version(FrameworkVersion::LATEST);
     context.version = 7;
     let open = Command::Open { times: TERMS, client: ClientInfo::default() };
     locks.apply(&mut context, open).unwrap();
     context.time = Time(TTL);
     locks.on_leader_change(&mut context);
     assert_eq!((locks.next_deadline(), context.version), (Some(Time(TTL + SPAN)), 7));
+}
+
+/// Release 0.2.0 has written such slots for a service that contains the locks.
+#[test]
+fn a_high_version_keeps_the_old_rule_until_the_framework_switches() {
+    let [old, mut high] = [2, 3].map(|version| {
+        let mut scenario = Scenario::before_switch(version);
+        scenario.driver.elect(Duration::ZERO);
+        assert_eq!(scenario.driver.replica.framework_version(), FrameworkVersion::V2);
+        scenario.hold("x", TERMS);
+        for _ in 0..10 {
+            scenario.advance(SPAN - 1);
+            scenario.elect(0);
+        }
+        scenario.driver.upgrade();
+        scenario
+    });
+    assert_eq!(high.driver.replica.machine(), old.driver.replica.machine());
+
+    high.driver.switch_framework();
+    high.renew(LockSession(1)).unwrap();
+    high.advance(TTL);
+    high.elect(0);
+    high.assert_expires_in(AGE_MAX - TTL);
 }
 
 #[test]
@@ -180,12 +205,13 @@ fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
 /// Idle leaders stamp the log only when a timer asks for it, and end without a last stamp.
 #[test]
 fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
+    const SHORTEST: u64 = 32_000;
     for seed in 0..300 {
         let mut random = Random::new(seed);
         let ttl = SECOND / 2 + random.below(20 * SECOND);
         let grace = Duration::from_micros(random.below(ttl));
         let times = SessionTimes { ttl: Duration::from_micros(ttl), grace };
-        let longest_leadership = SECOND + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
+        let longest_leadership = SHORTEST + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
         let mut scenario = Scenario::new();
         scenario.advance(random.below(60 * SECOND));
         scenario.hold("x", times);
@@ -198,7 +224,7 @@ fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
                 scenario.advance(wait);
             } else {
                 with_leader += left;
-                left = SECOND + random.below(longest_leadership - SECOND);
+                left = SHORTEST + random.below(longest_leadership - SHORTEST);
                 match random.below(4) {
                     0 => scenario.driver.restart(),
                     // A late batch of an earlier leader.

@@ -168,6 +168,9 @@ impl ApplyActor {
                 return Ok(());
             }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
+            ApplyInput::RequestSnapshot if self.router.load.snapshot_damage.needs_repair() => {
+                self.snapshot_schedule.request_again();
+            }
             ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
             ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule.on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
@@ -248,6 +251,9 @@ impl ApplyActor {
         self.report_keys();
         self.snapshot_schedule.restored();
         self.watches.restored(next);
+        // The skipped slots must not count towards the rate at which the node catches up.
+        self.report_to_upkeep();
+        *self.router.load.catch_up.lock() = Default::default();
         self.router.gateway.do_send(GatewayInput::Restored(next));
         Ok(())
     }
@@ -307,7 +313,9 @@ impl ApplyActor {
             let is_current =
                 values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
             let turn = self.router.upkeep.status().turn;
-            let encodes = is_current && self.snapshot_schedule.encodes_live_state(turn);
+            let encodes = is_current
+                && (self.snapshot_schedule.encodes_live_state(turn)
+                    || self.router.load.snapshot_damage.needs_repair());
             let state = encodes.then(|| self.encode_state()).flatten();
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
         }

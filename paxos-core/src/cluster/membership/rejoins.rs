@@ -49,11 +49,6 @@ impl Configurations {
         self.life_at(node, self.newest().0)
     }
 
-    /// The node that has rejoined, if that was the newest change.
-    pub fn newest_rejoin(&self) -> Option<NodeId> {
-        self.rejoins().iter().find(|(_, last)| last.from == self.newest().0).map(|(node, _)| *node)
-    }
-
     /// The nodes with a life that begins in a slot after `after`, each with that slot.
     pub(crate) fn lives_after(&self, after: Slot) -> impl Iterator<Item = (NodeId, Slot)> {
         let all = self.rejoins().iter().map(|(node, last)| (*node, last.from));

@@ -162,8 +162,10 @@ fn a_link_with_a_small_mtu_counts_as_down() {
 
 #[test]
 fn no_node_can_be_stopped_during_a_change_of_the_membership() {
-    let changing = three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
-    changing.assert_survives(0, &[]);
+    let changing =
+        || three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
+    changing().assert_survives(0, &[]);
+    assert!(!changing().health().is_healthy());
 }
 
 #[test]
@@ -200,4 +202,14 @@ fn a_finding_of_a_later_release_keeps_its_severity() {
         || three().with(3, |it| it.details.findings.push(serde_json::from_str(json).unwrap()));
     later().assert_survives(0, &[3]);
     assert!(!later().health().findings[0].text.contains('\u{1b}'));
+}
+
+#[test]
+fn a_lost_quorum_is_reported_once() {
+    let alone = three().crash(1).crash(2).with(3, |it| {
+        (it.report.status.leader, it.report.status.reached_weight) = (None, 1);
+    });
+    let findings = alone.health().findings;
+    assert_eq!(findings.iter().filter(|it| it.text.contains("no quorum: reached 1")).count(), 1);
+    assert!(findings.iter().any(|it| it.symptom == Symptom::NoLeader));
 }

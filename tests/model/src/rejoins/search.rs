@@ -287,7 +287,7 @@ impl Model for Search {
         steps.extend(rival.proposer.ballot().is_none().then_some(Step::RivalCampaigns));
         steps.extend((self.bounds.reads && state.read_needs.is_none()).then_some(Step::Read));
         let has_rejoined =
-            [first, rival].iter().any(|it| it.learner.configurations().newest_rejoin().is_some());
+            [first, rival].iter().any(|it| it.learner.configurations().newest().0 > Slot::FIRST);
         let messages = self.messages.all();
         for number in numbers(state.network) {
             let place = messages[number as usize].to.0 as usize;

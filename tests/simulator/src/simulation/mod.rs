@@ -31,6 +31,7 @@ mod quiet_hours;
 mod rejoins;
 mod report;
 mod requests;
+mod retained_log;
 mod roles;
 mod service_timers;
 pub mod services;

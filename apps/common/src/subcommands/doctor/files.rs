@@ -1,9 +1,10 @@
-//! Checks the files of the stopped nodes on this host.
+//! Checks the files of the nodes on this host.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use paxos_actors::log::{LockError, OpenError};
+use paxos_actors::bootstrap::DATA;
+use paxos_actors::log::{LockError, OpenError, Snapshots};
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
 use paxos_core::NodeId;
 use paxos_net::Credentials;
@@ -42,14 +43,41 @@ impl LocalFiles {
         }
     }
 
+    /// Reads the newest snapshot of a running or stopped node. Its next start needs that one.
+    pub(super) fn damaged_snapshot(&self, cluster_file: &Path, node: NodeId) -> Option<Problem> {
+        let config = NodeConfig::load(cluster_file, node, self.node_folder.clone()).ok()?;
+        let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
+        let newest = config.snapshots_in(&data, true).ok()?.pop()?;
+        let why = newest.trouble.filter(|why| Snapshots::is_damage(why))?;
+        let text = format!(
+            "{} is damaged: {why}. Check the disk. If the node runs, `backup --node {}` makes it \
+             save a new one",
+            newest.path.display(),
+            node.0
+        );
+        Some(Problem::new(Check::Data, Some(node), text))
+    }
+
     /// Checks the data directory and the certificate of one of these nodes.
-    pub(super) fn problems(&self, cluster_file: &Path, node: NodeId) -> Vec<Problem> {
+    pub(super) fn problems(
+        &self,
+        cluster_file: &Path,
+        node: NodeId,
+        output: &Output,
+    ) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let config = NodeConfig::load(cluster_file, node, self.node_folder.clone());
-        let Some(config) = config.ok().filter(|it| self.node.is_some() || it.folder.exists())
-        else {
-            return problems;
+        let config = match NodeConfig::load(cluster_file, node, self.node_folder.clone()) {
+            Ok(config) => config,
+            Err(error) => return vec![Problem::new(Check::Data, Some(node), error)],
         };
+        if self.node.is_none() && matches!(config.folder.try_exists(), Ok(false)) {
+            let (node, folder) = (node.0, config.folder.display());
+            output.message(format_args!(
+                "the files of node {node} are not checked, because there is no folder {folder}: \
+                 run `doctor --node {node}` on its host"
+            ));
+            return problems;
+        }
         match self.data_dir.as_ref().map_or_else(|| config.inspect(), |it| config.inspect_in(it)) {
             Ok(_) | Err(StartError::Lock(LockError::Held { .. })) => {}
             Err(StartError::Open(error @ OpenError::MissingData { .. }))

@@ -1,0 +1,88 @@
+//! Turns each kind of argument of `restore` into a checked snapshot.
+
+use std::path::Path;
+
+use paxos_actors::node::StoppedNode;
+use paxos_core::{Slot, StateMachine};
+
+use super::files::{BackupPlace, CheckedBackup};
+use super::folder::BackupFolder;
+use super::moment::LogMoment;
+use super::rewind::state_at;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
+use crate::cli::progress::Progress;
+
+/// Reads the state at `path`, and warns about all that it may lack. Temporary files go into the
+/// folder `scratch`.
+pub(super) fn read_state<S: StateMachine>(
+    path: &Path,
+    until: Option<LogMoment>,
+    scratch: &Path,
+    output: &Output,
+) -> anyhow::Result<CheckedBackup> {
+    let progress = Progress::start(output, "reading the backup".to_owned(), None);
+    let warn = |text: &str| output.message(format_args!("warning: {text}"));
+    if BackupFolder::is_at(path) {
+        let folder = BackupFolder::open(path)?;
+        let snapshot = state_at::<S>(&folder, until, scratch, &warn)?;
+        return Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?);
+    }
+    let data = StoppedNode::find(path);
+    let last = match until {
+        None => None,
+        Some(LogMoment::Slot(slot)) if data.is_some() => Some(Slot(slot)),
+        Some(_) => {
+            let text = "--until needs a folder of `backup --follow`, or a slot of a data directory";
+            return Err(Fault::usage(text).into());
+        }
+    };
+    if let Some(data) = data {
+        return salvage(&StoppedNode::open::<S>(&data)?, path, last, scratch, &warn);
+    }
+    if path.extension().is_some_and(|it| it == "snap")
+        && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
+    {
+        let cluster = StoppedNode::open::<S>(&data)?.identity().cluster;
+        let backup = CheckedBackup::of_snapshot(cluster, path)?;
+        warn("later commands may be missing: name the data directory to apply its log too");
+        return Ok(backup);
+    }
+    let backup = BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?;
+    backup.manifest.warning().inspect(|text| warn(text));
+    Ok(backup)
+}
+
+fn salvage(
+    node: &StoppedNode,
+    path: &Path,
+    last: Option<Slot>,
+    scratch: &Path,
+    warn: &dyn Fn(&str),
+) -> anyhow::Result<CheckedBackup> {
+    let salvaged = node.salvage(last, scratch).map_err(|error| {
+        Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
+    })?;
+    salvaged.damage.iter().for_each(|text| warn(text));
+    let backup = CheckedBackup::of_snapshot(node.identity().cluster, &salvaged.snapshot)?;
+    let (slot, known) = (backup.manifest.slot, salvaged.last_known.0);
+    match last {
+        Some(Slot(last)) if last == slot => return Ok(backup),
+        Some(_) => {
+            let text = format!("the log in {} reaches only slot {slot}", path.display());
+            return Err(Fault::usage(text).into());
+        }
+        None => {}
+    }
+    if known > slot {
+        warn(&format!(
+            "slots {} to {known} are left out: the first is unreadable, or not known to be chosen",
+            slot + 1
+        ));
+    }
+    warn(&format!(
+        "only node {} was read: commands acknowledged after slot {slot} may be missing",
+        node.identity().node.0
+    ));
+    Ok(backup)
+}
