@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use paxos_core::{Ballot, Record, Recovered, Slot, Value};
+use rustix::io::Errno;
 
 use super::disk::{Disk, DiskError};
 use super::frame::{self, Checksum, FrameError, HEADER};
@@ -110,6 +111,7 @@ impl ChosenReader {
                 Err(_) if !file.is_complete && !self.log.has_trimmed(cursor.next) => return false,
                 Err(error) => error.to_string(),
             },
+            Err(error) if is_temporary(&error) => return false,
             Err(error) => error.to_string(),
         };
         if self.log.keeps(cursor.segment) {
@@ -196,6 +198,11 @@ impl SegmentCursor {
             self.ahead_bytes -= passed.remove().iter().map(memory_of).sum::<usize>();
         }
     }
+}
+
+/// Whether an error says nothing about the file.
+fn is_temporary(error: &DiskError) -> bool {
+    matches!(Errno::from_io_error(&error.source), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
 /// About the bytes that a record takes in a cursor.

@@ -15,6 +15,8 @@ pub(super) struct VoteLimit {
     since: Slot,
     /// The highest slot of a dropped proposal.
     dropped: Slot,
+    /// The slot of the first proposal that was dropped since the last vote for a value.
+    first_dropped: Option<Slot>,
 }
 
 impl VoteLimit {
@@ -28,14 +30,22 @@ impl VoteLimit {
         let Message::Acceptor(AcceptorMessage::Accept { slot, value, .. }) = message else {
             return true;
         };
-        // A leader repeats only a proposal that lacks a quorum.
-        if self.bytes >= UNAPPLIED_MAX
-            && *slot > self.dropped
-            && applied().is_some_and(|next| next <= self.since)
-        {
-            self.dropped = *slot;
-            return false;
+        if value.size() == 0 {
+            return true;
         }
+        if self.bytes >= UNAPPLIED_MAX && applied().is_some_and(|next| next <= self.since) {
+            if *slot > self.dropped {
+                self.dropped = *slot;
+                self.first_dropped.get_or_insert(*slot);
+                return false;
+            }
+            // A leader repeats a proposal that lacks a quorum. If it has got past the first dropped
+            // one, the other acceptors may only be late.
+            if self.first_dropped.take() != Some(*slot) {
+                return true;
+            }
+        }
+        self.first_dropped = None;
         if !(1..UNAPPLIED_MAX).contains(&self.bytes) {
             (self.bytes, self.since) = (0, *slot);
         }
@@ -70,7 +80,13 @@ mod tests {
 
     #[test]
     fn beyond_the_limit_a_lagging_replica_votes_only_if_it_is_needed() {
-        let slots = [11, 12, 13, 14, 14, 15, 16];
-        assert_eq!(admitted(slots.map(|slot| (slot, Some(1)))), [11, 12, 14, 15]);
+        let slots = [11, 12, 13, 14, 13, 14, 15];
+        assert_eq!(admitted(slots.map(|slot| (slot, Some(1)))), [11, 12, 13, 14]);
+    }
+
+    #[test]
+    fn one_repeat_of_a_later_slot_admits_only_that_slot() {
+        let slots = [11, 12, 13, 14, 14, 15, 16, 15, 17];
+        assert_eq!(admitted(slots.map(|slot| (slot, Some(1)))), [11, 12, 14, 15, 17]);
     }
 }
