@@ -22,6 +22,10 @@ const DAMAGED: &str = "damaged-";
 /// The maximum number of such folders. A disk that fails more often needs an operator.
 const DAMAGED_MAX: u32 = 8;
 
+/// A file of this name and size shows that the first files of a log would fit.
+const PROBE: &str = ".probe.tmp";
+const PROBE_BYTES: usize = 64 << 10;
+
 /// A locked data directory that is empty or damaged.
 pub(super) struct LostDirectory {
     path: PathBuf,
@@ -66,6 +70,14 @@ impl LostDirectory {
         (lacked_identity && self.life.is_some())
             || self.lock.files.find_change().is_some()
             || !remains(&self.path).is_ok_and(|found| found == self.remains)
+    }
+
+    /// On a full disk, each start would otherwise change the membership for a life that never runs.
+    pub(super) fn check_space(&self) -> Result<(), StartError> {
+        let path = self.path.join(PROBE);
+        let written = fs::write(&path, vec![1; PROBE_BYTES]).and(fs::remove_file(&path));
+        let failed = |source| DiskError::new(DiskOperation::Write, &path, source);
+        Ok(written.map_err(failed).map_err(OpenError::Disk)?)
     }
 
     /// Moves all files of the node into a new folder.

@@ -117,6 +117,7 @@ async fn request_life(launch: &Launch, loss: &StartError, client: &Client) -> Re
     if directory.precedes(plan.former) {
         return Err(StartError::Rejoin(PeerRefusal::FormerLife { node }.to_string()).into());
     }
+    directory.check_space()?;
     // After a request without an answer, these files would look like those of a former life.
     directory.move_aside()?;
     let life = client.rejoin(&plan).await?;

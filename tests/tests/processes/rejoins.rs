@@ -221,3 +221,22 @@ fn the_check_fails_until_enough_replicas_have_the_state() {
     cluster.start_all();
     await_green(&cluster);
 }
+
+#[test]
+fn a_promoted_node_rejoins_as_a_voter_once_it_can_write() {
+    let mut cluster = Cluster::started();
+    let node = cluster.add_member(&["members", "add", "ADDRESS"]);
+    fs::write(cluster.node_folder(node).join(NodeSettings::FILE), "rejoin = true").unwrap();
+    cluster.start(node);
+    await_green(&cluster);
+    cluster.run_as_admin(&["members", "promote", "4"]).assert_ok();
+    wipe(&mut cluster, node);
+    let probe = data(&cluster, node).join(".probe.tmp");
+    fs::create_dir_all(&probe).unwrap();
+    cluster.serve(node, &[]).wait().assert_error(74, &["nothing was changed"]);
+    fs::remove_dir(probe).unwrap();
+    cluster.start(node);
+    await_green(&cluster);
+    cluster.kill(1);
+    assert_eq!(cluster.incr("hits", 1), 1, "three of four voters are needed");
+}
