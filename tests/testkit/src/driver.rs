@@ -53,12 +53,7 @@ impl<S: StateMachine> Driver<S> {
     pub fn in_version(version: u32) -> Self {
         assert!((1..=S::VERSION).contains(&version), "the versions are 1 to {}", S::VERSION);
         let mut driver = Driver { replica: empty_replica(version), ..Self::empty() };
-        // Only version 3 of the example services depends on the switch. It takes a slot, and
-        // tests of other services may rely on the numbers of their slots.
         driver.elect(Self::DATE);
-        if S::VERSION >= 3 {
-            driver.switch_framework();
-        }
         driver
     }
 
@@ -142,7 +137,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Switches to the latest [version of the framework](paxos_core::Context::framework_version),
-    /// in a slot of its own. [`new`](Self::new) does so if [`StateMachine::VERSION`] is 3 or more.
+    /// in a slot of its own. Until then, the example services follow the rules of release 0.2.0.
     pub fn switch_framework(&mut self) {
         self.apply_batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode());
     }

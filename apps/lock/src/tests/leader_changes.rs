@@ -185,6 +185,8 @@ fn a_high_version_keeps_the_old_rule_until_the_framework_switches() {
 #[test]
 fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
     let mut service = paxos_testkit::Local::<LockServiceV2>::new();
+    assert_eq!(service.driver().log.len(), 1, "tests of users rely on the numbers of slots");
+    service.driver().switch_framework();
     let tick_in = |service: &paxos_testkit::Local<LockServiceV2>| {
         service.state().next_deadline().map(|due| due.since(service.time()))
     };
@@ -205,13 +207,13 @@ fn ticks_follow_the_shortest_ttl_and_end_with_the_last_session() {
 /// Idle leaders stamp the log only when a timer asks for it, and end without a last stamp.
 #[test]
 fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
-    const SHORTEST: u64 = 32_000;
     for seed in 0..300 {
+        let shortest = if seed % 10 == 0 { 32_000 } else { SECOND };
         let mut random = Random::new(seed);
         let ttl = SECOND / 2 + random.below(20 * SECOND);
         let grace = Duration::from_micros(random.below(ttl));
         let times = SessionTimes { ttl: Duration::from_micros(ttl), grace };
-        let longest_leadership = SHORTEST + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
+        let longest_leadership = shortest + random.pick([SECOND / 5, 2 * SECOND, 2 * ttl]).unwrap();
         let mut scenario = Scenario::new();
         scenario.advance(random.below(60 * SECOND));
         scenario.hold("x", times);
@@ -224,7 +226,7 @@ fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
                 scenario.advance(wait);
             } else {
                 with_leader += left;
-                left = SHORTEST + random.below(longest_leadership - SHORTEST);
+                left = shortest + random.below(longest_leadership - shortest);
                 match random.below(4) {
                     0 => scenario.driver.restart(),
                     // A late batch of an earlier leader.
