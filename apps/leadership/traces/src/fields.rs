@@ -76,8 +76,8 @@ pub(crate) fn sequence(text: &str) -> Result<u64, String> {
 }
 
 /// Whether a text such as `1,200` can be a number with a separator of thousands.
-pub(crate) fn may_have_thousands(text: &str) -> bool {
-    let Some((high, low)) = text.split_once(',') else { return false };
+pub(crate) fn may_have_thousands(text: &str, separator: char) -> bool {
+    let Some((high, low)) = text.split_once(separator) else { return false };
     let are_digits = high.bytes().chain(low.bytes()).all(|byte| byte.is_ascii_digit());
     are_digits && (1..=3).contains(&high.len()) && !high.starts_with('0') && low.len() == 3
 }

@@ -136,7 +136,7 @@ impl Columns {
     pub(super) fn ambiguous_time<'a>(&self, record: &'a Cells<'_>) -> Option<&'a str> {
         let columns = [self.sent, self.received, self.round_trip, self.timeout];
         let mut texts = columns.into_iter().flatten().map(|column| record.cell(column.place));
-        texts.find(|text| fields::may_have_thousands(text.trim_end_matches([' ', 'm', 's'])))
+        texts.find(|text| fields::may_have_thousands(text.trim_end_matches([' ', 'm', 's']), ','))
     }
 
     /// Whether a row has the mean of several pings, of which some were lost.

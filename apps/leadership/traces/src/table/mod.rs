@@ -166,6 +166,9 @@ impl<'a> Table<'a> {
                 .push(format!("The lines before the header in line {} are left out.", header.line));
         }
         notes.extend(survey.statuses.iter().filter_map(|it| it.note(&header.titles[it.place])));
+        if spans.iter().any(|span| span.len() == 1) {
+            notes.push("A link with only one reply is left out. Check its name.".to_owned());
+        }
         let has_reply = |link: &LinkSurvey, time: i64| {
             beats.all[spans[link.number].clone()]
                 .iter()

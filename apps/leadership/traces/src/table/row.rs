@@ -34,6 +34,9 @@ pub(super) struct RowReader<'a> {
     /// The first of the unusual values that have counted as losses.
     losses: BTreeSet<String>,
     has_bounds: bool,
+    /// The number of round trips such as `1.200`, and of those without a point.
+    grouped: usize,
+    without_point: usize,
 }
 
 impl<'a> RowReader<'a> {
@@ -43,7 +46,16 @@ impl<'a> RowReader<'a> {
         order: DateOrder,
     ) -> Self {
         let (calendars, losses) = Default::default();
-        RowReader { columns, statuses, order, calendars, losses, has_bounds: false }
+        RowReader {
+            columns,
+            statuses,
+            order,
+            calendars,
+            losses,
+            has_bounds: false,
+            grouped: 0,
+            without_point: 0,
+        }
     }
 
     /// `None` if the heartbeat of this row did not arrive. Without a column for the sequence number
@@ -63,6 +75,10 @@ impl<'a> RowReader<'a> {
         let Columns { sequence, sent, received, round_trip, timeout, .. } = *self.columns;
         let optional = |column: Option<Column>| column.map_or(Ok(None), |it| duration(record, it));
         self.has_bounds |= round_trip.is_some_and(|it| record.cell(it.place).starts_with('<'));
+        match round_trip.map(|it| record.cell(it.place)).filter(|text| text.contains('.')) {
+            Some(text) => self.grouped += usize::from(fields::may_have_thousands(text, '.')),
+            None => self.without_point += 1,
+        }
         let sequence = sequence.map_or(Ok(place), |it| fields::sequence(record.cell(it.place)))?;
         let sent = sent.zip(self.columns.sent_text(record));
         let sent = sent.map(|(column, text)| self.time(&text, column, 0)).transpose()?;
@@ -83,12 +99,14 @@ impl<'a> RowReader<'a> {
         let losses =
             (!losses.is_empty()).then(|| format!("These values count as losses: {losses}."));
         let bounds = "A time such as <1 counts as half of that bound.";
-        losses.into_iter().chain(self.has_bounds.then(|| bounds.to_owned()))
+        let points = "A point as in 1.200 counts as decimal. If it groups thousands, remove it.";
+        let points = (1..self.without_point).contains(&self.grouped).then(|| points.to_owned());
+        losses.into_iter().chain(self.has_bounds.then(|| bounds.to_owned())).chain(points)
     }
 
     fn is_lost(&mut self, record: &Cells<'_>, is_zero_lost: bool) -> Result<bool, String> {
         let columns = self.columns;
-        let fate = self.statuses.iter().map(|status| status.fate(record)).max();
+        let fate = self.statuses.iter().map(|status| status.fate(record.cell(status.place))).max();
         let arrival = if columns.are_echoes() { columns.round_trip } else { columns.received };
         let Some(arrival) = arrival else { return Ok(true) };
         let text = record.cell(arrival.place);

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use super::records::Cells;
 use super::title::Meaning;
 use crate::error::{TraceError, quote};
 use crate::fields;
@@ -54,8 +53,7 @@ impl StatusColumn {
         StatusColumn { place, meaning, values: BTreeMap::new(), is_ignored: false }
     }
 
-    pub(super) fn add(&mut self, record: &Cells<'_>, round_trip: Option<i64>) {
-        let text = record.cell(self.place);
+    pub(super) fn add(&mut self, line: usize, text: &str, round_trip: Option<i64>) {
         let word = word(text);
         // Such a column is a running count or a setting.
         self.is_ignored |= self.meaning == Meaning::Failure
@@ -65,7 +63,7 @@ impl StatusColumn {
             return;
         }
         let value = self.values.entry(word).or_insert_with_key(|word| Value {
-            line: record.line,
+            line,
             text: quote(text),
             fate: known(self.meaning, word),
             has_zero: false,
@@ -126,11 +124,11 @@ impl StatusColumn {
         Ok(())
     }
 
-    pub(super) fn fate(&self, record: &Cells<'_>) -> Fate {
+    pub(super) fn fate(&self, text: &str) -> Fate {
         if self.is_ignored {
             return Fate::Open;
         }
-        let word = word(record.cell(self.place));
+        let word = word(text);
         let fate = self.values.get(&word).and_then(|value| value.fate);
         fate.or_else(|| known(self.meaning, &word)).unwrap_or(Fate::Open)
     }

@@ -60,7 +60,9 @@ impl RowSurvey {
         // The next pass reports a value that is not understood.
         let column = columns.round_trip.filter(|_| columns.are_echoes());
         let round_trip = column.and_then(|column| row::duration(record, column).ok()?);
-        self.statuses.iter_mut().for_each(|status| status.add(record, round_trip));
+        for status in &mut self.statuses {
+            status.add(record.line, record.cell(status.place), round_trip);
+        }
         if columns.needs_order
             && let Some(text) = columns.sent_text(record)
         {

@@ -59,6 +59,13 @@ fn rows_without_a_header_get_advice() {
 }
 
 #[test]
+fn a_rare_point_and_a_rare_name_get_notes() {
+    assert!(has_note(&parse(&table("rtt", "9 1.200 8")), "groups thousands"));
+    assert!(!has_note(&parse(&table("rtt", "9.125 1.200 8")), "groups thousands"));
+    assert!(has_note(&parse(&table("host,rtt", "ｈ,9 h,8 h,9")), "only one reply"));
+}
+
+#[test]
 fn a_pause_is_no_loss_if_losses_have_rows() {
     let text = "time_s,rtt\n0,9\n1,9\n2,9\n3,lost\n7,9\n8,9\n";
     let (with, without) = (parse(text), parse(&text.replace("3,lost\n", "")));
