@@ -55,7 +55,7 @@ pub(crate) use segment::is_log_file;
 pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;
-pub(crate) use snapshot_file::name_of as snapshot_name;
+pub(crate) use snapshot_file::{end_of as snapshot_end, name_of as snapshot_name};
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };

@@ -1,6 +1,6 @@
 //! Reads the intact frames of a damaged log. A node must never vote with the result.
 
-use paxos_core::{Record, Recovered};
+use paxos_core::{Record, Recovered, Slot};
 
 use super::disk::{Disk, DiskError};
 use super::error::OpenError;
@@ -37,18 +37,19 @@ impl<'a> IntactFrames<'a> {
     }
 }
 
-/// All votes and chosen values that can be read, even trimmed ones. Adds a line to `damage` for
-/// each segment that is missing or not intact.
+/// All votes and chosen values that can be read, even trimmed ones, and their highest slot. Adds a
+/// line to `damage` for each segment that is missing or not intact.
 pub(crate) fn salvage(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
     damage: &mut Vec<String>,
-) -> Result<Recovered, DiskError> {
+) -> Result<(Recovered, Slot), DiskError> {
     let checksum = Checksum::new(identity.cluster, identity.node);
     let present: Vec<_> = disk.list()?.iter().filter_map(|name| segment::number(name)).collect();
     let folder = disk.path().to_owned();
     let path = |number| folder.join(segment::name(number)).display().to_string();
     let (mut recovered, mut first, mut last) = (Recovered::default(), 1, 1);
+    let mut highest = Slot(0);
     for &number in &present {
         let read = disk.read(&segment::name(number));
         let Ok(bytes) = read.inspect_err(|error| damage.push(error.to_string())) else { continue };
@@ -60,7 +61,8 @@ pub(crate) fn salvage(
             for record in
                 frame::decode(body).inspect_err(|_| holes.push(offset)).unwrap_or_default()
             {
-                if matches!(record, Record::Accepted { .. } | Record::Chosen { .. }) {
+                if let Record::Accepted { slot, .. } | Record::Chosen { slot, .. } = record {
+                    highest = highest.max(slot);
                     recovered.absorb(record);
                 }
             }
@@ -71,7 +73,7 @@ pub(crate) fn salvage(
     }
     let missing = (first..=last).find(|number| !present.contains(number));
     damage.extend(missing.map(|number| format!("{} is missing", path(number))));
-    Ok(recovered)
+    Ok((recovered, highest))
 }
 
 /// The damage that hides the release of the segment `missing`, if there is any. Only the frames
@@ -98,4 +100,27 @@ pub(super) fn hidden_release(
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{Ballot, ClusterId, MemberRole, Membership, NodeId, Value};
+
+    use super::*;
+    use crate::log::{Log, LogOptions, MemoryDisk, format};
+
+    #[test]
+    fn a_log_without_votes_shows_its_chosen_slots_after_a_hole() {
+        let (cluster, node, mut disk) = (ClusterId(7), NodeId(2), MemoryDisk::new().shared());
+        let genesis = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+        let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
+        format(&mut disk, &identity).unwrap();
+        let options = LogOptions { segment_bytes: 65536, ..LogOptions::default() };
+        let (mut log, ..) = Log::open(Box::new(disk.clone()), cluster, node, options).unwrap();
+        let chosen = |slot| Record::Chosen { slot, ballot: Ballot::ZERO, value: Some(Value::Noop) };
+        log.append(&[Slot(1), Slot(3)].map(chosen)).unwrap();
+        log.idle().unwrap();
+        let (recovered, highest) = salvage(&mut disk, &identity, &mut Vec::new()).unwrap();
+        assert_eq!((recovered.chosen(Slot::FIRST).len(), highest), (1, Slot(3)));
+    }
 }

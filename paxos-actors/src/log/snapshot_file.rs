@@ -148,7 +148,7 @@ pub(crate) fn name_of(end: Slot) -> String {
     format!("snapshot-{:020}.snap", end.0)
 }
 
-pub(super) fn end_of(name: &str) -> Option<Slot> {
+pub(crate) fn end_of(name: &str) -> Option<Slot> {
     let digits = name.strip_prefix("snapshot-")?.strip_suffix(".snap")?;
     let valid = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     digits.parse().ok().filter(|_| valid).map(Slot)

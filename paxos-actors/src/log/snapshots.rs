@@ -149,6 +149,8 @@ pub struct Snapshots {
     read: Option<Slot>,
     read_times: ReadTimes,
     read_check: ReadCheck,
+    /// The end of a damaged snapshot. The next one replaces it, because a start reads all headers.
+    damaged: Option<Slot>,
 }
 
 impl Snapshots {
@@ -198,6 +200,7 @@ impl Snapshots {
             read: None,
             read_times: ReadTimes::default(),
             read_check: ReadCheck::default(),
+            damaged: None,
         })
     }
 
@@ -296,6 +299,7 @@ impl Snapshots {
         match self.state_in(&name, &newest)? {
             Ok(state) => Ok(Some(state)),
             Err(reason) => {
+                self.damaged = Some(newest.end);
                 Err(SnapshotError::Damaged { path: self.disk.path().join(name), reason })
             }
         }
@@ -364,6 +368,7 @@ impl Snapshots {
     /// The file of the newest snapshot, once, if its chunks have shown that it is damaged.
     pub(crate) fn take_damaged(&mut self) -> Option<PathBuf> {
         let damaged = self.read_check.take_damaged().filter(|it| self.stored.last() == Some(it))?;
+        self.damaged = Some(damaged.end);
         Some(self.disk.path().join(name_of(damaged.end)))
     }
 
@@ -478,6 +483,8 @@ impl Snapshots {
         self.disk.sync_dir()?;
         self.stored.retain(|stored| stored.end != manifest.end);
         self.read_check = ReadCheck::default();
+        let replaced = self.damaged.take_if(|end| *end <= manifest.end);
+        let damaged: Vec<_> = self.stored.extract_if(.., |it| Some(it.end) == replaced).collect();
         self.stored.push(manifest);
         self.stored.sort_by_key(|stored| stored.end);
         let surplus = self.stored.len().saturating_sub(self.keep);
@@ -485,7 +492,7 @@ impl Snapshots {
         let (stay, old): (Vec<_>, Vec<_>) =
             self.stored.drain(..surplus).partition(|old| Some(old.end) == read);
         self.stored.splice(..0, stay);
-        for old in old {
+        for old in old.into_iter().chain(damaged) {
             match self.disk.remove(&name_of(old.end)) {
                 // An operator may have deleted it to free space.
                 Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => {}

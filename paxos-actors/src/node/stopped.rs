@@ -1,5 +1,6 @@
 //! Recovers the newest state from the data directory of a stopped node, despite damage.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use paxos_core::{ClusterId, Configurations, ForkCheck, NodeId, Recovered, Slot, StateMachine};
@@ -8,10 +9,10 @@ use super::replay::{LogReplay, LogReplayError, failed};
 use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::{
-    DataIdentity, Directory, DirectoryLock, IDENTITY, OpenError, SNAPSHOTS, SnapshotReport,
-    Snapshots, read_identity, salvage,
+    DataIdentity, Directory, DirectoryLock, Disk, IDENTITY, OpenError, SNAPSHOTS, SnapshotContent,
+    read_identity, salvage, snapshot_end, snapshot_name,
 };
-use crate::runtime::database_folder::LIVE;
+use crate::runtime::database_folder::{CONVERTED, LIVE};
 use crate::runtime::service::AnyService;
 
 /// A data directory that is only read. Its node cannot start meanwhile.
@@ -85,20 +86,22 @@ impl StoppedNode {
         let end = Slot(last.map_or(u64::MAX, |last| last.0.saturating_add(1)));
         let mut damage = Vec::new();
         let log = salvage(&mut Directory::new(&self.data), &self.identity, &mut damage);
-        let log = log.map_err(failed)?;
-        let disk = Box::new(Directory::new(self.data.join(SNAPSHOTS)));
-        let snapshots = Snapshots::inspect(disk, self.identity.cluster, true).map_err(failed)?;
-        for SnapshotReport { path, trouble, .. } in &snapshots {
-            damage.extend(trouble.map(|why| format!("{} is damaged: {why}", path.display())));
-        }
-        let intact = snapshots.iter().rfind(|it| it.trouble.is_none() && it.end <= end);
+        let (log, highest) = log.map_err(failed)?;
+        let names = match Directory::new(self.data.join(SNAPSHOTS)).list() {
+            Err(error) if error.is_not_found() => Vec::new(),
+            listed => listed.map_err(failed)?,
+        };
+        let ends = || names.iter().filter_map(|name| snapshot_end(name));
+        let intact = ends()
+            .filter(|it| *it <= end)
+            .rfind(|end| self.check_snapshot(*end).map_err(|why| damage.push(why)).is_ok());
         let mut replay = self.newest_state(intact, end, scratch)?;
         self.apply_log(&mut replay, &log, end)?;
         if replay.next_slot() == Slot::FIRST {
             damage.push("it has neither a usable state nor the first slot of the log".to_owned());
             return Err(failed(damage.join("; ")));
         }
-        let known = snapshots.iter().map(|it| it.end).fold(log.synced().next, Slot::max);
+        let known = ends().fold(highest.next(), Slot::max);
         let last_known = Slot(known.max(replay.next_slot()).0 - 1);
         let snapshot = replay.save(scratch).map_err(|error| self.with_advice(error))?;
         Ok(SalvagedState { snapshot, last_known, damage })
@@ -106,7 +109,7 @@ impl StoppedNode {
 
     fn newest_state(
         &self,
-        snapshot: Option<&SnapshotReport>,
+        snapshot: Option<Slot>,
         end: Slot,
         scratch: &Path,
     ) -> Result<LogReplay, LogReplayError> {
@@ -116,12 +119,12 @@ impl StoppedNode {
             let replay =
                 LogReplay::of_database(service, cluster, genesis(), Some(&database), scratch)
                     .map_err(|error| self.with_advice(error))?;
-            if (snapshot.map_or(Slot::FIRST, |it| it.end)..=end).contains(&replay.next_slot()) {
+            if (snapshot.unwrap_or(Slot::FIRST)..=end).contains(&replay.next_slot()) {
                 return Ok(replay);
             }
         }
         match snapshot {
-            Some(snapshot) => LogReplay::of_snapshot(service, cluster, &snapshot.path, scratch),
+            Some(end) => LogReplay::of_snapshot(service, cluster, &self.snapshot(end), scratch),
             None => LogReplay::of_database(service, cluster, genesis(), None, scratch),
         }
     }
@@ -151,8 +154,27 @@ impl StoppedNode {
         }
     }
 
+    fn snapshot(&self, end: Slot) -> PathBuf {
+        self.data.join(SNAPSHOTS).join(snapshot_name(end))
+    }
+
+    fn check_snapshot(&self, end: Slot) -> Result<(), String> {
+        let path = self.snapshot(end);
+        let read = |mut file: File| SnapshotContent::read(self.identity.cluster, &mut file);
+        match File::open(&path).and_then(read) {
+            Ok(Ok(content)) if content.end == end => Ok(()),
+            Ok(Ok(_)) => Err(format!("{} has other slots than its name", path.display())),
+            Ok(Err(why)) => Err(format!("{} is damaged: {why}", path.display())),
+            Err(error) => Err(format!("{} cannot be read: {error}", path.display())),
+        }
+    }
+
+    /// Beside a complete conversion, the old database may be half removed.
     fn database(&self) -> Option<PathBuf> {
-        Some(self.data.join(LIVE)).filter(|folder| folder.is_dir())
+        [CONVERTED, LIVE]
+            .into_iter()
+            .map(|name| self.data.join(name))
+            .find(|folder| folder.is_dir())
     }
 
     /// A damaged database and a full disk fail alike, so an operator must choose an older state.

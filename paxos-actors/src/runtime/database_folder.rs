@@ -24,7 +24,7 @@ pub(crate) const LIVE: &str = "database";
 const TEMPORARY: &str = "database.tmp-";
 
 /// A complete conversion of the live database, which has to take its place.
-const CONVERTED: &str = "database.converted";
+pub(crate) const CONVERTED: &str = "database.converted";
 
 /// An export or an import leaves this many bytes of the disk free, or 5 % if that is less.
 const RESERVE_BYTES: u64 = 256 << 20;

@@ -58,8 +58,11 @@ pub fn inserted(cluster: &Cluster, app: &str) -> String {
     cluster.run_as_admin(&line).assert_ok().to_owned()
 }
 
-fn damage_snapshot(cluster: &Cluster, node: u64) {
-    damage(files(&cluster.node_folder(node).join("data/snapshots"), "snap").last().unwrap(), 60);
+fn damage_snapshot(cluster: &Cluster, node: u64, offset: usize) {
+    damage(
+        files(&cluster.node_folder(node).join("data/snapshots"), "snap").last().unwrap(),
+        offset,
+    );
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn damaged_snapshots_are_named_and_replaced() {
         // After another slot, such as that of an election, the nodes would save new snapshots.
         let warnings = until("a backup meets the damage", || {
             cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-            (1..=3).for_each(|node| damage_snapshot(&cluster, node));
+            (1..=3).for_each(|node| damage_snapshot(&cluster, node, 60));
             assert!(cluster.run(&["doctor"]).stdout.contains(".snap is damaged"));
             let output = cluster.run_as_admin(&["backup", path_text(&attempts.next()?)]);
             output.assert_ok();
@@ -109,20 +112,23 @@ fn damaged_snapshots_are_named_and_replaced() {
 
 #[test]
 fn a_leader_does_not_build_on_its_damaged_snapshot() {
-    let cluster = Cluster::started_app("chat");
+    let mut cluster = Cluster::started_app("chat");
     // Only with a state of this size does a leader read its previous snapshot.
     let mut writer = cluster.spawn(&["say", "tea", "-", "--timeout", "60s"]);
     writer.write(&format!("{}\n", "x".repeat(4000)).repeat(80));
     writer.close_stdin();
     writer.wait().assert_ok();
     cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-    until("a leader finds the damage", || {
+    let leader = until("a leader finds the damage", || {
         let leader = cluster.leader();
-        damage_snapshot(&cluster, leader);
+        damage_snapshot(&cluster, leader, 0);
         cluster.run_as_admin(&["say", "tea", "hi"]).assert_ok();
         cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-        cluster.status()["findings"].to_string().contains("snapshot_damaged").then_some(())
+        cluster.status()["findings"].to_string().contains("snapshot_damaged").then_some(leader)
     });
+    // A start refuses a damaged header even in an older snapshot.
+    cluster.kill(leader);
+    cluster.start(leader);
 }
 
 #[test]
@@ -156,6 +162,12 @@ fn a_sole_node_is_restored_up_to_the_damage_in_its_log() {
     assert_eq!(hits, Some(2));
     let snapshot = files(&data.join("snapshots"), "snap").pop().unwrap();
     assert_eq!(restore_hits(&snapshot, &[]).1, Some(1));
+
+    // Reading a folder fails, as reading a bad sector does.
+    fs::create_dir(data.join(format!("snapshots/snapshot-{:020}.snap", 999))).unwrap();
+    let (output, hits) = restore_hits(&data, &[]);
+    output.assert_error(0, &["999.snap cannot be read"]);
+    assert_eq!(hits, Some(2));
 }
 
 #[test]
@@ -172,6 +184,13 @@ fn a_database_is_restored_from_its_folder_or_else_from_its_export() {
         old.kill_all();
         let data = old.node_folder(1).join("data");
         fs::remove_dir_all(data.join(if has_folder { "snapshots" } else { "database" })).unwrap();
+        if (app, has_folder) == ("disk_kv", true) {
+            // The state after a crash at the end of a conversion.
+            fs::rename(data.join("database"), data.join("database.converted")).unwrap();
+            let segment = files(&data, "seg").pop().unwrap();
+            let at = fs::read(&segment).unwrap().windows(9).position(|it| it == b"committed");
+            damage(&segment, at.unwrap());
+        }
         let found = inserted(&Cluster::started_with_http(app, &["restore", path_text(&data)]), app);
         assert!(found.contains("committed") && found.contains("logged"), "{app}: {found}");
     }

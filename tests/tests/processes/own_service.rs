@@ -104,6 +104,9 @@ fn backup_shows_the_alarm_of_a_state_without_a_snapshot() {
     let admin = cluster.folder().join("admin");
     let backup = cluster.folder().join("backup");
     let line = ["backup", path_text(&backup), "--identity", path_text(&admin), "--timeout", "1s"];
+    // Another node may have an older state, so a timeout ends this kind of backup.
+    let alone = cluster.run(&[&line[..], &["--without-quorum"]].concat());
+    assert!(alone.stderr.matches("saved no snapshot in time").count() <= 1, "{alone:?}");
     let error = until("backup shows the alarm of each node", || {
         Some(cluster.run(&line).stderr).filter(|text| text.matches("a job is false").count() == 3)
     });

@@ -76,10 +76,9 @@ impl SnapshotDownload {
             if error.is::<DamagedCopy>() {
                 self.output.message(format_args!("warning: {error}"));
                 repairing.extend((!failed.contains_key(&node)).then_some((node, needed)));
-            } else if self.only.is_some() || is_local(&error) {
+            } else if self.only.is_some() || self.without_quorum || is_local(&error) {
+                // Without a quorum, only lasting damage justifies the older state of another node.
                 return Err(error);
-            } else if self.without_quorum {
-                self.output.message(format_args!("warning: {}", failure_of(node, &error)));
             }
             failed.insert(node, failure_of(node, &error));
         }
