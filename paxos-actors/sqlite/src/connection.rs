@@ -71,6 +71,8 @@ pub(crate) struct GuardedConnection {
 /// One text with its parameters. Each of its statements takes as many as it has.
 struct Script<'a> {
     sql: &'a str,
+    /// The statements whose instructions are not counted yet.
+    uncounted: &'a str,
     parameters: &'a [&'a dyn ToSql],
     may_write: bool,
     sink: &'a mut dyn ResultSink,
@@ -109,7 +111,7 @@ impl GuardedConnection {
     ) -> Result<u64> {
         self.check()?;
         let sql = sql.trim().trim_end_matches(';').trim_end();
-        let mut script = Script { sql, parameters, may_write, sink, changes: 0 };
+        let mut script = Script { sql, uncounted: sql, parameters, may_write, sink, changes: 0 };
         let is_cached = self.cached.borrow().contains(sql);
         match is_cached {
             true => self.run_cached(&mut script)?,
@@ -248,7 +250,7 @@ impl GuardedConnection {
         let writes = !statement.readonly();
         self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
         self.check()?;
-        self.check_program(statement)?;
+        self.check_program(statement, script)?;
         let count = statement.parameter_count();
         let (parameters, rest) = script.parameters.split_at_checked(count).ok_or_else(|| {
             self.refuse(format!("a statement needs {count} parameters, and has too few"))
@@ -321,16 +323,19 @@ impl GuardedConnection {
     }
 
     /// Refuses a program that is too large for the length of its values.
-    fn check_program(&self, statement: &Statement<'_>) -> Result<()> {
+    fn check_program(&self, statement: &Statement<'_>, script: &mut Script<'_>) -> Result<()> {
         let Some(budget) = self.guard.lock().budget().copied() else { return Ok(()) };
-        // The memory may differ between nodes. It only saves counting a program that must fit.
-        let estimate = || statement.get_status(StatementStatus::MemUsed) as u64 / INSTRUCTION_BYTES;
-        let Some(max) = budget.program_max().filter(|max| estimate() > *max) else { return Ok(()) };
-        let sql = statement.expanded_sql().unwrap_or_default();
-        let sql = sql.trim_start_matches(|it: char| it == ';' || it.is_ascii_whitespace());
-        let count = || schema::all(&self.raw, &format!("EXPLAIN {sql}"), |_| Ok(()));
-        let program = stacker::grow(STACK_BYTES, || self.in_phase(CallPhase::Store, false, count))?;
-        if program.len() as u64 > max {
+        let Some(max) = budget.program_max() else { return Ok(()) };
+        // The memory may differ between nodes. It only saves counting a last program that must fit.
+        let bytes = statement.get_status(StatementStatus::MemUsed) as u64;
+        if bytes / INSTRUCTION_BYTES <= max && !script.uncounted.contains(';') {
+            return Ok(());
+        }
+        let count = || ffi::count_instructions(&self.raw, script.uncounted);
+        let (instructions, rest) =
+            stacker::grow(STACK_BYTES, || self.in_phase(CallPhase::Store, false, count))?;
+        script.uncounted = rest;
+        if instructions > max {
             self.guard.lock().refuse_at_limit(format!(
                 "a statement has more than {max} instructions, the limit with rows of up to {} \
                  bytes: split it",

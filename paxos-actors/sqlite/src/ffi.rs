@@ -130,6 +130,31 @@ pub(crate) fn forget_last_insert(connection: &Connection) {
     unsafe { sys::sqlite3_set_last_insert_rowid(connection.handle(), 0) };
 }
 
+/// Counts the instructions of the first statement of a text, with those of its triggers. Also
+/// returns the rest of the text.
+pub(crate) fn count_instructions<'a>(
+    connection: &Connection,
+    sql: &'a str,
+) -> rusqlite::Result<(u64, &'a str)> {
+    let (text, length) = (sql.as_ptr().cast::<c_char>(), sql.len() as c_int);
+    let (mut statement, mut rest, mut count) = (ptr::null_mut(), text, 0);
+    // SAFETY: the connection is open, and the text has this length. The statement is used only if
+    // it exists, and finalizing none is allowed.
+    let code = unsafe {
+        let handle = connection.handle();
+        let mut code = sys::sqlite3_prepare_v2(handle, text, length, &mut statement, &mut rest);
+        if !statement.is_null() {
+            code = sys::sqlite3_stmt_explain(statement, 1);
+            while code == sys::SQLITE_OK && sys::sqlite3_step(statement) == sys::SQLITE_ROW {
+                count += 1;
+            }
+        }
+        code.max(sys::sqlite3_finalize(statement))
+    };
+    checked(code).ok_or_else(|| rusqlite::Error::SqliteFailure(sys::Error::new(code), None))?;
+    Ok((count, sql.get(rest.addr() - text.addr()..).unwrap_or_default()))
+}
+
 /// Removes the virtual tables that show pages, or that depend on the times of commits.
 pub(crate) fn drop_other_modules(connection: &Connection) {
     let kept = [c"fts5", c"fts5vocab", c"rtree", c"rtree_i32"].map(CStr::as_ptr);

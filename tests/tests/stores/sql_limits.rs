@@ -162,6 +162,12 @@ fn a_statement_without_a_loop_holds_a_limited_number_of_long_values() {
     for mut store in [used.imported(), used] {
         store.ok(&select(edge));
         store.refuses(&select(edge + 1), "more than 625 instructions");
+        let mut as_second = |count| {
+            let sql = format!("SELECT 1=?AND 1; /* empty */; {}", select(count));
+            store.apply(SqlCommand::new(sql, vec![sql::SqlValue::Integer(1)]))
+        };
+        as_second(edge).unwrap();
+        assert!(as_second(edge + 1).unwrap_err().contains("more than 625 instructions"));
     }
 }
 
@@ -231,8 +237,10 @@ fn a_query_has_a_limit_of_temporary_files() {
     let reader = store.reader().unwrap();
     for select in ["x FROM long ORDER BY x", "count(DISTINCT x) FROM long"] {
         let read = |count: u32| {
-            let long = format!("SELECT x || zeroblob(100000) FROM n LIMIT {count}");
-            let sql = format!("{ENDLESS}, long(x) AS ({long}) SELECT {select}");
+            let sql = format!(
+                "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT {count}),
+                 long(x) AS (SELECT x || zeroblob(100000) FROM n) SELECT {select}"
+            );
             let mut context = QueryContext::new(Time(0), Duration::MAX);
             reader.answer(&mut context, query(&sql)).map(drop).map_err(refusal)
         };
