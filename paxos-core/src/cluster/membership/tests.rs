@@ -16,7 +16,7 @@ fn the_initial_membership_is_in_effect_in_every_slot() {
 fn each_slot_has_its_membership() {
     let of = |id: u64| Membership::of_voters([(NodeId(id), format!("n{id}:1"))]).unwrap();
     let history = vec![(Slot(1), of(1)), (Slot(5), of(2)), (Slot(9), of(3))];
-    let configurations = Configurations(Arc::new(history));
+    let configurations = Configurations::try_from(history).unwrap();
     for (slot, id, later) in [(1, 1, 3), (4, 1, 3), (5, 2, 2), (8, 2, 2), (9, 3, 1), (99, 3, 1)] {
         assert_eq!(configurations.at(Slot(slot)), &of(id), "{slot}");
         assert_eq!(configurations.from(Slot(slot)).next(), Some(&of(id)), "{slot}");

@@ -554,7 +554,7 @@ impl Role for Election {
                 };
             }
             ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
-            ExtendedInput::LeaseStored => {}
+            ExtendedInput::LeaseStored | ExtendedInput::Exports(_) => {}
         }
         self.on_time(now, out);
     }
