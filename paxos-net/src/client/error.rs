@@ -199,6 +199,7 @@ impl From<Refused> for ClientError {
             | Refused::NotLeader { .. }
             | Refused::NotAllowed { .. }
             | Refused::UnsafeChange { .. }
+            | Refused::Rejoin { .. }
             | Refused::TransferFailed { .. }) => ClientError::Refused(refused),
         }
     }

@@ -123,6 +123,7 @@ impl Pending {
                     | Refused::NotLeader { .. }
                     | Refused::Unavailable(_)
                     | Refused::UnsafeChange { .. }
+                    | Refused::Rejoin { .. }
             )
         ) || matches!(&response, Response::Refused(Refused::Rejected(why)) if why.may_have_run());
         if uncertain && self.may_be_logged && self.call.is_logged() {
