@@ -1,10 +1,8 @@
 //! The syncs and commits of a node that have begun and not ended, on any thread.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-use parking_lot::Mutex;
 
 /// For how long each pending sync has lasted, oldest first. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +17,7 @@ pub(crate) struct PendingSync {
 
 impl PendingSyncs {
     pub(crate) fn begin(&self) -> PendingSync {
-        let mut pending = self.0.lock();
+        let mut pending = self.lock();
         let number = pending.last_key_value().map_or(0, |(last, _)| last + 1);
         pending.insert(number, Duration::ZERO);
         PendingSync { all: self.clone(), number }
@@ -28,15 +26,19 @@ impl PendingSyncs {
     /// Adds a step of time, and returns the age of the oldest sync. A clock would also count a
     /// pause of the whole process.
     pub(crate) fn advance(&self, step: Duration) -> Duration {
-        let mut pending = self.0.lock();
+        let mut pending = self.lock();
         pending.values_mut().for_each(|lasted| *lasted += step);
         pending.values().next().copied().unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for PendingSync {
     fn drop(&mut self) {
-        self.all.0.lock().remove(&self.number);
+        self.all.lock().remove(&self.number);
     }
 }
 
