@@ -85,7 +85,7 @@ pub(super) fn explain(
         ),
         _ if let Some(target) = answers_at => format!(
             "{target} answers other nodes, but not this machine: a firewall between this machine \
-             and the node blocks UDP"
+             and the node blocks UDP, or the node has just stopped"
         ),
         Host::OnlyUdpSilent | Host::PortClosed => format!(
             "the host of {target} is up, but UDP packets get no answer: a firewall blocks UDP, or \
