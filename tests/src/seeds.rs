@@ -155,7 +155,7 @@ fn worker<R: SeedRuns>(runs: &R, seeds: Range<u64>) -> ExitCode {
         let result = runs.run(seed);
         let report =
             SeedReport { seed, seconds: (processor_time() - before).as_secs_f64(), result };
-        println!("{}", serde_json::to_string(&report).unwrap_or_default());
+        println!("{}", serde_json::to_string(&report).expect("a report is plain data"));
     }
     ExitCode::SUCCESS
 }

@@ -70,7 +70,8 @@ impl ServiceTypes {
         match self.encoding {
             Encoding::Compact => 0,
             Encoding::SelfDescribing => {
-                XxHash3_64::oneshot(&postcard::to_stdvec(&(self, state)).unwrap_or_default())
+                let layouts = postcard::to_stdvec(&(self, state));
+                XxHash3_64::oneshot(&layouts.expect("layouts are plain data and always encode"))
             }
         }
     }

@@ -44,7 +44,7 @@ async fn show() -> HttpResponse {
 /// Asks the demo for a fault or a repair. It happens soon after the answer.
 #[utoipa::path(post, path = "/v1/demo", request_body = DemoAction, responses((status = 200)))]
 async fn act(action: JsonBody<DemoAction>) -> HttpResponse {
-    let text = serde_json::to_string(&action.0).unwrap_or_default();
+    let text = serde_json::to_string(&action.0).expect("an action is plain data");
     announce(format!("{REQUEST}{text}\n"));
     answer(action.0)
 }

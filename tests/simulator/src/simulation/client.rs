@@ -162,7 +162,7 @@ impl Client {
             ClientOperation::Lock(request) => Some(request.encode()),
             ClientOperation::Read(_) => return None,
         };
-        let command = command.map(|command| postcard::to_stdvec(&command)).transpose().ok()?;
+        let command = command.map(|command| postcard::to_stdvec(&command).expect("it is a number"));
         let operation: Operation = match command.map(Bytes::from) {
             None => Operation::Open,
             Some(command) if self.has_key => {
