@@ -70,6 +70,11 @@ impl HttpError {
         Self::new(StatusCode::FORBIDDEN, shortened(message))
     }
 
+    pub(super) fn unencodable(what: &str, why: &serde_json::Error) -> Self {
+        let message = format!("{what} cannot be encoded as JSON: {why}");
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, shortened(message))
+    }
+
     pub(super) fn revoked() -> Self {
         Self::new(StatusCode::FORBIDDEN, "the certificate is no longer valid: use a new one")
     }

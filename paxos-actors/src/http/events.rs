@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access::CertifiedClient;
-use super::{HttpCaller, HttpError, ServerEvent};
+use super::{HttpCaller, HttpError, ServerEvent, Versioned};
 
 /// What a stream does if its node is cut off.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,14 @@ impl HttpCaller {
         let watcher = after.map(|id| client.watch(vec![topic.clone()], id.0));
         let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
             if let Some(watcher) = watcher {
-                match watcher.next_as().await? {
+                let watched = match watcher.next_as().await {
+                    // No node can deliver this event, so a client must be able to pass it.
+                    Err(fault @ ClientError::ServiceFault(_)) => {
+                        return Ok(ServerEvent::error_at(EventId(watcher.after()), &fault.into()));
+                    }
+                    watched => watched?,
+                };
+                match watched {
                     Watched::Event { position, event, .. } => {
                         return Ok(ServerEvent::new(EventId(position), &changed(event)));
                     }
@@ -81,7 +88,8 @@ impl HttpCaller {
             let Read { answer, source } = current(&client).await?;
             let position = Position::start_of(source.next);
             let lagged = watcher.replace(client.watch(vec![topic.clone()], position)).is_some();
-            Ok(ServerEvent::new(EventId(position), &CurrentValue { answer, lagged }))
+            let content = Versioned::of(answer).to_json_with(&Gap { lagged });
+            Ok(ServerEvent::of_json(EventId(position), content))
         });
         self.stream(watcher, move |mut watcher| {
             let next = next.clone();
@@ -106,6 +114,7 @@ impl HttpCaller {
                 next = events.next() => next?,
             };
             Some(match next {
+                Ok(event) if event.is_last() => (event, None),
                 Ok(event) => (event, Some((events, interruption, permit))),
                 Err(error) => (ServerEvent::error(&error), None),
             })
@@ -138,11 +147,9 @@ impl HttpCaller {
     }
 }
 
-/// A value that was read from the state.
+/// What a stream adds to a value that was read from the state.
 #[derive(Serialize)]
-struct CurrentValue<V> {
-    #[serde(flatten)]
-    answer: V,
+struct Gap {
     /// Whether the client may have missed changes before it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lagged: bool,

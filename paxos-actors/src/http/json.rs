@@ -4,7 +4,7 @@ use std::future::{Ready, ready};
 
 use actix_web::dev::Payload;
 use actix_web::web::{PathConfig, PayloadConfig, QueryConfig, ServiceConfig};
-use actix_web::{FromRequest, HttpRequest, HttpResponse};
+use actix_web::{FromRequest, HttpRequest, HttpResponse, ResponseError};
 use paxos_net::{Read, ReadSource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -34,14 +34,24 @@ impl<T> From<Read<T>> for WithSource<T> {
 #[derive(Clone, Copy, Debug)]
 pub struct JsonBody<T>(pub T);
 
-/// An answer with a JSON object.
+/// An answer with a JSON object. The body can have [any form](Versioned::to_json). If it cannot be
+/// encoded, the answer is an error with status 500.
 pub fn answer(body: impl Serialize) -> HttpResponse {
-    HttpResponse::Ok().json(Versioned::of(body))
+    respond(Versioned::of(body).to_json())
 }
 
 /// An answer with a JSON object, and the state that it comes from.
 pub fn answer_from(source: ReadSource, answer: impl Serialize) -> HttpResponse {
-    self::answer(WithSource { answer, source })
+    respond(Versioned::of(answer).to_json_with(&source))
+}
+
+fn respond(body: serde_json::Result<String>) -> HttpResponse {
+    match body {
+        Ok(body) => HttpResponse::Ok().content_type("application/json").body(body),
+        Err(why) => {
+            HttpError::unencodable("the request ran, but its result", &why).error_response()
+        }
+    }
 }
 
 impl<T: DeserializeOwned> FromRequest for JsonBody<T> {

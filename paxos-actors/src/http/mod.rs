@@ -53,6 +53,7 @@ mod routes;
 mod server_event;
 mod state;
 mod status_schema;
+mod text_keys;
 mod token;
 mod versioned;
 
@@ -80,6 +81,7 @@ pub use caller::{HttpCaller, ReadParameter};
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
 pub use server_event::ServerEvent;
+pub use text_keys::to_json;
 pub use versioned::Versioned;
 
 use crate::config::settings::NodeSettings;

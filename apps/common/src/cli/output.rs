@@ -89,9 +89,9 @@ impl Output {
 /// A JSON object on one line, with `"v":1` as its first field.
 ///
 /// # Errors
-/// If `body` is neither a struct nor a map.
+/// If `body` cannot be encoded.
 pub fn json(body: &impl Serialize) -> io::Result<String> {
-    Ok(serde_json::to_string(&Versioned::of(body))?)
+    Ok(Versioned::of(body).to_json()?)
 }
 
 /// Writes a line to stdout and flushes it, so that a pipe receives it immediately.

@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 
 use clap::Args;
-use paxos_actors::http::{BODY_MAX, parse_json};
+use paxos_actors::http::{BODY_MAX, parse_json, to_json};
 use paxos_core::{IdempotencyKey, StateMachine};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -112,7 +112,7 @@ fn normalized(json: &str) -> serde_json::Result<String> {
 }
 
 fn text_of(value: &impl Serialize, what: &str) -> Result<String, Fault> {
-    let json = serde_json::to_string(value)
+    let json = to_json(value)
         .map_err(|error| Fault::new(Exit::Internal, format!("{what} has no JSON form: {error}")))?;
     Ok(escape_json(&json).into_owned())
 }
