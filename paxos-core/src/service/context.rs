@@ -134,7 +134,8 @@ impl<'a> Context<'a> {
         self.migrated
     }
 
-    /// Publishes an event to the watchers of a topic. If it cannot be encoded, they get the error.
+    /// Publishes an event to the watchers of a topic. If it cannot be encoded or exceeds the
+    /// [limits](crate::service::limits), they get the error.
     pub fn publish<E: Serialize>(&mut self, topic: &str, event: &E) {
         let position = Position { slot: self.slot, index: self.events.len() as u32 + 1 };
         let bytes = Bytes::from(self.encoding.encode(event).unwrap_or_else(marks::failure));

@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::Slot;
 use crate::base::payload;
+use crate::encoding::marks;
 use crate::service::event_index::{EventIndex, Place};
-use crate::service::events::{Event, Position, TopicFilter};
+use crate::service::events::{Event, FILTER_BYTES_MAX, Position, TopicFilter};
+use crate::service::large_events::LargeEvents;
+use crate::service::limits::{RESULT_MAX, check_event_size};
 
 /// A search may always skip this many events of other topics before it uses the index.
 const SKIPS_PER_SEARCH: usize = 1024;
@@ -17,6 +20,9 @@ const SKIPS_PER_SEARCH: usize = 1024;
 /// finds it. A skip is cheaper than the index, so a few watchers or a wide filter only scan.
 const SKIPS_PER_EVENT: usize = 8;
 
+/// A content of more bytes is stored in [`LargeEvents`].
+const SMALL_MAX: usize = 64 << 10;
+
 /// Limits of an event buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventBufferOptions {
@@ -24,9 +30,12 @@ pub struct EventBufferOptions {
     pub events_max: usize,
     /// The maximum size of all events with their topics, in bytes. Default: 16 MiB. The index of
     /// [`EventBuffer::search`] does not count; it holds the topics of up to twice as many events.
+    ///
+    /// Contents of more than 64 KiB have a second limit: this size or twice `event_bytes_max`,
+    /// whichever is more. If one is dropped, only the watchers of its topic lag.
     pub bytes_max: usize,
-    /// The maximum size of an event with its topic, in bytes. A larger event is not stored, and
-    /// watchers receive [`Page::Lagged`] instead. Default: 512 KiB.
+    /// The maximum size of an event with its topic, in bytes. The watchers of a larger event
+    /// receive a [`marks::failure`] in its place. Default: [`RESULT_MAX`].
     pub event_bytes_max: usize,
     /// The maximum size of a page in bytes; a page with a single event may be larger. Default:
     /// 256 KiB.
@@ -38,7 +47,7 @@ impl Default for EventBufferOptions {
         EventBufferOptions {
             events_max: 65_536,
             bytes_max: 16 << 20,
-            event_bytes_max: 512 << 10,
+            event_bytes_max: RESULT_MAX,
             page_bytes: 256 << 10,
         }
     }
@@ -47,12 +56,14 @@ impl Default for EventBufferOptions {
 /// The newest events of a replica.
 ///
 /// Invariant: it contains every event of the slots from `begin` on, up to the one before `next`.
+/// Only the contents of large events can be missing.
 #[derive(Clone, Debug)]
 pub struct EventBuffer {
     options: EventBufferOptions,
     begin: Slot,
     next: Slot,
     slots: VecDeque<SlotEvents>,
+    large: LargeEvents,
     /// The number and the size of all events.
     count: usize,
     bytes: usize,
@@ -145,6 +156,7 @@ impl EventBuffer {
             begin: next,
             next,
             slots: VecDeque::new(),
+            large: LargeEvents::default(),
             count: 0,
             bytes: 0,
             skips_left: 0,
@@ -164,10 +176,13 @@ impl EventBuffer {
         if events.is_empty() {
             return;
         }
-        if events.iter().any(|event| size(event) > self.options.event_bytes_max) {
-            return self.restored(self.next);
-        }
-        let events = SlotEvents::new(slot, events);
+        let small_max = SMALL_MAX.min(self.options.event_bytes_max);
+        let events = if events.iter().all(|event| size(event) <= small_max) {
+            SlotEvents::new(slot, events)
+        } else {
+            let events: Vec<_> = events.iter().map(|it| self.without_large_content(it)).collect();
+            SlotEvents::new(slot, &events)
+        };
         self.count += events.count;
         self.bytes += events.bytes;
         self.skips_left += events.count * SKIPS_PER_EVENT;
@@ -177,6 +192,7 @@ impl EventBuffer {
             self.count -= oldest.count;
             self.bytes -= oldest.bytes;
             self.begin = oldest.slot.next();
+            self.large.trim(self.begin);
         }
         self.skips_left = self.skips_left.min(self.count * SKIPS_PER_EVENT);
         self.index.take_if(|index| index.expires <= self.begin);
@@ -209,6 +225,22 @@ impl EventBuffer {
         // A search uses its own skips first.
         self.skips_left = self.skips_left.min(skips_left);
         if skips_left > 0 { page } else { self.look_up(filters, after, max) }
+    }
+
+    /// Stores a large content apart, and replaces one that is too large by the reason.
+    fn without_large_content(&mut self, event: &Event) -> Event {
+        let EventBufferOptions { bytes_max, event_bytes_max, .. } = self.options;
+        let Event { position, ref topic, ref bytes } = *event;
+        if let Err(reason) = check_event_size(event, event_bytes_max) {
+            // The same filters match this part of the topic.
+            let topic = topic[..topic.ceil_char_boundary(FILTER_BYTES_MAX + 1)].to_owned();
+            return Event { position, topic, bytes: marks::failure(reason).into() };
+        }
+        if bytes.len() <= SMALL_MAX {
+            return event.clone();
+        }
+        self.large.push(position, bytes.clone(), bytes_max.max(event_bytes_max.saturating_mul(2)));
+        Event { position, topic: topic.clone(), bytes: Bytes::new() }
     }
 
     /// Reads the events in order, and calls `continues` with whether each one matches. If that
@@ -269,14 +301,19 @@ impl EventBuffer {
         let (mut found, mut bytes) = (Vec::new(), 0);
         for event in matching {
             let StoredEvent { position, topic, bytes: content } = event;
-            bytes += size_of_event(topic, content);
+            // No other matching event comes before this one.
+            let end = Position { index: position.index.saturating_sub(1), ..position };
+            let large = match self.large.content(position) {
+                Ok(large) => large,
+                Err(next) if found.is_empty() => return Page::Lagged { next },
+                Err(_) => return Page::Events { events: found, end },
+            };
+            bytes += size_of_event(topic, content) + large.map_or(0, Bytes::len);
             if found.len() >= max.max(1) || (!found.is_empty() && bytes > self.options.page_bytes) {
-                // No other matching event comes before this one.
-                let end = Position { index: position.index - 1, ..position };
                 return Page::Events { events: found, end };
             }
-            let (topic, bytes) = (topic.to_owned(), Bytes::copy_from_slice(content));
-            found.push(Event { position, topic, bytes });
+            let bytes = large.cloned().unwrap_or_else(|| Bytes::copy_from_slice(content));
+            found.push(Event { position, topic: topic.to_owned(), bytes });
         }
         Page::Events { events: found, end: after.max(Position::start_of(self.next)) }
     }
@@ -359,16 +396,44 @@ mod tests {
         assert_eq!(buffer.page(&all(), Position::start_of(Slot(3)), 9), lagged);
     }
 
+    /// Adds a slot with a small event of the topic "a", and then this one.
+    fn add_after_small(buffer: &mut EventBuffer, topic: &str, content: &Bytes) {
+        let mut events = events_of(buffer.next().0, &["a", topic]);
+        events[1].bytes = content.clone();
+        buffer.add(buffer.next(), &events);
+    }
+
+    fn page_from(buffer: &EventBuffer, prefix: &str, slot: u64) -> Page {
+        buffer.page(&[TopicFilter::Prefix(prefix.to_owned())], Position::start_of(Slot(slot)), 9)
+    }
+
     #[test]
-    fn an_event_that_is_too_large_is_reported_as_a_gap() {
-        let options = EventBufferOptions { event_bytes_max: 200, ..EventBufferOptions::default() };
-        let mut buffer = EventBuffer::new(options, Slot(1));
-        buffer.add(Slot(1), &events_of(1, &["a"]));
-        buffer.add(Slot(2), &events_of(2, &["a", &"x".repeat(200)]));
-        buffer.add(Slot(3), &events_of(3, &["a"]));
-        let lagged = Page::Lagged { next: Slot(3) };
-        assert_eq!(buffer.page(&all(), Position::start_of(Slot(2)), 9), lagged);
-        assert_eq!(found(buffer.page(&all(), Position::start_of(Slot(3)), 9)).0, [(3, 1)]);
+    fn an_event_that_is_too_large_is_replaced_by_the_reason() {
+        let mut buffer = buffer_of(100);
+        add_after_small(&mut buffer, "b", &vec![0; RESULT_MAX].into());
+        add_after_small(&mut buffer, &"b".repeat(20_000_000), &Bytes::new());
+        assert_eq!(found(page_from(&buffer, "a", 1)).0, [(1, 1), (2, 1)]);
+        let Page::Events { events, .. } = page_from(&buffer, "b", 1) else { panic!() };
+        let reasons: Vec<_> = events.iter().filter_map(|it| marks::failure_in(&it.bytes)).collect();
+        let size = "its size of 33554433 bytes exceeds the limit of 33554432 bytes";
+        let topic = "its topic of 20000000 bytes exceeds the limit of 524288 bytes";
+        assert_eq!(reasons, [size, topic]);
+    }
+
+    #[test]
+    fn large_events_displace_only_each_other() {
+        let (mut buffer, largest) = (buffer_of(8), Bytes::from(vec![0; RESULT_MAX - 1]));
+        (0..4).for_each(|_| add_after_small(&mut buffer, "b", &largest));
+        assert_eq!(found(page_from(&buffer, "a", 1)).0, [(1, 1), (2, 1), (3, 1), (4, 1)]);
+        let (before_gap, end) = found(page_from(&buffer, "", 1));
+        assert_eq!(before_gap, [(1, 1)]);
+        assert!(buffer.page(&all(), end, 9) == Page::Lagged { next: Slot(3) });
+        let Page::Events { events, .. } = page_from(&buffer, "b", 3) else { panic!() };
+        assert!(events.len() == 1 && events[0].bytes == largest);
+
+        drop(events);
+        (0..4).for_each(|_| add_after_small(&mut buffer, "b", &Bytes::new()));
+        assert!(largest.is_unique(), "a content leaves the buffer with its slot");
     }
 
     /// Adds slots with 64 events of the topic "busy" each.

@@ -9,6 +9,8 @@ mod event_index;
 pub mod events;
 mod key_table;
 pub mod keyed_replies;
+mod large_events;
+pub mod limits;
 pub mod rejection;
 pub mod replica;
 pub mod sessions;

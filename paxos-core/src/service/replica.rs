@@ -41,6 +41,7 @@ use crate::service::batch::{Commands, Decoded, Undecodable, encode};
 use crate::service::events::Event;
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
+use crate::service::limits::{RESULT_MAX, oversized_reply};
 use crate::service::rejection::Rejection;
 use crate::service::sessions::{Admission, Sessions};
 use crate::service::snapshot_schedule::bytes_of;
@@ -530,6 +531,10 @@ impl<S: StateMachine> Replica<S> {
             }
         };
         self.replies = self.replies.plus(hash.then(place));
+        // No caller can receive it. Earlier versions store it nevertheless.
+        if reply.len() > RESULT_MAX && self.framework >= FrameworkVersion::V3 {
+            return oversized_reply(reply.len(), RESULT_MAX);
+        }
         reply
     }
 

@@ -26,7 +26,7 @@ use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::extension::{EARLY_OPEN_ID, ExtendedCall, ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{
-    self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox,
+    self, CLIENT_FRAME_MAX, Ended, FrameReader, FrameTooLarge, NotQueued, Outbox, RESULT_FRAME_MAX,
 };
 use crate::wire::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, NOTIFICATION_ID, Refused,
@@ -222,7 +222,7 @@ async fn handshake(
 ) -> Result<(SendStream, FrameReader, ClientWelcome), DialError> {
     let lost = |error| DialError::from_connection(&error, address);
     let (mut send, receive) = connection.open_bi().await.map_err(lost)?;
-    let mut reader = FrameReader::new(receive, CLIENT_FRAME_MAX);
+    let mut reader = FrameReader::new(receive, RESULT_FRAME_MAX);
     let mut bytes = Vec::new();
     let failed = |error: FrameTooLarge| DialError::Failed(error.to_string());
     let hello = ClientHello { version: VERSION };

@@ -62,7 +62,8 @@ pub struct Limits {
     pub requests_per_connection: usize,
     /// Maximum size of the responses that wait for one client, in bytes. If a client reads too
     /// slowly and exceeds it, its connection is closed. Default: 16 MiB, enough for a burst of long
-    /// answers.
+    /// answers. Results of more than 512 KiB do not count: they share another 128 MiB, and clients
+    /// repeat their calls while that is full.
     #[serde(skip)]
     pub client_queue_bytes: usize,
     /// Maximum size of the responses that wait for all clients, in bytes. Beyond it, the

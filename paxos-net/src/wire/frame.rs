@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX};
+use paxos_core::service::limits::{RESULT_MAX, TOPIC_MAX};
 use quinn::{RecvStream, SendStream, WriteError};
 use serde::Serialize;
 use thiserror::Error;
@@ -15,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::wire::codec::Codec;
+use crate::wire::large_frames::LargeFrames;
 use crate::wire::receipts::ReadBytes;
 
 /// The first byte of a stream between nodes names its lane.
@@ -27,11 +29,15 @@ pub(crate) const LANES: [u8; 4] = [CONTROL, VALUES, RELAY, SNAPSHOTS];
 /// The size of the length before each frame, in bytes.
 pub const HEADER: usize = 4;
 
-/// The maximum size of a frame between nodes, in bytes.
+/// The maximum size of a frame between nodes, in bytes, unless it has a large result.
 pub const PEER_FRAME_MAX: usize = 8 << 20;
 
-/// The maximum size of a frame between a client and a node, in bytes.
+/// The maximum size of a frame between a client and a node, in bytes, unless it has a large result.
 pub const CLIENT_FRAME_MAX: usize = base64(COMMAND_MAX) + ENVELOPE;
+
+/// The maximum size of a frame with a reply, an answer or an event, from release 0.3.0 on. JSON
+/// takes up to 6 bytes for each byte of a topic.
+pub(crate) const RESULT_FRAME_MAX: usize = base64(RESULT_MAX) + 6 * TOPIC_MAX + ENVELOPE;
 
 /// An upper limit for the size of everything except the payload, in JSON too.
 const ENVELOPE: usize = 4 << 10;
@@ -114,7 +120,12 @@ impl FrameDecoder {
             return Ok(None);
         }
         self.received.advance(HEADER);
-        Ok(Some(self.received.split_to(length).freeze()))
+        let frame = self.received.split_to(length).freeze();
+        if length > PEER_FRAME_MAX {
+            // Otherwise the connection would keep the memory of its largest frame.
+            self.received = BytesMut::from(&self.received[..]);
+        }
+        Ok(Some(frame))
     }
 }
 
@@ -267,6 +278,8 @@ impl Drop for IncompleteFrame {
 #[derive(Debug)]
 pub(crate) struct Outbox {
     waiting: Mutex<Vec<u8>>,
+    /// They count neither towards `bytes` nor towards `limit`.
+    large: Mutex<LargeFrames>,
     wake: Notify,
     limit: usize,
     /// The size of the frames that are not written yet.
@@ -279,6 +292,7 @@ pub(crate) struct Outbox {
 pub(crate) struct OutboxTotal {
     limit: usize,
     bytes: AtomicUsize,
+    large_bytes: Arc<Mutex<usize>>,
     /// Notified when the limit is exceeded.
     pub(crate) exceeded: Notify,
 }
@@ -286,7 +300,8 @@ pub(crate) struct OutboxTotal {
 impl OutboxTotal {
     /// A total with a limit in bytes.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(OutboxTotal { limit, bytes: AtomicUsize::new(0), exceeded: Notify::new() })
+        let (bytes, large_bytes) = Default::default();
+        Arc::new(OutboxTotal { limit, bytes, large_bytes, exceeded: Notify::new() })
     }
 
     /// Whether the limit is exceeded.
@@ -314,7 +329,8 @@ impl Outbox {
     pub(crate) fn within(limit: usize, total: &Arc<OutboxTotal>) -> Self {
         let waiting = Mutex::new(Vec::new());
         let bytes = AtomicUsize::new(0);
-        Outbox { waiting, wake: Notify::new(), limit, bytes, total: total.clone() }
+        let large = Mutex::new(LargeFrames::new(total.large_bytes.clone()));
+        Outbox { waiting, large, wake: Notify::new(), limit, bytes, total: total.clone() }
     }
 
     /// Queues the frames of several values: all or none. An empty queue accepts one frame above its
@@ -359,6 +375,29 @@ impl Outbox {
         Ok(added)
     }
 
+    /// Queues a value with a large payload of this size, and returns the size of its frame. Other
+    /// frames can overtake it.
+    pub(crate) fn push_large(
+        &self,
+        codec: Codec,
+        value: &impl Serialize,
+        payload: usize,
+        frame_max: usize,
+    ) -> Result<usize, NotQueued> {
+        if payload > frame_max {
+            return Err(NotQueued::TooLarge);
+        }
+        let mut large = self.large.lock();
+        if !large.has_room(payload) {
+            return Err(NotQueued::Full);
+        }
+        let mut frame = Vec::with_capacity(payload + ENVELOPE);
+        let size = append(&mut frame, codec, value, frame_max).map_err(|_| NotQueued::TooLarge)?;
+        large.push(frame.into());
+        self.wake.notify_one();
+        Ok(size)
+    }
+
     /// The size of the frames that are not written yet, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
@@ -368,6 +407,7 @@ impl Outbox {
     pub(crate) fn clear(&self) {
         let mut waiting = self.waiting.lock();
         waiting.clear();
+        self.large.lock().clear();
         self.remove(self.size());
     }
 
@@ -376,12 +416,13 @@ impl Outbox {
         self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Takes all queued frames, and waits until there is at least one.
-    async fn take(&self) -> Bytes {
+    /// Takes all small frames and returns the oldest large one. Waits until there is a frame.
+    async fn take(&self) -> (Bytes, Option<Bytes>) {
         loop {
             let waiting = std::mem::take(&mut *self.waiting.lock());
-            if !waiting.is_empty() {
-                return Bytes::from(waiting);
+            let large = self.large.lock().oldest();
+            if !waiting.is_empty() || large.is_some() {
+                return (Bytes::from(waiting), large);
             }
             self.wake.notified().await;
         }
@@ -395,13 +436,23 @@ impl Outbox {
         patience: Duration,
     ) -> Result<(), WriteError> {
         loop {
-            let mut bytes = [self.take().await];
+            let (small, large) = self.take().await;
+            let mut bytes = [small];
             while !bytes[0].is_empty() {
                 let Ok(written) = timeout(patience, stream.write_chunks(&mut bytes)).await else {
                     return Ok(());
                 };
                 self.remove(written?.bytes);
             }
+            let Some(mut rest) = large else { continue };
+            while !rest.is_empty() {
+                // This copies. A chunk that waits in QUIC would keep the memory of the whole frame.
+                let Ok(written) = timeout(patience, stream.write(&rest)).await else {
+                    return Ok(());
+                };
+                rest.advance(written?);
+            }
+            self.large.lock().remove_oldest();
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod codec;
 pub(crate) mod extension;
 pub(crate) mod finding;
 pub mod frame;
+mod large_frames;
 pub mod protocol;
 pub(crate) mod receipts;
 

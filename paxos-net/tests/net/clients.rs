@@ -341,7 +341,7 @@ async fn a_client_that_stops_reading_is_closed_after_a_while() {
 }
 
 #[tokio::test]
-async fn an_answer_too_large_for_a_frame_becomes_an_error() {
+async fn an_answer_above_the_limit_becomes_an_error() {
     let (world, stub, endpoint) = one_node();
     let client = world.client(&[(1, &endpoint)]);
     stub.set_behavior(Behavior::Hold);
@@ -349,7 +349,7 @@ async fn an_answer_too_large_for_a_frame_becomes_an_error() {
     let query =
         tokio::spawn(async move { copy.query(encoded(&()), ReadLevel::Linearizable).await });
     let (caller, id) = stub.first_held().await;
-    send_answer(&caller, id, 4 << 20);
+    send_answer(&caller, id, paxos_core::service::limits::RESULT_MAX + 1);
     let error = query.await.unwrap().unwrap_err();
     assert!(matches!(error, ClientError::TooLarge { .. }), "{error}");
     assert_eq!(ClientError::from(Refused::Busy), ClientError::Busy);

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use paxos_core::encoding::marks;
+use paxos_core::service::limits::{RESULT_MAX, oversized_reply};
 use paxos_core::{
-    ExtendedMessage, FrameworkVersion, NodeId, Outcome, Rejection, Synced, VersionEnvelope,
+    Event, ExtendedMessage, FrameworkVersion, NodeId, Outcome, Page, Position, Rejection, Slot,
+    Synced, VersionEnvelope,
 };
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer,
-    PeerRefusal, Refused, Response, VERSION,
+    PeerRefusal, Refused, Relay, Response, VERSION,
 };
 use paxos_net::{AddressSource, ClientError, Codec, Endpoint, Identity, Protocol};
 use quinn::{Connection, RecvStream, SendStream};
@@ -70,6 +72,16 @@ impl Program {
     }
 }
 
+/// Accepts a link as node 2 with this protocol.
+async fn accept_link(peer: &quinn::Endpoint, version: u32) -> Connection {
+    let connection = peer.accept().await.unwrap().await.unwrap();
+    let (mut send, mut receive) = connection.accept_bi().await.unwrap();
+    let hello = Codec::Binary.decode(&raw::read(&mut receive).await).unwrap();
+    let welcome = HelloAnswer::Welcome { hello: Hello { node: NodeId(2), version, ..hello } };
+    send.write_all(&raw::frame(&Codec::Binary.encode(&welcome))).await.unwrap();
+    connection
+}
+
 #[tokio::test]
 async fn peers_from_protocol_13_on_are_accepted() {
     for version in [12, 13, 14, VERSION, VERSION + 1] {
@@ -126,6 +138,97 @@ async fn a_client_of_protocol_13_receives_a_replayed_reply_without_its_mark() {
         client.read::<ClientWelcome>().await;
         let marked = Response::Done(Outcome::Replied(marks::replayed(b"reply")));
         assert_eq!(client.receives(marked).await, Response::Done(Outcome::Replied("reply".into())));
+    }
+}
+
+fn replied(reply: impl Into<bytes::Bytes>) -> Response {
+    Response::Done(Outcome::Replied(reply.into()))
+}
+
+fn page(content: Vec<u8>) -> Response {
+    let end = Position { slot: Slot(5), index: 1 };
+    let events = vec![Event { position: end, topic: "a".to_owned(), bytes: content.into() }];
+    Response::Watched(Page::Events { events, end })
+}
+
+#[tokio::test]
+async fn a_client_receives_results_up_to_the_limit_of_its_release() {
+    let lagged = Response::Watched(Page::Lagged { next: Slot(6) });
+    let (fits, large, largest) = (vec![0; 1_200_000], vec![0; 2 << 20], vec![0; RESULT_MAX]);
+    let cases = [
+        (13, replied(large.clone()), replied("")),
+        (13, page(marks::failure("too large")), page(Vec::new())),
+        (14, replied(fits.clone()), replied(fits.clone())),
+        (14, page(fits.clone()), page(fits)),
+        (14, replied(large.clone()), replied(oversized_reply(2 << 20, 1 << 20))),
+        (14, page(large.clone()), lagged),
+        (VERSION, page(large.clone()), page(large)),
+        (VERSION, replied(marks::replayed(&largest)), replied(largest)),
+    ];
+    for (case, (version, sent, expected)) in cases.into_iter().enumerate() {
+        let mut client = Program::client(Codec::Binary, version).await;
+        client.read::<ClientWelcome>().await;
+        assert!(client.receives(sent).await == expected, "case {case}");
+    }
+}
+
+#[tokio::test]
+async fn large_results_without_room_are_postponed_and_small_ones_overtake_the_others() {
+    let mut client = Program::client(Codec::Binary, VERSION).await;
+    client.read::<ClientWelcome>().await;
+    client.stub.set_behavior(Behavior::Hold);
+    let request = ClientRequest { id: 7, timeout_ms: 0, call: Call::Status };
+    client.write(&Codec::Binary.encode(&request)).await;
+    let (caller, id) = client.stub.first_held().await;
+    let large = || vec![0; RESULT_MAX - 1];
+    for response in [replied(large()), replied(large()), page(large()), replied("small")] {
+        caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
+    }
+    let unknown = Response::Unknown { why: Default::default() };
+    for expected in [unknown, Response::Refused(Refused::Busy), replied("small")] {
+        assert!(client.read::<ClientResponse>().await.response == expected, "{expected:?}");
+    }
+}
+
+fn relay_of(id: u64, response: Response) -> Relay {
+    Relay::Responses(vec![ClientResponse { id, leader: None, response }])
+}
+
+#[tokio::test]
+async fn a_small_relayed_response_overtakes_a_large_one_with_either_codec() {
+    for codec in [Codec::Binary, Codec::Json] {
+        let (world, two) = (World::new(), Stub::new(2));
+        let first = world.endpoint_with(&Stub::new(1), |config| config.codec = codec);
+        let second = world.endpoint(&two);
+        let link = first.link(NodeId(2), address(&second));
+        until("the link is up", || link.report().up).await;
+        let (large, small) = (relay_of(1, replied(vec![0; 2 << 20])), relay_of(2, replied("a")));
+        assert!(link.relay(&large) && link.relay(&small));
+        until("both arrive", || two.relays.lock().len() == 2).await;
+        assert!(*two.relays.lock() == [(NodeId(1), small), (NodeId(1), large)]);
+    }
+}
+
+#[tokio::test]
+async fn a_peer_of_protocol_14_receives_results_only_within_its_limit_and_on_its_lane() {
+    const RELAY_LANE: [u8; 1] = [2];
+    let world = World::new();
+    let peer = raw::listen(&world.leaf(&Identity::peer(CLUSTER, NodeId(2))), "paxos-peer/1");
+    let node = world.endpoint(&Stub::new(1));
+    let link = node.link(NodeId(2), peer.local_addr().unwrap().to_string());
+    let connection = accept_link(&peer, 14).await;
+    until("the link is up", || link.report().up).await;
+    let mut lanes = Vec::new();
+    let mut lane = [0];
+    while lane != RELAY_LANE {
+        lanes.insert(0, connection.accept_uni().await.unwrap());
+        lanes[0].read_exact(&mut lane).await.unwrap();
+    }
+    let failure = oversized_reply(7_000_000, 6_225_920);
+    for (size, expected) in [(7_000_000, failure), (2 << 20, vec![0; 2 << 20])] {
+        assert!(link.relay(&relay_of(1, replied(vec![0; size]))));
+        let frame = raw::read(&mut lanes[0]).await;
+        assert!(Codec::Binary.decode(&frame) == Ok(relay_of(1, replied(expected))));
     }
 }
 
@@ -189,11 +292,7 @@ async fn a_link_sends_extended_messages_only_to_a_peer_that_supports_them() {
         let node = world.endpoint(&Stub::new(1));
         let link = node.link(NodeId(2), peer.local_addr().unwrap().to_string());
 
-        let connection = peer.accept().await.unwrap().await.unwrap();
-        let (mut send, mut receive) = connection.accept_bi().await.unwrap();
-        let hello = Codec::Binary.decode(&raw::read(&mut receive).await).unwrap();
-        let welcome = HelloAnswer::Welcome { hello: Hello { node: NodeId(2), version, ..hello } };
-        send.write_all(&raw::frame(&Codec::Binary.encode(&welcome))).await.unwrap();
+        let _connection = accept_link(&peer, version).await;
         until("the link is up", || link.report().up).await;
 
         link.send_extended(&ExtendedMessage::AskVersions { round: (1, 1) });

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use paxos_core::encoding::{ContentHash, marks};
 use paxos_core::service::batch::COMMAND_MAX;
+use paxos_core::service::limits::{RESULT_MAX, check_event_size};
 use paxos_core::service::values::{decode_request, decode_result, encode_request};
 use paxos_core::{Event, Replica, StateMachine};
 use serde::Serialize;
@@ -24,7 +25,7 @@ pub(crate) fn request<S: StateMachine, T: Serialize + DeserializeOwned>(
 ) -> Result<Bytes, Finding> {
     let failed = |why: &dyn Display| unreadable(&format!("The {what} {}", shown(value)), why);
     let bytes = encode_request::<S, T>(value, S::ENCODING).map_err(|error| failed(&error))?;
-    check_size(&bytes).map_err(|why| failed(&why))?;
+    check_size(&bytes, COMMAND_MAX).map_err(|why| failed(&why))?;
     let decoded = decode_request::<S, T>(&bytes).map_err(|error| failed(&error))?;
     if hash(&decoded)? != hash(value)? {
         return Err(failed(&format!("a node reads it as {}", shown(&decoded))));
@@ -58,7 +59,7 @@ pub(crate) fn result<S: StateMachine, T: DeserializeOwned>(
         return Ok(CallResult::Refused { refused: reason.to_owned() });
     }
     let failed = |why: &dyn Display| unreadable(&format!("The {what}"), why);
-    check_size(bytes).map_err(|why| failed(&why))?;
+    check_size(bytes, RESULT_MAX).map_err(|why| failed(&why))?;
     decode_result::<S, T>(bytes).map(CallResult::Done).map_err(|error| failed(&error))
 }
 
@@ -70,9 +71,12 @@ pub(crate) fn answer<S: StateMachine>(
 }
 
 pub(crate) fn check_events(events: &[Event]) -> Result<(), Finding> {
-    events.iter().try_for_each(|event| match marks::failure_in(&event.bytes) {
-        Some(why) => Err(unreadable(&format!("The event of the topic {:?}", event.topic), why)),
-        None => Ok(()),
+    events.iter().try_for_each(|event| {
+        let checked = match marks::failure_in(&event.bytes) {
+            Some(why) => Err(why.to_owned()),
+            None => check_event_size(event, RESULT_MAX),
+        };
+        checked.map_err(|why| unreadable(&format!("The event of the topic {:?}", event.topic), why))
     })
 }
 
@@ -83,10 +87,10 @@ pub(crate) fn restored<S: StateMachine>(replica: &Replica<S>) -> Result<Replica<
     restored.map_err(|error| unreadable("The state", error.0))
 }
 
-fn check_size(bytes: &[u8]) -> Result<(), String> {
+fn check_size(bytes: &[u8], limit: usize) -> Result<(), String> {
     match bytes.len() {
-        ..=COMMAND_MAX => Ok(()),
-        size => Err(format!("its {size} bytes exceed the limit of {COMMAND_MAX}")),
+        size if size <= limit => Ok(()),
+        size => Err(format!("its {size} bytes exceed the limit of {limit}")),
     }
 }
 

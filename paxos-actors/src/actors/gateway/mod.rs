@@ -25,7 +25,6 @@ use paxos_core::{
     Status, Time,
 };
 use paxos_net::Caller;
-use paxos_net::frame::PEER_FRAME_MAX;
 use paxos_net::protocol::{
     Call, ChangeRecord, ClientResponse, MembersReport, NodeReport, Refused, Relay, Response,
     Unavailable,
@@ -67,9 +66,6 @@ const REACH_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the gateway asks the leader for its latest slot. Without it, a stale read on an idle
 /// cluster could not report its age.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The largest reply or answer that fits into a frame between nodes with either codec.
-const RELAYED_MAX: usize = PEER_FRAME_MAX / 4 * 3 - (64 << 10);
 
 /// Maximum number of leader changes that a node remembers for status reports.
 pub const CHANGES_MAX: usize = 256;
@@ -270,9 +266,6 @@ impl GatewayActor {
         let peers = self.router.peers.get();
         let may_be_v1 = self.router.upkeep.status().required == FrameworkVersion::V1;
         for mut response in responses {
-            if response.payload_size() > RELAYED_MAX {
-                response = response.too_large();
-            }
             if may_be_v1 {
                 response.restrict_to_v1();
             }

@@ -1,11 +1,10 @@
-//! Requests that are nested too deeply, and results that are too large.
+//! Requests that are nested too deeply.
 
 use bytes::Bytes;
 use paxos_actors::{Encoding, ReadLevel};
 use serde::Serialize;
 
 use super::fixtures::board::{self, DescribedBoard, Note};
-use super::fixtures::jobs::{Command, Jobs, Query};
 use super::fixtures::{Cluster, assert_says};
 
 fn nested(depth: usize) -> Note {
@@ -40,27 +39,5 @@ async fn a_deeply_nested_request_is_refused_by_a_stated_limit_before_it_is_propo
     let replica = paxos_core::Replica::<DescribedBoard>::restore(&cluster.backup().await).unwrap();
     assert!(replica.log_bytes().unwrap() < 20_000, "the log contains a deep command");
     assert_eq!(cluster.read::<DescribedBoard>(1, board::Query::Count).await, Note::Number(1));
-    cluster.stop_all().await;
-}
-
-#[actix_rt::test]
-async fn a_result_that_is_too_large_names_the_limit_at_the_leader_and_at_a_follower() {
-    let cluster = Cluster::started::<Jobs>(2).await;
-    for node in [1, 2] {
-        let client = cluster.via(node);
-        // The second size does not even fit into a frame between nodes.
-        for size in [2_000_000, paxos_net::frame::PEER_FRAME_MAX + 1] {
-            let error = client.execute_as::<Jobs>(&Command::Export(size)).await.unwrap_err();
-            assert_says(&error, &["the command ran", "exceeds the limit of 1048576 bytes"]);
-            assert!(!error.certainly_not_applied() && !error.may_be_temporary(), "{error:?}");
-
-            let answer = client.query_as::<Jobs>(&Query::Export(size), ReadLevel::Stale).await;
-            let error = answer.unwrap_err();
-            assert_says(&error, &["the limit of 1048576"]);
-            assert!(!error.may_be_temporary(), "{error:?}");
-        }
-        let id = cluster.run::<Jobs>(node, Command::Add).await.number();
-        assert_eq!(id, 3 * node, "each command has run once");
-    }
     cluster.stop_all().await;
 }

@@ -6,6 +6,7 @@ mod edits;
 mod encoding_switch;
 pub mod fixtures;
 mod forms;
+mod large_results;
 mod limits;
 mod old_disk;
 mod panics_and_hangs;

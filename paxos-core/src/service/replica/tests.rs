@@ -52,6 +52,41 @@ fn add(sequence: u64, by: u64) -> Operation {
     Operation::Run { session: SessionId(1), sequence, command: encode(&by) }
 }
 
+#[derive(Default, Serialize, Deserialize)]
+struct Zeros;
+
+impl StateMachine for Zeros {
+    const NAME: &'static str = "zeros";
+    type Command = u64;
+    type Reply = Bytes;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, size: u64) -> Bytes {
+        vec![0; size as usize].into()
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[test]
+fn an_oversized_reply_is_stored_only_before_the_switch() {
+    let failure = oversized_reply(RESULT_MAX + 1, RESULT_MAX);
+    for (framework, size, stored) in [
+        (FrameworkVersion::V2, RESULT_MAX + 1, RESULT_MAX + 1),
+        (FrameworkVersion::V3, RESULT_MAX, RESULT_MAX),
+        (FrameworkVersion::V3, RESULT_MAX + 1, failure.len()),
+    ] {
+        let mut replica = Replica::<Zeros> { framework, ..Replica::new(genesis()) };
+        // The length takes 4 bytes.
+        let command = add(1, size as u64 - 4);
+        let twice = batch(1, vec![Operation::Open, command.clone(), command]);
+        for outcome in &replica.apply(Slot(1), &twice).unwrap().outcomes[1..] {
+            assert!(matches!(outcome, Outcome::Replied(reply) if reply.len() == stored));
+        }
+    }
+}
+
 #[test]
 fn a_command_in_two_slots_runs_once_and_is_answered_twice() {
     let mut replica = new();

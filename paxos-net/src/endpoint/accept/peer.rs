@@ -19,7 +19,9 @@ use crate::transport::addresses::canonical;
 use crate::transport::limits::Limits;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
-use crate::wire::frame::{self, Ended, FrameReader, PEER_FRAME_MAX, RELAY};
+use crate::wire::frame::{
+    self, Ended, FrameReader, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS,
+};
 use crate::wire::protocol::{Hello, HelloAnswer, PeerRefusal, Relay, VERSION};
 use crate::wire::receipts::{self, ReadBytes};
 
@@ -175,7 +177,8 @@ impl Inbound {
         if stream.read_exact(&mut lane).await.is_err() {
             return;
         }
-        let mut reader = FrameReader::new(stream, PEER_FRAME_MAX);
+        let frame_max = if lane == [SNAPSHOTS] { RESULT_FRAME_MAX } else { PEER_FRAME_MAX };
+        let mut reader = FrameReader::new(stream, frame_max);
         reader.count_into(self.read.clone(), lane[0]);
         loop {
             match reader.batch().await {
@@ -183,6 +186,10 @@ impl Inbound {
                     for relay in self.decode::<Relay>(&frames) {
                         self.shared.service.relayed(self.from, relay);
                     }
+                }
+                Ok(mut frames) if lane == [SNAPSHOTS] => {
+                    frames.retain(|frame| !self.deliver_large_result(frame));
+                    self.deliver_messages(&frames);
                 }
                 Ok(frames) => self.deliver_messages(&frames),
                 Err(Ended::TooLarge(error)) => {
@@ -201,6 +208,13 @@ impl Inbound {
         if !messages.is_empty() {
             self.shared.service.messages(self.from, messages);
         }
+    }
+
+    /// Delivers a relay from the lane of snapshots. Returns false for any other frame.
+    fn deliver_large_result(&self, frame: &[u8]) -> bool {
+        let Ok(envelope) = self.codec.decode::<VersionEnvelope<Relay>>(frame) else { return false };
+        self.shared.service.relayed(self.from, envelope.body);
+        true
     }
 
     /// Delivers a frame with an extended message. Returns false for any other frame.

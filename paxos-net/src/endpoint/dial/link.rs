@@ -12,14 +12,13 @@ use parking_lot::Mutex;
 use paxos_core::{ExtendedMessage, Measurements, Message, NodeId, Slot, VersionEnvelope};
 use tokio::sync::{Notify, watch};
 
-use crate::endpoint::dial::ledger::CopyKey;
 use crate::endpoint::dial::link_state::LinkState;
 use crate::endpoint::dial::task::keep_dialing;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::CertificateReport;
 use crate::transport::addresses::canonical;
 use crate::wire::close::Close;
-use crate::wire::frame::{CONTROL, PEER_FRAME_MAX, RELAY};
+use crate::wire::frame::{CONTROL, PEER_FRAME_MAX};
 use crate::wire::protocol::{LinkReport, Relay};
 
 pub use crate::endpoint::dial::link_state::AddressSource;
@@ -75,7 +74,7 @@ impl Link {
     /// clients can be notified.
     #[must_use = "the requests in a relay that was dropped are never answered"]
     pub fn relay(&self, relay: &Relay) -> bool {
-        self.state.queue(RELAY, relay, CopyKey::of_relay(relay))
+        self.state.relay(relay)
     }
 
     /// The status of the link.

@@ -7,7 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::routing::Lane;
-use paxos_core::{FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId};
+use paxos_core::service::limits::RESULT_MAX;
+use paxos_core::{
+    FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId, VersionEnvelope,
+};
 use quinn::Connection;
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -19,8 +22,9 @@ use crate::transport::limits::Limits;
 use crate::wire::close::Close;
 use crate::wire::codec::Codec;
 use crate::wire::frame::{
-    CONTROL, LANES, NotQueued, Outbox, PEER_FRAME_MAX, RELAY, SNAPSHOTS, VALUES,
+    CONTROL, LANES, NotQueued, Outbox, PEER_FRAME_MAX, RELAY, RESULT_FRAME_MAX, SNAPSHOTS, VALUES,
 };
+use crate::wire::protocol::{ClientResponse, Relay};
 use crate::wire::receipts::LaneBytes;
 
 /// `Chosen` waits this long for another frame to share its packet. A packet of its own would delay
@@ -29,6 +33,9 @@ const LINGER: Duration = Duration::from_millis(1);
 
 /// The most messages that wait in this way.
 const LINGERING_MAX: usize = 64;
+
+/// The largest reply or answer that a node of release 0.2.0 or earlier accepts with either codec.
+const OLD_RESULT_MAX: usize = PEER_FRAME_MAX / 4 * 3 - (64 << 10);
 
 /// Where an address of a peer comes from. Links try the addresses in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,8 +131,44 @@ impl LinkState {
         self.queue(lane, message, CopyKey::of_message(message));
     }
 
+    /// Queues a message for the gateway of the peer. Returns false if it is lost.
+    pub(super) fn relay(&self, relay: &Relay) -> bool {
+        if let Relay::Responses(responses) = relay
+            && let [response] = responses.as_slice()
+            && response.is_large()
+        {
+            return self.relay_large(response.clone());
+        }
+        self.queue(RELAY, relay, CopyKey::of_relay(relay))
+    }
+
+    /// A large result takes the lane of snapshots, so that other responses do not wait for it.
+    fn relay_large(&self, mut response: ClientResponse) -> bool {
+        let up = self.up.lock();
+        let Some((_, version)) = *up else {
+            self.count(false);
+            return false;
+        };
+        let is_old = version < FrameworkVersion::V3;
+        response.restrict_to_size(if is_old { OLD_RESULT_MAX } else { RESULT_MAX });
+        if version == FrameworkVersion::V1 {
+            response.restrict_to_v1();
+        }
+        let (size, is_large) = (response.result_size(), response.is_large());
+        let relay = Relay::Responses(vec![response]);
+        let key = CopyKey::of_relay(&relay);
+        if is_old || !is_large {
+            drop(up);
+            return self.queue(RELAY, &relay, key);
+        }
+        let frame = VersionEnvelope::new(FrameworkVersion::V3, &relay);
+        self.push_once(SNAPSHOTS, key, |outbox| {
+            outbox.push_large(self.codec, &frame, size, RESULT_FRAME_MAX)
+        })
+    }
+
     /// Queues a frame, unless a copy is under way. Returns false if the frame is lost.
-    pub(super) fn queue(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
+    fn queue(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
         self.queue_lingering();
         self.push(lane, frame, key)
     }
@@ -166,11 +209,21 @@ impl LinkState {
             self.count(false);
             return false;
         }
+        self.push_once(lane, key, |it| it.push_counted(self.codec, &[frame], PEER_FRAME_MAX))
+    }
+
+    /// Calls `push` unless a copy is under way. The caller holds the lock of the connection.
+    fn push_once(
+        &self,
+        lane: u8,
+        key: Option<CopyKey>,
+        push: impl FnOnce(&Outbox) -> Result<usize, NotQueued>,
+    ) -> bool {
         let ledger = &mut self.ledgers.lock()[usize::from(lane)];
         if key.is_some_and(|key| ledger.has_copy(Instant::now(), key)) {
             return true;
         }
-        let queued = self.outbox(lane).push_counted(self.codec, &[frame], PEER_FRAME_MAX);
+        let queued = push(self.outbox(lane));
         match queued {
             Ok(bytes) => ledger.on_queued(bytes, key),
             // A full queue is normal and is only counted.

@@ -12,7 +12,7 @@ use crate::endpoint::state::counts::Counts;
 use crate::endpoint::state::service::Replies;
 use crate::wire::codec::Codec;
 use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
-use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox};
+use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox, RESULT_FRAME_MAX};
 use crate::wire::protocol::{ClientResponse, ClientWelcome, NOTIFICATION_ID, Response};
 
 /// The state of a client connection.
@@ -84,8 +84,12 @@ impl ClientConnection {
         counts: Arc<Counts>,
     ) -> Replies {
         let client = self.clone();
+        let frame_max =
+            if version >= FrameworkVersion::V3 { RESULT_FRAME_MAX } else { CLIENT_FRAME_MAX };
         let replies = Replies::to(move |mut responses| {
+            client.requests_done(responses.len());
             responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
+            responses.retain_mut(|it| !(it.is_large() && client.queue_large(it, frame_max)));
             if version <= FrameworkVersion::V2 {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v2);
             }
@@ -93,15 +97,18 @@ impl ClientConnection {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v1);
             }
             counts.add_busy(&responses);
-            client.requests_done(responses.len());
-            client.respond(&responses);
+            client.respond_within(&responses, frame_max);
         });
         replies.with_version(version)
     }
 
     /// Sends responses. If the queue is full, the connection is closed.
     pub(crate) fn respond(&self, responses: &[ClientResponse]) {
-        let push = |responses: &[_]| self.outbox.push(self.codec, responses, CLIENT_FRAME_MAX);
+        self.respond_within(responses, CLIENT_FRAME_MAX);
+    }
+
+    fn respond_within(&self, responses: &[ClientResponse], frame_max: usize) {
+        let push = |responses: &[_]| self.outbox.push(self.codec, responses, frame_max);
         let queued = match push(responses) {
             Err(NotQueued::TooLarge) => responses.iter().try_for_each(|response| {
                 match push(std::slice::from_ref(response)) {
@@ -122,6 +129,17 @@ impl ClientConnection {
         if self.outbox.push(self.codec, &[response], CLIENT_FRAME_MAX).is_err() {
             self.overflow.notify_one();
         }
+    }
+
+    /// Queues a large response. If that fails, replaces it by a substitute and returns false.
+    fn queue_large(&self, response: &mut ClientResponse, frame_max: usize) -> bool {
+        let size = response.result_size();
+        *response = match self.outbox.push_large(self.codec, response, size, frame_max) {
+            Ok(_) => return true,
+            Err(NotQueued::Full) => response.postponed(),
+            Err(NotQueued::TooLarge) => response.too_large(),
+        };
+        false
     }
 
     fn requests_done(&self, count: usize) {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use paxos_core::service::limits::RESULT_MAX;
 use paxos_core::{ExtendedMessage, FrameworkVersion, Message, NodeId, RunAncestry};
 use tokio::sync::oneshot;
 
@@ -123,9 +124,10 @@ impl Replies {
         self.version
     }
 
-    /// Sends responses.
-    pub fn send(&self, responses: Vec<ClientResponse>) {
+    /// Sends responses. A reply or answer of more than [`RESULT_MAX`] bytes becomes an error.
+    pub fn send(&self, mut responses: Vec<ClientResponse>) {
         if !self.is_closed() {
+            responses.iter_mut().for_each(|response| response.restrict_to_size(RESULT_MAX));
             (self.take)(responses);
         }
     }

@@ -2,9 +2,13 @@
 
 use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::{Outcome, Rejection};
+use paxos_core::service::limits::oversized_reply;
+use paxos_core::{Outcome, Page, Rejection};
 
 use super::{ClientResponse, Refused, Response, Unavailable};
+
+/// A result of more bytes waits apart from other responses.
+const SMALL_MAX: usize = 512 << 10;
 
 impl ClientResponse {
     /// The size of the reply or answer in bytes; 0 for any other response.
@@ -17,16 +21,60 @@ impl ClientResponse {
         }
     }
 
-    /// The substitute for this response if it does not fit into a frame.
+    /// The substitute for this response if it does not fit into a frame to a client of release
+    /// 0.2.0 or earlier.
     #[must_use]
     pub fn too_large(&self) -> Self {
-        let (size, limit) = (self.payload_size() as u64, COMMAND_MAX as u64);
+        self.exceeding(COMMAND_MAX)
+    }
+
+    /// The size of the reply, the answer or the events in bytes, without the mark of a replay.
+    pub(crate) fn result_size(&self) -> usize {
+        match &self.response {
+            Response::Done(Outcome::Replied(reply)) => {
+                marks::replayed_in(reply).map_or(reply.len(), |unmarked| unmarked.len())
+            }
+            Response::Watched(Page::Events { events, .. }) => {
+                events.iter().map(|event| event.topic.len() + event.bytes.len()).sum()
+            }
+            _ => self.payload_size(),
+        }
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.result_size() > SMALL_MAX
+    }
+
+    /// Replaces a result of more than `limit` bytes.
+    pub(crate) fn restrict_to_size(&mut self, limit: usize) {
+        if self.result_size() > limit {
+            *self = self.exceeding(limit);
+        }
+    }
+
+    /// The substitute while there is no memory for this response. The client repeats its call, and
+    /// a command then gets its stored reply.
+    pub(crate) fn postponed(&self) -> Self {
         let response = match self.response {
-            Response::Answer { .. } => Response::Refused(Refused::TooLarge { size, limit }),
+            Response::Done(_) => Response::Unknown { why: Unavailable::default() },
+            _ => Response::Refused(Refused::Busy),
+        };
+        ClientResponse { response, ..*self }
+    }
+
+    fn exceeding(&self, limit: usize) -> Self {
+        let size = self.result_size();
+        let response = match &self.response {
+            Response::Answer { .. } => {
+                Response::Refused(Refused::TooLarge { size: size as u64, limit: limit as u64 })
+            }
             Response::Done(Outcome::Replied(_)) => {
-                let reason =
-                    format!("its reply of {size} bytes exceeds the limit of {limit} bytes");
-                Response::Done(Outcome::Replied(marks::failure(reason).into()))
+                Response::Done(Outcome::Replied(oversized_reply(size, limit).into()))
+            }
+            // The nodes of earlier releases report a gap too.
+            Response::Watched(Page::Events { events, end }) => {
+                let last = events.last().map_or(*end, |event| event.position);
+                Response::Watched(Page::Lagged { next: last.slot.next() })
             }
             _ => Response::Unknown { why: Unavailable::default() },
         };
@@ -56,6 +104,10 @@ impl ClientResponse {
             && marks::failure_in(bytes).is_some()
         {
             bytes.clear();
+        }
+        if let Response::Watched(Page::Events { events, .. }) = &mut self.response {
+            let failed = events.iter_mut().filter(|it| marks::failure_in(&it.bytes).is_some());
+            failed.for_each(|event| event.bytes.clear());
         }
     }
 
