@@ -210,6 +210,8 @@ impl Sums {
             refused_copies,
             old_disks,
             stopped_at_forks,
+            rejoins,
+            rejoined_witnesses,
             adaptation,
         } = self.counts;
         format!(
@@ -219,6 +221,7 @@ impl Sums {
              {slots_from_disk} trimmed slots read from disk; \
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
              expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \
+             {rejoins} rejoins, {rejoined_witnesses} of them by witnesses, \
              {blocked_services} blocked services; {}",
             self.switches,
             quiet_seconds / 3600,
