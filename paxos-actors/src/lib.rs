@@ -4,8 +4,8 @@
 //!
 //! A service implements [`StateMachine`], or [`DiskStateMachine`] if its state is in a database.
 //! This crate exports all that it needs.
-//! [`NodeBuilder::spawn`] runs a node within any async program. The crate `paxos-app` makes a whole
-//! program of a service, and `paxos-testkit` tests it.
+//! [`NodeBuilder::spawn_typed`] runs a node within any async program. The crate `paxos-app` makes a
+//! whole program of a service, and `paxos-testkit` tests it.
 //!
 //! The default feature `http` adds the HTTP server of a node, with its page and its metrics.
 //!
@@ -66,7 +66,7 @@
 //! let addresses = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"].map(String::from);
 //! init::<S>(&InitOptions::new("my-cluster", addresses.into()))?;
 //! // On every host, which needs `cluster.toml` and its own folder `node-N`: start the node.
-//! let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn().await?;
+//! let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn_typed().await?;
 //! println!("{}", node.failed().await);
 //! # Ok(()) }
 //! ```
@@ -86,9 +86,9 @@ mod runtime;
 
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
-pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle};
+pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf};
 pub use paxos_core::{Context, Encoding, NodeId, StateMachine, Time};
-pub use paxos_net::Client;
+pub use paxos_net::{Client, ClientOf};
 
 /// What a service needs besides [`StateMachine`] and [`Context`].
 pub mod service {
@@ -98,12 +98,12 @@ pub mod service {
     };
 }
 
-/// What a program needs to call a cluster with a [`Client`].
+/// What a program needs to call a cluster with a [`ClientOf`].
 pub mod client {
     pub use paxos_core::{ReadLevel, TopicFilter};
     pub use paxos_net::{
-        ClientConfig, ClientError, CongestionControl, Credentials, Read, ReadSource, Watched,
-        Watcher,
+        ClientConfig, ClientError, CongestionControl, Credentials, EventOf, EventStream, Read,
+        ReadSource, WatchError, Watched, Watcher,
     };
 }
 

@@ -66,7 +66,10 @@ pub mod pki;
 pub mod transport;
 pub mod wire;
 
-pub use client::{Client, ClientConfig, ClientError, Read, Watched, Watcher};
+pub use client::{
+    Client, ClientConfig, ClientError, ClientOf, EventOf, EventStream, Read, WatchError, Watched,
+    Watcher,
+};
 pub use pki::credentials::Credentials;
 
 // Shorter paths to items that the modules above document.

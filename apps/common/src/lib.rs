@@ -34,7 +34,7 @@ pub use cli::{
     timestamp,
 };
 pub use local_cluster::{children, ports};
-pub use program::{Program, main};
+pub use program::{Program, main, program};
 pub use subcommands::{
     backup, certs, commands, dash, doctor, init, keys, leader, lease, log, members, migrate, serve,
     snapshot, status, versions,

@@ -5,10 +5,12 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use paxos_actors::http::Routes;
-use paxos_actors::{NodeBuilder, NodeHandle, Preset};
+use paxos_actors::http::{HttpCallerOf, HttpError, Method, RouteInput, RouteOutput, Routes};
+use paxos_actors::{ClientOf, NodeBuilder, NodeHandle, NodeOf, Preset};
 use paxos_core::StateMachine;
 
 use crate::cli::exit::Exit;
@@ -51,7 +53,7 @@ Examples:
   {app} man-pages /usr/local/share/man/man1
   {app} man-pages pages && man -l pages/{app}-serve.1";
 
-/// Runs a whole program for the service `S`. [`Program`] adds options and subcommands.
+/// Runs a whole program for the service `S`. [`program()`] adds options and subcommands.
 ///
 /// ```no_run
 /// # fn example<Store: paxos_actors::StateMachine>() -> std::process::ExitCode {
@@ -60,6 +62,11 @@ Examples:
 /// ```
 pub fn main<S: StateMachine>() -> ExitCode {
     Program::<S>::new().run()
+}
+
+/// [`Program::new`]. If `S` is no service, the compiler names the remedy only for this form.
+pub fn program<S: StateMachine>() -> Program<S> {
+    Program::new()
 }
 
 /// The program of the service `S`. Without any option, it is [`main`].
@@ -137,6 +144,22 @@ impl<S: StateMachine> Program<S> {
         Program { preset, ..self }
     }
 
+    /// Adds a path to the HTTP server of each node: see [`NodeBuilder::route`].
+    pub fn route<A: RouteInput, R: RouteOutput>(
+        self,
+        method: Method,
+        path: &str,
+        handler: impl AsyncFn(HttpCallerOf<S>, A) -> Result<R, HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        let (handler, path) = (Arc::new(handler), path.to_owned());
+        self.node(move |node| {
+            let handler = handler.clone();
+            node.route(method.clone(), &path, async move |caller, input: A| {
+                handler(caller, input).await
+            })
+        })
+    }
+
     /// Adds paths to the HTTP server of each node, and to its page.
     pub fn routes(mut self, routes: Routes) -> Self {
         self.nodes.routes.push(routes);
@@ -151,6 +174,24 @@ impl<S: StateMachine> Program<S> {
 
     /// Runs a task beside each node, on an actix `System`. It is cancelled when the node stops. If
     /// it fails or panics, the node stops and the program exits with an error.
+    pub fn task(self, task: impl AsyncFn(NodeOf<S>) -> anyhow::Result<()> + 'static) -> Self {
+        let task = Rc::new(task);
+        self.on_node(move |node| {
+            let task = task.clone();
+            async move { task(node.typed()?).await }
+        })
+    }
+
+    /// Runs a task during each leadership of each node: see [`NodeOf::lead`]. If it panics, the
+    /// node stops and the program exits with an error.
+    pub fn lead(self, task: impl AsyncFn(ClientOf<S>, u64) + 'static) -> Self {
+        self.task(async move |node| {
+            node.lead(|client, fence| task(client, fence)).await;
+            Ok(())
+        })
+    }
+
+    /// Like [`Program::task`], with a handle that lacks the types of the service.
     pub fn on_node<F>(mut self, task: impl Fn(NodeHandle) -> F + 'static) -> Self
     where
         F: Future<Output = anyhow::Result<()>> + 'static,

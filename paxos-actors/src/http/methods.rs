@@ -53,6 +53,16 @@ impl PathMethods {
         PathMethods(methods)
     }
 
+    /// Adds those of these methods and paths that have no description.
+    pub(super) fn with(mut self, targets: impl Iterator<Item = (Method, String)>) -> Self {
+        for (method, template) in targets {
+            if !self.0.iter().any(|it| it.method == method && it.template == template) {
+                self.0.push(PathMethod { template, method, headers: Vec::new() });
+            }
+        }
+        self
+    }
+
     /// Turns `HEAD` into `GET`, unless the path has its own handler for it. Returns whether it did.
     /// actix-web still leaves out the body of the answer.
     pub(super) fn redirect_head(&self, request: &mut ServiceRequest) -> bool {

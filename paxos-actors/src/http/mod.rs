@@ -2,8 +2,8 @@
 //! node.
 //!
 //! The server runs on threads of its own and uses the node as any other client does, so it delays
-//! neither consensus nor the state machine. [`HttpCaller`] gives handlers the same access: a
-//! service adds paths with [`Routes`].
+//! neither consensus nor the state machine. [`HttpCallerOf`] gives handlers the same access: a
+//! service adds paths with [`NodeBuilder::route`](crate::NodeBuilder::route) or [`Routes`].
 //!
 //! | request | answer |
 //! |---|---|
@@ -35,6 +35,7 @@ mod access;
 mod arguments;
 mod body;
 mod caller;
+mod caller_of;
 mod connections;
 mod error;
 mod events;
@@ -49,6 +50,7 @@ mod metrics;
 mod openapi;
 mod page;
 mod proxy;
+mod route_closure;
 mod routes;
 mod server_event;
 mod state;
@@ -65,7 +67,7 @@ use actix_web::body::BoxBody;
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
 use actix_web::http::ConnectionType;
 use actix_web::middleware::{Next, from_fn};
-use actix_web::{App, HttpMessage, web};
+use actix_web::{App, HttpMessage};
 use parking_lot::Mutex;
 use paxos_net::client::LocalNode;
 use paxos_net::https::HttpsCertificate;
@@ -75,10 +77,15 @@ use tokio::sync::{Semaphore, watch};
 use utoipa::openapi::OpenApi;
 
 pub(crate) use access::names_this_host;
+#[doc(no_inline)]
+pub use actix_web::{http::Method, web};
 pub use arguments::{Arguments, parse_json};
 pub use caller::{HttpCaller, ReadParameter};
+pub use caller_of::HttpCallerOf;
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
+pub(crate) use route_closure::RouteClosure;
+pub use route_closure::{RouteInput, RouteOutput};
 pub use server_event::ServerEvent;
 pub use versioned::Versioned;
 
@@ -148,6 +155,7 @@ pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
     pub(crate) service: ServiceCalls,
     pub(crate) routes: Vec<Routes>,
+    pub(crate) route_closures: Vec<RouteClosure>,
     /// The folder of the node.
     pub(crate) folder: &'a Path,
     pub(crate) settings: &'a NodeSettings,
@@ -162,7 +170,15 @@ impl Server {
         client: &Client,
         endpoint: LocalNode,
     ) -> Result<Self, StartError> {
-        let ServerConfig { address, service, routes, folder, settings, credentials } = config;
+        let ServerConfig {
+            address,
+            service,
+            routes,
+            route_closures,
+            folder,
+            settings,
+            credentials,
+        } = config;
         let connections = connections_max();
         let failed = |reason: String| StartError::Http { address, reason };
         let access = Access::new(address, folder, settings).map_err(failed)?;
@@ -188,12 +204,14 @@ impl Server {
         let data = web::Data::from(shared.clone());
         let page = web::Data::new(page);
         let description = service.describe(&routes);
-        let paths = web::Data::new(PathMethods::of(&description));
+        let targets = route_closures.iter().filter_map(|route| route.target.clone());
+        let paths = web::Data::new(PathMethods::of(&description).with(targets));
         let public_url = settings.http_public_url.as_ref();
         let description = web::Data::new(Description::new(&description, public_url));
         let app = move || {
             let add = |config: &mut web::ServiceConfig| {
                 routes.iter().for_each(|routes| (routes.add)(config));
+                route_closures.iter().for_each(|route| (route.add)(config));
             };
             App::new()
                 .app_data(data.clone())

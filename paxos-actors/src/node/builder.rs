@@ -13,6 +13,7 @@ use super::Node;
 use super::address_wait;
 use super::config::NodeConfig;
 use super::handle::NodeHandle;
+use super::node_of::NodeOf;
 use super::rejoin;
 use super::running::{Launch, RunningNode};
 use super::supervisor;
@@ -20,7 +21,9 @@ use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::database::{DiskStateMachine, OnDisk, Opener};
 #[cfg(feature = "http")]
-use crate::http::Routes;
+use crate::http::{
+    HttpCallerOf, HttpError, Method, RouteClosure, RouteInput, RouteOutput, Routes, web,
+};
 use crate::runtime::environment::NodeStep;
 
 /// The settings of a node that is about to start. Created by [`Node::builder`], or from a
@@ -70,6 +73,28 @@ impl<S: StateMachine> NodeBuilder<S> {
     #[cfg(feature = "http")]
     pub fn http(self, address: SocketAddr) -> Self {
         self.with(|launch| launch.config.http = Some(address))
+    }
+
+    /// Adds a path such as `/notes/{id}` to the HTTP server. The second argument of the handler is
+    /// an extractor, a tuple of extractors, or `()`.
+    #[cfg(feature = "http")]
+    pub fn route<A: RouteInput, R: RouteOutput>(
+        self,
+        method: Method,
+        path: &str,
+        handler: impl AsyncFn(HttpCallerOf<S>, A) -> Result<R, HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        let route = RouteClosure::of_handler(method, path, handler);
+        self.with(|launch| launch.route_closures.push(route))
+    }
+
+    /// Adds any services of actix-web to the HTTP server. Each of its threads calls `add`.
+    #[cfg(feature = "http")]
+    pub fn routes_with(
+        self,
+        add: impl Fn(&mut web::ServiceConfig) + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|launch| launch.route_closures.push(RouteClosure::new(add)))
     }
 
     /// Adds paths to the HTTP server, and to its page.
@@ -136,6 +161,14 @@ impl<S: StateMachine> NodeBuilder<S> {
     /// See [`StartError`].
     pub async fn spawn(self) -> Result<NodeHandle, StartError> {
         rejoin::start(self.launch?, supervisor::spawn).await
+    }
+
+    /// Like [`spawn`](Self::spawn), but the handle has the types of the service.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn spawn_typed(self) -> Result<NodeOf<S>, StartError> {
+        Ok(self.spawn().await?.typed().expect("a node starts only in a cluster of its service"))
     }
 
     /// Starts the node on the current actix `System`, as [`Node::start`] does.

@@ -132,27 +132,15 @@ impl NodeHandle {
     ///
     /// The tasks run on the tokio runtime of the caller. The result completes when the node has
     /// stopped, or with an error when a task panics. No task starts after that.
+    /// [`NodeOf::lead`](crate::NodeOf::lead) also takes an async closure that captures values.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub fn while_leader<F>(&self, mut task: impl FnMut(u64) -> F + Send + 'static) -> JoinHandle<()>
+    pub fn while_leader<F>(&self, task: impl FnMut(u64) -> F + Send + 'static) -> JoinHandle<()>
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let mut leadership = self.leadership();
-        tokio::spawn(async move {
-            while let Some(number) = next_number(&mut leadership).await {
-                let work = async {
-                    task(number).await;
-                    pending().await
-                };
-                tokio::select! {
-                    biased;
-                    () = end_of(number, &mut leadership) => {}
-                    () = work => {}
-                }
-            }
-        })
+        tokio::spawn(during_each_leadership(self.leadership(), task))
     }
 
     /// Waits until the node does no more work, and returns the reason. That is
@@ -184,6 +172,24 @@ impl NodeHandle {
 impl fmt::Debug for NodeHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the handle of {} at {}", self.0.id, self.0.address)
+    }
+}
+
+/// Runs a task during each leadership, until the node has stopped.
+pub(super) async fn during_each_leadership<F: Future<Output = ()>>(
+    mut leadership: watch::Receiver<Leadership>,
+    mut task: impl FnMut(u64) -> F,
+) {
+    while let Some(number) = next_number(&mut leadership).await {
+        let work = async {
+            task(number).await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            () = end_of(number, &mut leadership) => {}
+            () = work => {}
+        }
     }
 }
 

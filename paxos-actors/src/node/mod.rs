@@ -10,6 +10,7 @@ mod external_detector;
 mod handle;
 pub(crate) mod legacy;
 mod lost_directory;
+mod node_of;
 mod ordered_watch;
 mod rejoin;
 mod renewal;
@@ -31,6 +32,7 @@ pub use self::config::NodeConfig;
 pub use self::external_detector::{ExternalDetector, NotExternal};
 pub use self::handle::NodeHandle;
 pub use self::legacy::{Migration, MigrationError, MigrationReport};
+pub use self::node_of::NodeOf;
 pub use self::replay::{LogReplay, LogReplayError};
 use self::running::RunningNode;
 pub use self::stopped::{SalvagedState, StoppedNode};
@@ -119,7 +121,7 @@ impl<S: StateMachine> Node<S> {
     /// ```no_run
     /// # use paxos_actors::{Node, NodeId, StateMachine};
     /// # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn().await?;
+    /// let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn_typed().await?;
     /// let client = node.client();
     /// # Ok(()) }
     /// ```

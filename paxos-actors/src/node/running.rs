@@ -52,6 +52,8 @@ pub(super) struct Launch {
     #[cfg(feature = "http")]
     calls: ServiceCalls,
     pub(super) config: NodeConfig,
+    #[cfg(feature = "http")]
+    pub(super) route_closures: Vec<http::RouteClosure>,
     /// `None`: the data directory in the folder.
     pub(super) data: Option<PathBuf>,
     /// `None`: the default configuration, if the service has a database.
@@ -76,6 +78,8 @@ impl Launch {
             #[cfg(feature = "http")]
             calls: ServiceCalls::of::<S>(),
             config,
+            #[cfg(feature = "http")]
+            route_closures: Vec::new(),
             data: None,
             opener: None,
             settings: None,
@@ -259,7 +263,7 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, config, .. }: &Launch,
+        Launch { calls, config, route_closures, .. }: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
@@ -272,6 +276,7 @@ impl RunningNode {
                 address,
                 service,
                 routes,
+                route_closures: route_closures.clone(),
                 folder: &config.folder,
                 settings,
                 credentials,

@@ -13,4 +13,5 @@ mod slow;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 mod support;
+mod typed;
 mod versions;

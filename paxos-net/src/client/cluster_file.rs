@@ -58,8 +58,7 @@ impl Client {
     /// # Errors
     /// See [`ClientConfig::load`] and [`Client::new`].
     pub fn from_cluster_file(path: impl AsRef<Path>) -> Result<Self, ClientError> {
-        let path = path.as_ref();
-        let config = ClientConfig::load(path, path.with_file_name(CLIENT_FOLDER))?;
+        let config = ClientConfig::beside(path.as_ref())?;
         Ok(Client::new(config)?.with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS))
     }
 }
@@ -105,6 +104,11 @@ impl ClientConfig {
         }
         let codec = codec.or(net.and_then(|net| net.codec)).unwrap_or_default();
         Ok(ClientConfig { service, codec, ..ClientConfig::new(cluster, nodes, credentials) })
+    }
+
+    /// The configuration with the client certificate beside a cluster file.
+    pub(super) fn beside(cluster_file: &Path) -> Result<Self, ClientError> {
+        Self::load(cluster_file, cluster_file.with_file_name(CLIENT_FOLDER))
     }
 }
 

@@ -4,11 +4,13 @@
 
 mod backup;
 mod calls;
+mod client_of;
 mod cluster;
 mod cluster_file;
 mod cluster_status;
 mod delays;
 mod error;
+mod event_stream;
 mod failover;
 mod health;
 mod key_limits;
@@ -62,8 +64,10 @@ use self::window::Windows;
 use self::wire::{Dialer, Wire};
 
 pub use self::backup::LogConnection;
+pub use self::client_of::ClientOf;
 pub use self::cluster_status::{ClusterStatus, NodeStatus, Observation, ObservedChange};
 pub use self::error::ClientError;
+pub use self::event_stream::{EventOf, EventStream, WatchError};
 pub use self::failover::Failover;
 pub use self::health::{ClusterHealth, StopRisk};
 pub use self::lease::LeaseStatus;
@@ -147,6 +151,8 @@ impl ClientConfig {
 }
 
 /// A client of a cluster. Clones share connections and sessions.
+///
+/// Its commands and queries are bytes. [`ClientOf`] has the types of a service.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -375,13 +381,7 @@ impl Client {
         command: Bytes,
     ) -> Result<Bytes, ClientError> {
         let done = self.run(session, sequence, &command, self.deadline()).await;
-        // A command that has already run gets the same rejection if its reply is no longer stored.
-        match done {
-            Err(ClientError::Rejected(why)) if why.may_have_run() => {
-                Err(ClientError::Unknown { session, sequence, why: why.to_string() })
-            }
-            done => done,
-        }
+        done.map_err(|error| error_of_repeat(error, session, sequence))
     }
 
     /// Runs a command exactly once under an idempotency key: if a client with the same identity
@@ -533,6 +533,16 @@ fn bind(network: &Network) -> std::io::Result<quinn::Endpoint> {
     // A client has no earlier connections, so any mark will do.
     seed_endpoint(&mut config, &network.entropy, 0);
     quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
+}
+
+/// A command that has already run gets the same rejection if its reply is no longer stored.
+fn error_of_repeat(error: ClientError, session: SessionId, sequence: u64) -> ClientError {
+    match error {
+        ClientError::Rejected(why) if why.may_have_run() => {
+            ClientError::Unknown { session, sequence, why: why.to_string() }
+        }
+        error => error,
+    }
 }
 
 fn unexpected() -> ClientError {

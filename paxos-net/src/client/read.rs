@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use paxos_core::{ReadLevel, Slot};
+use paxos_core::{Position, ReadLevel, Slot};
 use serde::{Serialize, Serializer};
 
 /// The answer to a query.
@@ -15,6 +15,11 @@ pub struct Read<A> {
 }
 
 impl<A> Read<A> {
+    /// A watch from this position receives exactly the events that the answer does not reflect.
+    pub fn position(&self) -> Position {
+        Position::start_of(self.source.next)
+    }
+
     /// Another answer that comes from the same state.
     pub fn with<B>(&self, answer: B) -> Read<B> {
         Read { answer, source: self.source }

@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::service::values::{decode_result, encode_request};
-use paxos_core::{Encoding, EncodingError, IdempotencyKey, ReadLevel, Rejection, StateMachine};
+use paxos_core::{
+    Encoding, EncodingError, IdempotencyKey, ReadLevel, Rejection, SessionId, StateMachine,
+};
 use serde::Serialize;
 
-use super::{Client, ClientError, Read};
+use super::{Client, ClientError, Read, error_of_repeat};
 
 impl Client {
     /// Checks that the cluster runs the service `S`. [`Client::execute_as`] and
@@ -77,6 +79,27 @@ impl Client {
         let answer =
             decode_result::<S, _>(&answer).map_err(|error| undecodable("the answer", &error))?;
         Ok(Read { answer, source })
+    }
+
+    /// [`Client::execute_in`] with the types of a state machine.
+    pub(super) async fn execute_in_as<S: StateMachine>(
+        &self,
+        session: SessionId,
+        sequence: u64,
+        command: &S::Command,
+    ) -> Result<S::Reply, ClientError> {
+        let run = |bytes: Bytes| async move {
+            self.run(session, sequence, &bytes, self.deadline()).await
+        };
+        let mut done = send::<S, _, _, _>(command, run).await;
+        // The first attempt may have run in the compact encoding, before the cluster switched.
+        if matches!(done, Err(ClientError::Rejected(Rejection::SequenceReused { .. })))
+            && !S::ENCODING.is_compact()
+            && let Ok(bytes) = encode_request::<S, _>(command, Encoding::Compact)
+        {
+            done = run(bytes.into()).await;
+        }
+        decode_reply::<S>(&done.map_err(|error| error_of_repeat(error, session, sequence))?)
     }
 }
 

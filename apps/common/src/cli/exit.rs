@@ -8,7 +8,7 @@ use paxos_actors::ClusterFileError;
 use paxos_actors::{Failure, InitError, StartError};
 use paxos_core::membership::MembershipError;
 use paxos_net::certs::CertsError;
-use paxos_net::client::ClientError;
+use paxos_net::client::{ClientError, WatchError};
 use paxos_net::credentials::CredentialsError;
 use thiserror::Error;
 
@@ -119,6 +119,7 @@ fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
         return Some(Exit::Usage);
     }
     let code = cause.downcast_ref().map(ClientError::exit_code);
+    let code = code.or_else(|| cause.downcast_ref().map(WatchError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(StartError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(InitError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(|it: &Arc<Failure>| it.exit_code()));
@@ -176,6 +177,7 @@ mod tests {
         let unknown = ClientError::Unknown { session, sequence: 1, why: "lost".into() };
         assert_eq!(exit_of(unknown), Exit::NoQuorum);
         assert_eq!(exit_of(ClientError::Busy), Exit::TryAgain);
+        assert_eq!(Exit::of(&WatchError::from(unavailable(1)).into()), Exit::NoQuorum);
         assert_eq!(exit_of(ClientError::Certificate("foreign".into())), Exit::Certificate);
         assert_eq!(exit_of(ClientError::Configuration("bad".into())), Exit::Configuration);
         assert_eq!(exit_of(ClientError::TooLarge { size: 2, limit: 1 }), Exit::Usage);

@@ -13,7 +13,7 @@ use paxos_actors::bootstrap::DATA;
 use paxos_actors::http::WithSource;
 use paxos_actors::{ClusterFile, NodeBuilder, NodeConfig, StartError};
 use paxos_core::{NodeId, ReadLevel, Slot, StateMachine, parse_duration};
-use paxos_net::client::{Client, ClientConfig, ClientError, ReadSource};
+use paxos_net::client::{Client, ClientConfig, ClientError, ClientOf, ReadSource};
 use paxos_net::credentials::Credentials;
 use paxos_net::protocol::Refused;
 use serde::Serialize;
@@ -274,6 +274,17 @@ impl Common {
             command(&client.clone().with_adaptive_timeout(self.timeout_round_trips())).await
         };
         with_client(self.checked_config()?, command).map_err(|error| self.with_advice(error))
+    }
+
+    /// Like [`Common::with_client`], with the types of the service.
+    ///
+    /// # Errors
+    /// Those of [`Common::with_client`], and a cluster of another service.
+    pub fn with_typed_client<S: StateMachine, T>(
+        &self,
+        command: impl AsyncFnOnce(&ClientOf<S>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.with_client(async |client| command(&client.typed()?).await)
     }
 
     /// Adds the folder of the admin's certificate to an error if the command needs it.

@@ -57,10 +57,16 @@ fn help_lists_own_subcommands_first() {
 #[test]
 fn nodes_get_the_options_and_tasks_of_the_program_and_a_failed_task_ends_it() {
     static OBSERVED: AtomicBool = AtomicBool::new(false);
-    let program = Program::<Flock>::new()
+    let counted = Rc::new(tokio::sync::Notify::new());
+    let awaited = counted.clone();
+    let program = program::<Flock>()
         .node(|node| node.observer(|_| OBSERVED.store(true, Ordering::Relaxed)))
-        .on_node(async |node| {
-            while node.client().execute_as::<Flock>(&1).await.is_err() {}
+        .lead(async move |client, _| {
+            while client.execute(&1).await.is_err() {}
+            counted.notify_one();
+        })
+        .task(async move |_| {
+            awaited.notified().await;
             Err(Fault::new(Exit::TryAgain, "a wolf").into())
         });
     let home = tempfile::tempdir().unwrap();

@@ -80,7 +80,16 @@ async fn a_cluster_switches_node_by_node_and_serves_old_and_new_clients() {
     cluster.snapshot(3).await;
     cluster.restart::<CompactBoard>(3).await;
 
+    // A new client repeats a request id before and after the switch.
+    let client = cluster.admin.typed::<DescribedBoard>().unwrap();
+    let (session, note) = (client.open().await.unwrap(), Note::Number(posted.len()));
+    let command = Command::Post(note.clone());
+    let has_run = async || client.execute_in(session, 1, &command).await.as_ref() == Ok(&note);
+    until("the command runs", &has_run).await;
+    posted.push(note.clone());
+
     switch(&mut cluster, posted).await;
+    until("the repeat gets the first reply", &has_run).await;
     cluster.stop_all().await;
 }
 

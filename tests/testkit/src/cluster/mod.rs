@@ -6,7 +6,7 @@ mod run;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use paxos_actors::{Client, NodeHandle};
+use paxos_actors::{Client, ClientOf, NodeHandle, NodeOf};
 use paxos_core::{Random, StateMachine};
 use paxos_machines::{CLIENTS_MAX, NODES_MAX};
 
@@ -116,6 +116,17 @@ impl<S: StateMachine> ClusterCheck<S> {
     /// # Panics
     /// For more than 16 clients.
     #[track_caller]
+    pub fn caller(self, step: impl AsyncFn(&ClientOf<S>, &mut Random) + 'static) -> Self {
+        self.client(async move |client, random| {
+            step(&client.typed().expect("the cluster runs this service"), random).await;
+        })
+    }
+
+    /// Like [`caller`](Self::caller), with a client that lacks the types of the service.
+    ///
+    /// # Panics
+    /// For more than 16 clients.
+    #[track_caller]
     pub fn client(mut self, step: impl AsyncFn(&Client, &mut Random) + 'static) -> Self {
         let clients = &mut self.workload.clients;
         assert!((clients.len() as u64) < CLIENTS_MAX, "a cluster has {CLIENTS_MAX} clients here");
@@ -128,7 +139,14 @@ impl<S: StateMachine> ClusterCheck<S> {
     }
 
     /// Adds a task that runs at each start of each node, until that node stops. It is the place to
-    /// call [`NodeHandle::while_leader`].
+    /// await [`NodeOf::lead`].
+    pub fn task(self, task: impl AsyncFn(NodeOf<S>, OutsideWorld) + 'static) -> Self {
+        self.on_node(async move |node, world| {
+            task(node.typed().expect("the cluster runs this service"), world).await;
+        })
+    }
+
+    /// Like [`task`](Self::task), with a handle that lacks the types of the service.
     pub fn on_node(mut self, task: impl AsyncFn(NodeHandle, OutsideWorld) + 'static) -> Self {
         let task = Rc::new(task);
         self.workload.node_tasks.push(Rc::new(move |node, world| {
@@ -176,7 +194,7 @@ impl<S: StateMachine> ClusterCheck<S> {
     #[track_caller]
     pub fn try_run(self) -> Result<(), Finding> {
         let Workload { clients, node_tasks, .. } = &self.workload;
-        assert!(clients.len() + node_tasks.len() > 0, "call `client` or `on_node` before this");
+        assert!(clients.len() + node_tasks.len() > 0, "call `caller` or `task` before this");
         assert!(!self.seeds.is_empty(), "there are no seeds");
         self.seeds.iter().try_for_each(|&seed| {
             run::run(&self, seed).map_err(|finding| Finding { seed: Some(seed), ..finding })

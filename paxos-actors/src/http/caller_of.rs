@@ -1,0 +1,71 @@
+//! The sender of an HTTP request, with the types of the service.
+
+use std::future::{Ready, ready};
+use std::ops::Deref;
+
+use actix_web::dev::Payload;
+use actix_web::{FromRequest, HttpRequest};
+use paxos_core::{ReadLevel, StateMachine};
+use paxos_net::{ClientOf, Read};
+
+use super::{HttpCaller, HttpError};
+
+/// The sender of a request to the service `S`. Handlers use the cluster in its name. It also has
+/// the methods of [`HttpCaller`] that need no types.
+pub struct HttpCallerOf<S: StateMachine> {
+    caller: HttpCaller,
+    client: ClientOf<S>,
+}
+
+impl<S: StateMachine> HttpCallerOf<S> {
+    /// Runs a command exactly once, under the `Idempotency-Key` of the request if it has one.
+    ///
+    /// # Errors
+    /// See [`HttpCaller::execute`].
+    pub async fn execute(&self, command: &S::Command) -> Result<S::Reply, HttpError> {
+        self.caller.execute::<S>(command).await
+    }
+
+    /// Runs a linearizable query, and returns the answer.
+    ///
+    /// # Errors
+    /// See [`paxos_net::ClientError`].
+    pub async fn query(&self, query: &S::Query) -> Result<S::Answer, HttpError> {
+        Ok(self.read(query, ReadLevel::Linearizable).await?.answer)
+    }
+
+    /// Runs a query with this guarantee. The result also says which state has answered.
+    ///
+    /// # Errors
+    /// See [`paxos_net::ClientError`].
+    pub async fn read(
+        &self,
+        query: &S::Query,
+        level: ReadLevel,
+    ) -> Result<Read<S::Answer>, HttpError> {
+        self.caller.query::<S>(query, level).await
+    }
+
+    /// A client with the identity of the caller. It does not use the `Idempotency-Key` header.
+    pub fn client(&self) -> &ClientOf<S> {
+        &self.client
+    }
+}
+
+impl<S: StateMachine> Deref for HttpCallerOf<S> {
+    type Target = HttpCaller;
+
+    fn deref(&self) -> &HttpCaller {
+        &self.caller
+    }
+}
+
+impl<S: StateMachine> FromRequest for HttpCallerOf<S> {
+    type Error = HttpError;
+    type Future = Ready<Result<Self, HttpError>>;
+
+    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
+        let caller = HttpCaller::from_request(request, payload).into_inner();
+        ready(caller.and_then(|caller| Ok(Self { client: caller.client().typed()?, caller })))
+    }
+}

@@ -1,0 +1,73 @@
+//! A handle that knows the types of its service.
+
+use std::fmt;
+use std::ops::Deref;
+
+use paxos_core::StateMachine;
+use paxos_net::{ClientError, ClientOf};
+
+use super::handle::{NodeHandle, during_each_leadership};
+
+/// A handle to a node of the service `S` that runs in the background: see
+/// [`NodeBuilder::spawn_typed`](crate::NodeBuilder::spawn_typed). It also has the methods of
+/// [`NodeHandle`], and counts as one of its clones.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct NodeOf<S: StateMachine> {
+    handle: NodeHandle,
+    client: ClientOf<S>,
+}
+
+impl NodeHandle {
+    /// This handle with the types of its service.
+    ///
+    /// # Errors
+    /// [`ClientError::OtherService`].
+    pub fn typed<S: StateMachine>(&self) -> Result<NodeOf<S>, ClientError> {
+        Ok(NodeOf { handle: self.clone(), client: self.client().typed()? })
+    }
+}
+
+impl<S: StateMachine> NodeOf<S> {
+    /// The client of this node: see [`Node::client`](crate::Node::client).
+    pub fn client(&self) -> ClientOf<S> {
+        self.client.clone()
+    }
+
+    /// Runs a clone of `task` each time that this node becomes the leader, and cancels it when that
+    /// leadership ends. It gets the client of the node and the
+    /// [fencing number](crate::Leadership::fencing_number). An async closure can borrow any value,
+    /// and own those that are `Clone`.
+    ///
+    /// Await or spawn the result. It completes when the node has stopped.
+    ///
+    /// **The tasks of two nodes can overlap**: see [`NodeHandle::while_leader`].
+    pub fn lead<T, F>(&self, task: T) -> impl Future<Output = ()> + use<S, T, F>
+    where
+        // With `AsyncFn`, rustc cannot prove that a function which awaits the result is `Send`.
+        T: FnOnce(ClientOf<S>, u64) -> F + Clone,
+        F: Future<Output = ()>,
+    {
+        let client = self.client();
+        during_each_leadership(self.leadership(), move |fence| task.clone()(client.clone(), fence))
+    }
+}
+
+impl<S: StateMachine> Deref for NodeOf<S> {
+    type Target = NodeHandle;
+
+    fn deref(&self) -> &NodeHandle {
+        &self.handle
+    }
+}
+
+impl<S: StateMachine> Clone for NodeOf<S> {
+    fn clone(&self) -> Self {
+        NodeOf { handle: self.handle.clone(), client: self.client() }
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for NodeOf<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.handle.fmt(f)
+    }
+}
