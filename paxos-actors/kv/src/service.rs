@@ -16,6 +16,12 @@ use crate::transaction::KvTransaction;
 /// `Err`, its changes and events are gone. A hook has no client, so the node logs its refusal.
 ///
 /// An error of the disk stops the node, whatever the call returns.
+#[diagnostic::on_unimplemented(
+    message = "`KvStore` needs a `KvService`, and `{Self}` is none",
+    note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
+    note = "if it implements `StateMachine`, write `{Self}` alone",
+    note = "otherwise implement `KvService`"
+)]
 pub trait KvService: 'static {
     /// The name of the service.
     const NAME: &'static str;

@@ -18,6 +18,12 @@ use crate::sql::{SqlReader, SqlTransaction};
 ///
 /// The store may repeat a call after SQLite has rolled it back. So a call must have no effect
 /// outside of its transaction and its context.
+#[diagnostic::on_unimplemented(
+    message = "`SqlStore` needs a `SqlService`, and `{Self}` is none",
+    note = "if it implements `KvService`, write `OnDisk<KvStore<{Self}>>`",
+    note = "if it implements `StateMachine`, write `{Self}` alone",
+    note = "otherwise implement `SqlService`"
+)]
 pub trait SqlService: 'static {
     /// The name of the service.
     const NAME: &'static str;

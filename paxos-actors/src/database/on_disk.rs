@@ -18,7 +18,7 @@ use super::reader::DatabaseReader;
 use super::state_machine::DiskStateMachine;
 
 /// A [`DiskStateMachine`] as a [`StateMachine`], for nodes, clients, programs and the test kit:
-/// `Node::<OnDisk<Store>>`, `client.execute_as::<OnDisk<Store>>(..)`.
+/// `Node::<OnDisk<Store>>`, `ClientOf::<OnDisk<Store>>`.
 ///
 /// Outside of a node, it uses the default configuration and a temporary folder, and panics if the
 /// database fails. Another state machine cannot wrap it.

@@ -26,6 +26,13 @@ pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// result that every node would get, such as a violated constraint, is a reply. `apply` and `query`
 /// may also return a [`ServiceRefusal`](super::ServiceRefusal) as their error, if they have changed
 /// nothing.
+#[diagnostic::on_unimplemented(
+    message = "`OnDisk` needs a store, and `{Self}` is none",
+    note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
+    note = "if it implements `KvService`, write `OnDisk<KvStore<{Self}>>`",
+    note = "if it implements `StateMachine`, write `{Self}` alone",
+    note = "for a database of your own, implement `DiskStateMachine`"
+)]
 pub trait DiskStateMachine: Send + Sized + 'static {
     /// The name of the service.
     const NAME: &'static str;

@@ -103,6 +103,13 @@ use crate::service::default_restore;
 /// tally.on_timer(&mut context);
 /// assert_eq!((tally.next_deadline(), events[0].topic.as_str()), (None, "tally"));
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a service that a node can run",
+    note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
+    note = "if it implements `KvService`, write `OnDisk<KvStore<{Self}>>`",
+    note = "if it is a store or implements `DiskStateMachine`, write `OnDisk<{Self}>`",
+    note = "for a state in memory, implement `StateMachine`"
+)]
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The name of the service, for example `counter`. A cluster runs one service, and refuses the
     /// nodes and clients of any other. Default: `service`, which does not distinguish two services.

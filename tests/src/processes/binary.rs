@@ -70,10 +70,30 @@ pub fn counter() -> PathBuf {
     app(COUNTER)
 }
 
+/// The flags with which rustc finds the libraries of the programs with a database.
+///
+/// # Panics
+/// If the build fails.
+pub fn rustc_flags() -> &'static [String] {
+    static FLAGS: OnceLock<Vec<String>> = OnceLock::new();
+    FLAGS.get_or_init(|| {
+        let messages = run_cargo(ON_DISK.map(|app| ["--bin", app]).as_flattened());
+        let files = messages.iter().flat_map(|message| &message.filenames);
+        let libraries = files.filter_map(|file| {
+            let stem = file.file_name()?.to_str()?.strip_prefix("lib")?.strip_suffix(".rmeta")?;
+            Some(format!("--extern={}={}", stem.split('-').next()?, file.display()))
+        });
+        let folder = format!("-Ldependency={}", profile_dir().join("deps").display());
+        libraries.chain([folder]).collect()
+    })
+}
+
 /// A message of `cargo build --message-format=json`.
 #[derive(Deserialize)]
 struct Message {
     executable: Option<PathBuf>,
+    #[serde(default)]
+    filenames: Vec<PathBuf>,
 }
 
 /// The folder with the programs of the running test's profile.
@@ -85,10 +105,15 @@ fn profile_dir() -> PathBuf {
 }
 
 /// Builds targets and returns their paths by name.
-///
+fn build(targets: &[&str]) -> BTreeMap<String, PathBuf> {
+    let paths = run_cargo(targets).into_iter().filter_map(|message| message.executable);
+    let name = |path: &PathBuf| path.file_name().and_then(|name| name.to_str()).map(str::to_owned);
+    paths.filter_map(|path| Some((name(&path)?, path))).collect()
+}
+
 /// `--workspace` keeps the features of the dependencies the same. Without it, cargo would build
 /// every dependency again with the features of a single package.
-fn build(targets: &[&str]) -> BTreeMap<String, PathBuf> {
+fn run_cargo(targets: &[&str]) -> Vec<Message> {
     let profile_dir = profile_dir();
     let target_dir = profile_dir.parent().expect("the program is in a target directory");
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
@@ -113,9 +138,5 @@ fn build(targets: &[&str]) -> BTreeMap<String, PathBuf> {
     let output = cargo.output().expect("cargo can be run");
     assert!(output.status.success(), "building {targets:?} failed: {}", output.status);
     let messages = String::from_utf8_lossy(&output.stdout);
-    let paths = messages.lines().filter_map(|line| {
-        serde_json::from_str::<Message>(line).ok().and_then(|message| message.executable)
-    });
-    let name = |path: &PathBuf| path.file_name().and_then(|name| name.to_str()).map(str::to_owned);
-    paths.filter_map(|path| Some((name(&path)?, path))).collect()
+    messages.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }

@@ -10,6 +10,7 @@ mod backups;
 mod certificates;
 mod chat;
 mod command_line;
+mod compiler_messages;
 mod database;
 mod deletion;
 mod displays;
