@@ -14,8 +14,7 @@ use actix_web::web::{Bytes, Data, get, put};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use paxos_actors::http::HttpError;
 use paxos_actors::{
-    Client, Context, Encoding, IdempotencyKey, InitOptions, Node, NodeId, ReadLevel, StateMachine,
-    init,
+    ClientOf, Context, Encoding, IdempotencyKey, InitOptions, Node, NodeId, StateMachine, init,
 };
 use serde::{Deserialize, Serialize};
 
@@ -62,29 +61,28 @@ impl StateMachine for Bank {
 }
 
 async fn balance(
-    client: Data<Client>,
+    client: Data<ClientOf<Bank>>,
     account: web::Path<String>,
 ) -> actix_web::Result<HttpResponse> {
-    let read = client.query_as::<Bank>(&account, ReadLevel::Linearizable).await;
-    Ok(HttpResponse::Ok().json(read.map_err(HttpError::from)?.answer))
+    Ok(HttpResponse::Ok().json(client.query(&account).await.map_err(HttpError::from)?))
 }
 
 /// The id in the path makes it safe to repeat a payment within an hour, also at another node.
 async fn pay(
-    client: Data<Client>,
+    client: Data<ClientOf<Bank>>,
     id: web::Path<String>,
     body: Bytes,
 ) -> actix_web::Result<HttpResponse> {
     let payment = serde_json::from_slice(&body)?;
     let key = IdempotencyKey::new(&id, &body);
-    let paid = client.execute_once_as::<Bank>(key, &payment).await.map_err(HttpError::from)?;
+    let paid = client.execute_once(key, &payment).await.map_err(HttpError::from)?;
     Ok(HttpResponse::Ok().json(paid.map_err(|why| HttpError::rejected(&why))?))
 }
 
 /// Runs a node and a web server until one of them stops.
 pub async fn run(cluster_file: &Path, node: u64, address: &str) -> anyhow::Result<()> {
     let mut node = Node::<Bank>::builder(cluster_file, NodeId(node)).start().await?;
-    let client = Data::new(node.client());
+    let client = Data::new(node.client().typed::<Bank>()?);
     let server = HttpServer::new(move || {
         App::new()
             .app_data(client.clone())

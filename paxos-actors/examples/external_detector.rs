@@ -7,7 +7,7 @@ use paxos_actors::{
     ClusterFile, Context, InitOptions, Node, NodeConfig, NodeId, StateMachine, init,
 };
 use paxos_core::ElectionPolicy;
-use paxos_net::{Client, Credentials};
+use paxos_net::{ClientOf, Credentials};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl StateMachine for Count {
 struct Cluster<'a> {
     folder: &'a Path,
     nodes: Vec<Node<Count>>,
-    client: Client,
+    client: ClientOf<Count>,
 }
 
 impl<'a> Cluster<'a> {
@@ -53,7 +53,7 @@ impl<'a> Cluster<'a> {
             nodes.push(Node::start(NodeConfig::load(&path, *node, None)?).await?);
         }
         let credentials = Credentials::load(&folder.join("client"))?;
-        let client = Client::new(ClusterFile::load(&path)?.client(credentials))?;
+        let client = ClientOf::new(ClusterFile::load(&path)?.client(credentials))?;
         Ok(Cluster { folder, nodes, client })
     }
 
@@ -94,19 +94,11 @@ impl<'a> Cluster<'a> {
 pub async fn run(folder: &Path) -> anyhow::Result<()> {
     let cluster = Cluster::start(folder).await?;
     let first = cluster.leader_except(None).await?;
-    println!(
-        "node {} leads; the count is {}",
-        first.0,
-        cluster.client.execute_as::<Count>(&1).await?
-    );
+    println!("node {} leads; the count is {}", first.0, cluster.client.execute(&1).await?);
     let sick = folder.join(format!("node-{}/sick", first.0));
     std::fs::write(&sick, "its fan is broken")?;
     let second = cluster.leader_except(Some(first)).await?;
-    println!(
-        "node {} leads; the count is {}",
-        second.0,
-        cluster.client.execute_as::<Count>(&1).await?
-    );
+    println!("node {} leads; the count is {}", second.0, cluster.client.execute(&1).await?);
     std::fs::remove_file(&sick)?;
     cluster.report_health()?;
     println!("node {} is healthy again and does not take over", first.0);

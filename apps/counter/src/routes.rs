@@ -2,9 +2,9 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
-use paxos_actors::http::{Arguments, HttpCaller, HttpError, Routes, answer, answer_from};
+use paxos_actors::http::{Arguments, HttpCallerOf, HttpError, Routes, answer, answer_from};
 use paxos_core::{ReadLevel, TopicFilter};
-use paxos_net::Read;
+use paxos_net::{Client, Read};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
@@ -107,7 +107,7 @@ struct Page<'a> {
     responses((status = 200, body = NamedCounter), (status = 409, description = "overflow"))
 )]
 async fn incr(
-    caller: HttpCaller,
+    caller: HttpCallerOf<CounterService>,
     name: Path<String>,
     body: Arguments<Incr>,
 ) -> Result<HttpResponse, HttpError> {
@@ -124,7 +124,7 @@ async fn incr(
     responses((status = 200, body = NamedCounter), (status = 409, description = "another value"))
 )]
 async fn set(
-    caller: HttpCaller,
+    caller: HttpCallerOf<CounterService>,
     name: Path<String>,
     body: Arguments<Set>,
 ) -> Result<HttpResponse, HttpError> {
@@ -141,7 +141,7 @@ async fn set(
     responses((status = 200, body = NamedCounter), (status = 409, description = "another value"))
 )]
 async fn remove(
-    caller: HttpCaller,
+    caller: HttpCallerOf<CounterService>,
     name: Path<String>,
     arguments: Arguments<Remove>,
 ) -> Result<HttpResponse, HttpError> {
@@ -150,11 +150,11 @@ async fn remove(
 }
 
 async fn change(
-    caller: &HttpCaller,
+    caller: &HttpCallerOf<CounterService>,
     name: &str,
     command: CounterCommand,
 ) -> Result<HttpResponse, HttpError> {
-    match caller.execute::<CounterService>(&command).await? {
+    match caller.execute(&command).await? {
         Ok(value) => Ok(answer(NamedCounter { name, value })),
         Err(error @ CounterError::Name(_)) => Err(HttpError::invalid(error.to_string())),
         Err(error) => Err(HttpError::rejected(&error)),
@@ -170,7 +170,7 @@ async fn change(
     responses((status = 200, body = NamedCounter))
 )]
 async fn show(
-    caller: HttpCaller,
+    caller: HttpCallerOf<CounterService>,
     name: Path<String>,
     query: Arguments<Show>,
 ) -> Result<HttpResponse, HttpError> {
@@ -188,8 +188,8 @@ async fn show(
         value: u64,
     }
     let topic = TopicFilter::Exact(name.clone());
-    let current = async move |client: &_| {
-        let value = read(client, &name, level).await?;
+    let current = async move |client: &Client| {
+        let value = read(&client.typed()?, &name, level).await?;
         Ok(value.with(Value { value: value.answer }))
     };
     caller.follow(topic, current, |value| Value { value })
@@ -203,7 +203,10 @@ async fn show(
     params(List),
     responses((status = 200, body = Page))
 )]
-async fn list(caller: HttpCaller, query: Arguments<List>) -> Result<HttpResponse, HttpError> {
+async fn list(
+    caller: HttpCallerOf<CounterService>,
+    query: Arguments<List>,
+) -> Result<HttpResponse, HttpError> {
     let prefix = query.prefix.as_deref().unwrap_or_default();
     let after = query.after.clone().max(last_name_before(prefix));
     let limit = query.limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
@@ -230,11 +233,11 @@ fn last_name_before(prefix: &str) -> Option<String> {
 }
 
 async fn read_page(
-    caller: &HttpCaller,
+    caller: &HttpCallerOf<CounterService>,
     after: Option<String>,
     level: ReadLevel,
 ) -> Result<Read<Vec<(String, u64)>>, HttpError> {
-    match caller.query::<CounterService>(&counter::Query::List { after }, level).await? {
+    match caller.read(&counter::Query::List { after }, level).await? {
         Read { answer: Answer::Page(answer), source } => Ok(Read { answer, source }),
         _ => Err(HttpError::invalid("no list")),
     }

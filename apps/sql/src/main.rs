@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use paxos_actors::OnDisk;
+use paxos_actors::{ClientOf, OnDisk};
 use paxos_app::Program;
 use paxos_app::escape::escape_text;
 use paxos_app::exit::Exit;
@@ -73,10 +73,8 @@ impl StatementArguments {
 
     fn exec(&self, output: &Output) -> anyhow::Result<Exit> {
         let command = SqlCommand::new(self.sql()?, self.params.clone());
-        let execute = async |client: &paxos_actors::Client| {
-            Ok(client.execute_as::<Service>(&command).await?)
-        };
-        let reply = self.common.with_client(execute)?;
+        let execute = async |client: &ClientOf<Service>| Ok(client.execute(&command).await?);
+        let reply = self.common.with_typed_client(execute)?;
         let text = match reply.columns.is_empty() {
             true => format!("changed rows: {}", reply.changes),
             false => table(&reply.columns, &reply.rows),
@@ -88,10 +86,10 @@ impl StatementArguments {
     /// Prints nothing before the last page, because a page is refused if earlier rows have changed.
     fn select(&self, level: ReadOption, output: &Output) -> anyhow::Result<Exit> {
         let mut query = SqlQuery::new(self.sql()?, self.params.clone(), None);
-        let read = self.common.with_client(async |client| {
+        let read = self.common.with_typed_client(async |client: &ClientOf<Service>| {
             let (level, mut rows) = (level.apply_to(client)?, Vec::new());
             loop {
-                let mut read = client.query_as::<Service>(&query, level).await?;
+                let mut read = client.read(&query, level).await?;
                 rows.append(&mut read.answer.rows);
                 query.after = read.answer.next;
                 if query.after.is_none() {

@@ -16,20 +16,19 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
-use paxos_actors::{Client, ClientError, InitOptions, Node, NodeHandle, NodeId, ReadLevel, init};
+use paxos_actors::{ClientError, ClientOf, InitOptions, Node, NodeId, NodeOf, init};
 use tokio::net::TcpListener;
 
 use crate::queue::{Command, Job, Queue, work};
 
 type Answer<T> = Result<Json<T>, (StatusCode, String)>;
 
-async fn add(State(client): State<Client>, text: String) -> Answer<Option<Job>> {
-    client.execute_as::<Queue>(&Command::Add(text)).await.map(Json).map_err(unavailable)
+async fn add(State(client): State<ClientOf<Queue>>, text: String) -> Answer<Option<Job>> {
+    client.execute(&Command::Add(text)).await.map(Json).map_err(unavailable)
 }
 
-async fn list(State(client): State<Client>) -> Answer<Queue> {
-    let read = client.query_as::<Queue>(&(), ReadLevel::Linearizable).await;
-    Ok(Json(read.map_err(unavailable)?.answer))
+async fn list(State(client): State<ClientOf<Queue>>) -> Answer<Queue> {
+    client.query(&()).await.map(Json).map_err(unavailable)
 }
 
 fn unavailable(error: ClientError) -> (StatusCode, String) {
@@ -37,10 +36,9 @@ fn unavailable(error: ClientError) -> (StatusCode, String) {
 }
 
 /// Runs the worker and the web server until one of them or the node fails.
-async fn serve(node: NodeHandle, listener: TcpListener) -> anyhow::Result<()> {
-    let client = node.client();
+async fn serve(node: NodeOf<Queue>, listener: TcpListener) -> anyhow::Result<()> {
     let print = async |job: Job| println!("job {}: {:?}", job.id, job.text);
-    let worker = node.while_leader(move |fence| work(client.clone(), fence, print));
+    let worker = tokio::spawn(node.lead(move |client, fence| work(client, fence, print)));
     let routes = Router::new().route("/jobs", get(list).post(add)).with_state(node.client());
     tokio::select! {
         stopped = axum::serve(listener, routes) => Ok(stopped?),
@@ -60,7 +58,7 @@ async fn main() -> anyhow::Result<()> {
             Ok(())
         }
         ["serve", file, id, address] => {
-            let node = Node::<Queue>::builder(file, NodeId(id.parse()?)).spawn().await?;
+            let node = Node::<Queue>::builder(file, NodeId(id.parse()?)).spawn_typed().await?;
             let result = tokio::select! {
                 result = serve(node.clone(), TcpListener::bind(address).await?) => result,
                 _ = tokio::signal::ctrl_c() => Ok(()),

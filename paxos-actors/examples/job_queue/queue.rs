@@ -3,9 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use paxos_actors::{
-    Client, ClientError, Context, Encoding, Position, ReadLevel, StateMachine, TopicFilter,
-};
+use paxos_actors::{ClientOf, Context, Encoding, ReadLevel, StateMachine, TopicFilter};
 use serde::{Deserialize, Serialize};
 
 /// The topic of the event for a new job.
@@ -85,7 +83,11 @@ impl Queue {
 }
 
 /// Performs jobs until it is cancelled.
-pub async fn work<F: Future<Output = ()>>(client: Client, fence: u64, perform: impl Fn(Job) -> F) {
+pub async fn work<F: Future<Output = ()>>(
+    client: ClientOf<Queue>,
+    fence: u64,
+    perform: impl Fn(Job) -> F,
+) {
     loop {
         if step(&client, fence, &perform).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -94,21 +96,21 @@ pub async fn work<F: Future<Output = ()>>(client: Client, fence: u64, perform: i
 }
 
 async fn step<F: Future<Output = ()>>(
-    client: &Client,
+    client: &ClientOf<Queue>,
     fence: u64,
     perform: impl Fn(Job) -> F,
-) -> Result<(), ClientError> {
-    let read = client.query_as::<Queue>(&(), ReadLevel::Linearizable).await?;
+) -> anyhow::Result<()> {
+    let read = client.read(&(), ReadLevel::Linearizable).await?;
     if read.answer.is_idle() {
-        let topics = vec![TopicFilter::Exact(ADDED.to_owned())];
-        client.watch(topics, Position::start_of(read.source.next)).next().await?;
+        let topics = [TopicFilter::Exact(ADDED.to_owned())];
+        client.watch::<u64>(topics, read.position()).next().await.transpose()?;
         return Ok(());
     }
     // The claim is in the log before the job runs, so no later leader runs the job again.
-    if let Some(job) = client.execute_as::<Queue>(&Command::Claim { fence }).await? {
+    if let Some(job) = client.execute(&Command::Claim { fence }).await? {
         let id = job.id;
         perform(job).await;
-        client.execute_as::<Queue>(&Command::Finish { id }).await?;
+        client.execute(&Command::Finish { id }).await?;
     }
     Ok(())
 }

@@ -30,16 +30,15 @@ fn no_command_loses_a_job() {
 #[test]
 fn no_job_runs_twice_under_faults() {
     paxos_testkit::cluster::<Queue>()
-        .client(async |client, _| {
-            client.execute_as::<Queue>(&Command::Add("mail".to_owned())).await.ok();
+        .caller(async |client, _| {
+            client.execute(&Command::Add("mail".to_owned())).await.ok();
         })
-        .on_node(async |node, world| {
-            let perform = move |job: Job| {
+        .task(async |node, world| {
+            let perform = |job: Job| {
                 world.once(format!("job {}", job.id));
                 sleep(Duration::from_millis(50))
             };
-            let client = node.client();
-            node.while_leader(move |fence| work(client.clone(), fence, perform.clone()));
+            node.lead(|client, fence| work(client, fence, perform)).await;
         })
         .invariant(has_every_job)
         .eventually(|queue| queue.is_idle() && queue.done > 0)
@@ -62,7 +61,7 @@ async fn a_posted_job_is_done() {
     let home = tempfile::tempdir().unwrap();
     init::<Queue>(&InitOptions::new(home.path(), vec!["127.0.0.1:7401".to_owned()])).unwrap();
     let builder = Node::<Queue>::builder(home.path().join("cluster.toml"), NodeId(1));
-    let node = builder.bind(([127, 0, 0, 1], 0).into()).spawn().await.unwrap();
+    let node = builder.bind(([127, 0, 0, 1], 0).into()).spawn_typed().await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = listener.local_addr().unwrap();
     let serving = tokio::spawn(serve(node.clone(), listener));

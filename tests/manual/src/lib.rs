@@ -86,6 +86,8 @@ mod pages {
     mod embedding {}
     #[doc = include_str!("../../../docs/build/programs.md")]
     mod programs {}
+    #[doc = include_str!("../../../docs/build/routes.md")]
+    mod routes {}
     #[doc = include_str!("../../../docs/build/service-changes.md")]
     mod service_changes {}
     #[doc = include_str!("../../../docs/build/services.md")]

@@ -5,7 +5,7 @@ use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
 use paxos_core::ReadLevel;
-use paxos_net::client::{Client, ClientError, Read};
+use paxos_net::client::{ClientError, ClientOf, Read};
 
 use counter::{Answer, CounterService, Query};
 
@@ -40,7 +40,7 @@ impl Get {
     /// # Errors
     /// Client errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let Read { answer: value, source } = self.common.with_client(async |client| {
+        let Read { answer: value, source } = self.common.with_typed_client(async |client| {
             Ok(read(client, &self.name, self.read.apply_to(client)?).await?)
         })?;
         print_read(output, &value.to_string(), &NamedCounter { name: &self.name, value }, source)?;
@@ -52,9 +52,13 @@ impl Get {
 ///
 /// # Errors
 /// Client errors.
-pub async fn read(client: &Client, name: &str, level: ReadLevel) -> Result<Read<u64>, ClientError> {
+pub async fn read(
+    client: &ClientOf<CounterService>,
+    name: &str,
+    level: ReadLevel,
+) -> Result<Read<u64>, ClientError> {
     let query = Query::Get { name: name.to_owned() };
-    match client.query_as::<CounterService>(&query, level).await? {
+    match client.read(&query, level).await? {
         Read { answer: Answer::Value(answer), source } => Ok(Read { answer, source }),
         _ => Err(ClientError::Undecodable("a list instead of a value".to_owned())),
     }

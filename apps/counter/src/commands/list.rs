@@ -5,7 +5,7 @@ use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
 use paxos_core::ReadLevel;
-use paxos_net::client::{Client, ClientError, Read};
+use paxos_net::client::{ClientError, ClientOf, Read};
 use serde::Serialize;
 
 use counter::{Answer, CounterService, Query};
@@ -43,9 +43,9 @@ impl ListCounters {
     /// # Errors
     /// Client errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let Read { answer, source } = self
-            .common
-            .with_client(async |client| Ok(all(client, self.read.apply_to(client)?).await?))?;
+        let Read { answer, source } = self.common.with_typed_client(async |client| {
+            Ok(all(client, self.read.apply_to(client)?).await?)
+        })?;
         let named = answer.iter().map(|(name, value)| NamedCounter { name, value: *value });
         let all = All { counters: named.collect() };
         print_read(output, &all.text(), &all, source)?;
@@ -64,12 +64,15 @@ impl All<'_> {
 }
 
 /// Reads all counters. The returned source is that of the first page; later pages are not older.
-async fn all(client: &Client, level: ReadLevel) -> Result<Read<Vec<(String, u64)>>, ClientError> {
+async fn all(
+    client: &ClientOf<CounterService>,
+    level: ReadLevel,
+) -> Result<Read<Vec<(String, u64)>>, ClientError> {
     let mut found: Vec<(String, u64)> = Vec::new();
     let mut first = None;
     loop {
         let query = Query::List { after: found.last().map(|(name, _)| name.clone()) };
-        let read = client.query_as::<CounterService>(&query, level).await?;
+        let read = client.read(&query, level).await?;
         let source = *first.get_or_insert(read.source);
         match read.answer {
             Answer::Page(page) if page.is_empty() => return Ok(Read { answer: found, source }),

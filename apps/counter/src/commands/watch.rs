@@ -9,9 +9,11 @@ use paxos_app::options::Common;
 use paxos_app::outage::with_outage_reports;
 use paxos_app::output::Output;
 use paxos_app::signals::while_read;
-use paxos_core::{Position, ReadLevel, TopicFilter};
-use paxos_net::client::{Client, ClientError, Read, Watched};
+use paxos_core::{ReadLevel, TopicFilter};
+use paxos_net::client::{ClientError, ClientOf, Read, WatchError};
 use tokio::time::sleep;
+
+use counter::CounterService;
 
 use crate::commands::get::read;
 use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
@@ -51,31 +53,38 @@ impl WatchCounter {
     /// Any client error before the first value; after that, only permanent errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         block_on(while_read(async {
-            let client = self.common.client()?;
+            let client = self.common.client()?.typed()?;
             with_outage_reports(&client, output, self.follow(&client, output)).await
         }))
     }
 
-    async fn follow(&self, client: &Client, output: &Output) -> anyhow::Result<Exit> {
-        let topics = vec![TopicFilter::Exact(self.name.clone())];
+    async fn follow(
+        &self,
+        client: &ClientOf<CounterService>,
+        output: &Output,
+    ) -> anyhow::Result<Exit> {
+        let topics = [TopicFilter::Exact(self.name.clone())];
         let mut left = self.count.unwrap_or(u64::MAX);
         let first = read(client, &self.name, ReadLevel::Linearizable).await?;
-        let (mut shown, mut watcher) = (first.answer, client.watch(topics.clone(), after(&first)));
+        let (mut shown, mut events) =
+            (first.answer, client.watch(topics.clone(), first.position()));
         self.show(output, shown)?;
         left -= 1;
-        while left > 0 {
-            let value = match watcher.next_as::<u64>().await? {
-                Watched::Event { event, .. } => event,
-                Watched::Idle { .. } => continue,
-                Watched::Lagged { .. } => {
+        while left > 0
+            && let Some(next) = events.next().await
+        {
+            let value = match next {
+                Ok(changed) => changed.event,
+                Err(WatchError::Lagged { .. }) => {
                     let now = self.read_again(client).await?;
-                    watcher = client.watch(topics.clone(), after(&now));
+                    events = client.watch(topics.clone(), now.position());
                     if now.answer == shown {
                         continue;
                     }
                     output.message("some changes were missed: the node no longer stores them");
                     now.answer
                 }
+                Err(error) => return Err(error.into()),
             };
             shown = value;
             self.show(output, shown)?;
@@ -85,7 +94,10 @@ impl WatchCounter {
         Ok(Exit::Done)
     }
 
-    async fn read_again(&self, client: &Client) -> Result<Read<u64>, ClientError> {
+    async fn read_again(
+        &self,
+        client: &ClientOf<CounterService>,
+    ) -> Result<Read<u64>, ClientError> {
         loop {
             match read(client, &self.name, ReadLevel::Linearizable).await {
                 Err(error) if error.may_be_temporary() => sleep(RETRY_DELAY).await,
@@ -97,9 +109,4 @@ impl WatchCounter {
     fn show(&self, output: &Output, value: u64) -> anyhow::Result<()> {
         Ok(output.result(value, &NamedCounter { name: &self.name, value })?)
     }
-}
-
-/// The position from which to watch after a read.
-fn after(read: &Read<u64>) -> Position {
-    Position::start_of(read.source.next)
 }
