@@ -20,6 +20,7 @@ struct AllCredentials {
     nodes: BTreeMap<NodeId, Credentials>,
     clients: BTreeMap<u64, Credentials>,
     admin: Credentials,
+    authority: Authority,
 }
 
 /// The credentials of an administrator.
@@ -35,6 +36,13 @@ pub fn of_node(node: NodeId) -> Credentials {
 /// The credentials of a client.
 pub fn of_client(client: u64) -> Credentials {
     all().clients[&client].clone()
+}
+
+/// New credentials for an identity such as `client/ada`.
+pub(crate) fn of_identity(identity: &str) -> Result<Credentials, String> {
+    let identity = format!("paxos://{CLUSTER}/{identity}").parse::<Identity>();
+    let leaf = all().authority.issue(&identity.map_err(|error| error.to_string())?);
+    Ok(Credentials::of_leaf(&leaf.expect("the name is valid")).expect("the certificate is valid"))
 }
 
 fn all() -> &'static AllCredentials {
@@ -59,6 +67,7 @@ fn all() -> &'static AllCredentials {
                 .map(|node| (node, issue(&Identity::peer(CLUSTER, node))))
                 .collect(),
             clients: (0..CLIENTS_MAX).map(|name| (name, issue(&client(name)))).collect(),
+            authority,
         }
     })
 }

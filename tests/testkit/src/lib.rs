@@ -53,3 +53,4 @@ pub use finding::{Finding, FindingKind};
 pub use local::Local;
 pub use paxos_core::Random;
 pub use recording::{compatible, try_compatible};
+pub use values::DENIED;

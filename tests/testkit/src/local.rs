@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::{
     Encoding, IdempotencyKey, Operation, Outcome, Rejection, SessionId, StateMachine, Time,
+    TopicFilter,
 };
 use serde::de::DeserializeOwned;
 
@@ -73,38 +74,80 @@ impl<S: StateMachine> Local<S> {
     /// Runs a command in the session of the client with this identity, such as `admin/root`.
     #[track_caller]
     pub fn execute_as(&mut self, identity: &str, command: S::Command) -> S::Reply {
-        accepted(expect(self.run_batch(&[(identity, command)])).remove(0).into_result())
+        accepted(self.try_execute_as(identity, command))
     }
 
     /// Like [`execute`](Self::execute), for a command that the service may refuse.
     ///
     /// # Errors
-    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal).
+    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal), or
+    /// [`DENIED`](crate::DENIED).
     #[track_caller]
     pub fn try_execute(&mut self, command: S::Command) -> Result<S::Reply, String> {
-        expect(self.run_batch(&[(CLIENT, command)])).remove(0).into_result()
+        self.try_execute_as(CLIENT, command)
+    }
+
+    /// Like [`try_execute`](Self::try_execute), for the caller with this identity.
+    ///
+    /// # Errors
+    /// As for that method.
+    #[track_caller]
+    pub fn try_execute_as(
+        &mut self,
+        identity: &str,
+        command: S::Command,
+    ) -> Result<S::Reply, String> {
+        expect(self.run_batch(&[(identity, command)])).remove(0).into_result()
     }
 
     /// Runs a command with an idempotency key, as an HTTP request does. Its session ends with it.
     #[track_caller]
     pub fn execute_once(&mut self, key: &str, command: S::Command) -> S::Reply {
-        accepted(expect(self.run_once(key, &command)).into_result())
+        self.execute_once_as(CLIENT, key, command)
     }
 
-    /// Answers a query.
+    /// Like [`execute_once`](Self::execute_once), for the caller with this identity.
+    #[track_caller]
+    pub fn execute_once_as(&mut self, identity: &str, key: &str, command: S::Command) -> S::Reply {
+        accepted(expect(self.run_once(identity, key, &command)).into_result())
+    }
+
+    /// Answers a query of the client `client/ada`.
     #[track_caller]
     pub fn query(&self, query: S::Query) -> S::Answer {
-        accepted(self.try_query(query))
+        self.query_as(CLIENT, query)
+    }
+
+    /// Answers a query of the caller with this identity.
+    #[track_caller]
+    pub fn query_as(&self, identity: &str, query: S::Query) -> S::Answer {
+        accepted(self.try_query_as(identity, query))
     }
 
     /// Like [`query`](Self::query), for a query that the service may refuse.
     ///
     /// # Errors
-    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal).
+    /// The reason of a [`ServiceRefusal`](paxos_actors::ServiceRefusal), or
+    /// [`DENIED`](crate::DENIED).
     #[track_caller]
     pub fn try_query(&self, query: S::Query) -> Result<S::Answer, String> {
+        self.try_query_as(CLIENT, query)
+    }
+
+    /// Like [`try_query`](Self::try_query), for the caller with this identity.
+    ///
+    /// # Errors
+    /// As for that method.
+    #[track_caller]
+    pub fn try_query_as(&self, identity: &str, query: S::Query) -> Result<S::Answer, String> {
         let query = expect(values::request::<S, _>("query", &query));
-        expect(values::answer(&self.driver.replica, &query)).into_result()
+        expect(values::answer(&self.driver.replica, identity, &query)).into_result()
+    }
+
+    /// Whether the caller with this identity may watch these topics now. Under an allowed prefix,
+    /// it receives only the topics that it may also watch one by one.
+    pub fn may_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
+        self.driver.replica.allows_watch(identity, topics)
     }
 
     /// Removes the events of a topic so far, and returns them.
@@ -196,12 +239,13 @@ impl<S: StateMachine> Local<S> {
 
     pub(crate) fn run_once(
         &mut self,
+        identity: &str,
         key: &str,
         command: &S::Command,
     ) -> Result<CallResult<S::Reply>, Finding> {
         let command = values::request::<S, _>("command", command)?;
         let operation = Operation::RunOnce { key: IdempotencyKey::new(key, b""), command };
-        reply::<S>(self.operate(vec![(CLIENT, operation)])?.remove(0))
+        reply::<S>(self.operate(vec![(identity, operation)])?.remove(0))
     }
 
     fn operate(&mut self, operations: Vec<(&str, Operation)>) -> Result<Vec<Outcome>, Finding> {

@@ -13,6 +13,10 @@ use serde::de::DeserializeOwned;
 use crate::finding::{Finding, FindingKind};
 use crate::json::shown;
 
+/// The error of the `try_` methods of [`Local`](crate::Local) if [`StateMachine::allows`] denies
+/// the call.
+pub const DENIED: &str = "the access rule denies this call";
+
 pub(crate) fn hash(value: &impl Serialize) -> Result<ContentHash, Finding> {
     ContentHash::of_value(value).map_err(|error| unreadable("A value", error))
 }
@@ -41,6 +45,10 @@ pub(crate) enum CallResult<T> {
 }
 
 impl<T> CallResult<T> {
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, CallResult::Refused { refused } if refused == DENIED)
+    }
+
     pub(crate) fn into_result(self) -> Result<T, String> {
         match self {
             CallResult::Done(value) => Ok(value),
@@ -54,6 +62,9 @@ pub(crate) fn result<S: StateMachine, T: DeserializeOwned>(
     what: &str,
     bytes: &[u8],
 ) -> Result<CallResult<T>, Finding> {
+    if marks::is_denial(bytes) {
+        return Ok(CallResult::Refused { refused: DENIED.to_owned() });
+    }
     if let Some(reason) = marks::refusal_in(bytes) {
         return Ok(CallResult::Refused { refused: reason.to_owned() });
     }
@@ -64,9 +75,11 @@ pub(crate) fn result<S: StateMachine, T: DeserializeOwned>(
 
 pub(crate) fn answer<S: StateMachine>(
     replica: &Replica<S>,
+    identity: &str,
     query: &[u8],
 ) -> Result<CallResult<S::Answer>, Finding> {
-    result::<S, _>("answer", &replica.query(query).map_err(|why| unreadable("The query", why))?)
+    let answer = replica.query_for(identity, replica.time(), query);
+    result::<S, _>("answer", &answer.map_err(|why| unreadable("The query", why))?)
 }
 
 pub(crate) fn check_events(events: &[Event]) -> Result<(), Finding> {

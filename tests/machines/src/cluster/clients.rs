@@ -37,6 +37,14 @@ impl VirtualCluster {
         self.client_of(number, credentials::of_client(number), via, timeout)
     }
 
+    /// Creates a client on its own host, with a certificate for an identity such as `client/ada`.
+    ///
+    /// # Errors
+    /// If no certificate can have this identity, or if the client cannot be created.
+    pub fn client_as(&mut self, number: u64, identity: &str) -> Result<Client, String> {
+        self.client_of(number, credentials::of_identity(identity)?, None, ClientConfig::TIMEOUT)
+    }
+
     /// The client within the process of a node, if the node is running. It needs no network.
     pub fn local_client(&self, node: NodeId) -> Option<Client> {
         Some(self.nodes.get(&node)?.running.as_ref()?.node.client())

@@ -13,6 +13,7 @@ mod script;
 mod steps;
 mod timer;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use paxos_core::{Random, StateMachine};
@@ -20,7 +21,7 @@ use paxos_core::{Random, StateMachine};
 use self::diagnosis::LateReplays;
 use self::replay::{Mismatch, compare};
 use self::script::{Generators, Script};
-use self::steps::{Step, StepSource};
+use self::steps::{CLIENTS, Step, StepSource};
 use crate::finding::{Finding, FindingKind, expect};
 use crate::invariant::Condition;
 use crate::recording;
@@ -41,7 +42,11 @@ const RECORDED_STEPS: usize = 200;
 /// is also dropped between a command and its commit, and must then have its committed state.
 pub fn check<'a, S: StateMachine>() -> ServiceCheck<'a, S> {
     ServiceCheck {
-        generators: Generators { commands: None, queries: None },
+        generators: Generators {
+            commands: None,
+            queries: None,
+            identities: CLIENTS.map(str::to_owned).into(),
+        },
         invariants: Vec::new(),
         seeds: (0..100).collect(),
         steps: 60,
@@ -68,6 +73,19 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
     /// Sets the source of queries. Without it, no query is checked.
     pub fn queries(mut self, next: impl Fn(&mut Random, &S) -> S::Query + 'a) -> Self {
         self.generators.queries = Some(Box::new(next));
+        self
+    }
+
+    /// Sets the callers of commands and queries. A check fails if the access rule denies all
+    /// commands. Default: `client/ada`, `client/bob` and `client/eve`.
+    ///
+    /// # Panics
+    /// If there is none, or if one occurs twice.
+    #[track_caller]
+    pub fn identities(mut self, identities: &[&str]) -> Self {
+        let distinct = BTreeSet::from_iter(identities).len();
+        assert!(distinct > 0 && distinct == identities.len(), "name each identity once");
+        self.generators.identities = identities.iter().map(ToString::to_string).collect();
         self
     }
 
@@ -112,15 +130,22 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
 
     fn check_seeds(&self) -> Result<(), Finding> {
         let mut late = LateReplays::default();
+        let mut denials = BTreeSet::new();
         for &seed in &self.seeds {
-            let source = StepSource::new(seed, 1..=self.steps);
+            let source = StepSource::new(seed, 1..=self.steps, self.generators.identities.len());
             let script = Script::of(&self.generators, &source.steps());
+            denials.extend(script.denials.iter().copied());
             match compare(&script, &self.invariants) {
                 Ok(observed) => late.keep(seed, source.steps(), script, observed),
                 Err(mismatch) => {
                     return Err(Finding { seed: Some(seed), ..self.explain(source, mismatch) });
                 }
             }
+        }
+        if denials.into_iter().eq([true]) {
+            let problem = "The access rule has denied every command, so nothing was checked. Name \
+                           callers with rights in `identities`.";
+            return Err(Finding::new(FindingKind::NoProgress, problem));
         }
         late.check(&self.generators)
     }
@@ -140,7 +165,11 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
             return;
         }
         let seed = self.seeds[0];
-        let source = StepSource::new(seed, RECORDED_STEPS..=RECORDED_STEPS);
+        let source = StepSource::new(
+            seed,
+            RECORDED_STEPS..=RECORDED_STEPS,
+            self.generators.identities.len(),
+        );
         let script = Script::of(&self.generators, &source.steps());
         if let Err(mismatch) = compare(&script, &self.invariants) {
             // A short run is shrunk much faster.

@@ -137,8 +137,8 @@ fn perform<S: StateMachine>(
     let mut parts = Vec::new();
     match action {
         Action::Note(_) => return Ok(parts),
-        Action::Query(query) => {
-            return Ok(vec![part("answer", &values::answer(replica, query)?, mode)?]);
+        Action::Query { identity, query } => {
+            return Ok(vec![part("answer", &values::answer(replica, identity, query)?, mode)?]);
         }
         Action::Snapshot if mode.restarts => *replica = values::restored(replica)?,
         Action::Snapshot => {}

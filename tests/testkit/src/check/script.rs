@@ -7,7 +7,7 @@ use paxos_actors::LoggedCommand;
 use paxos_core::service::values::decode_request;
 use paxos_core::{Random, StateMachine, Value, format_duration};
 
-use super::steps::{CLIENTS, Step};
+use super::steps::Step;
 use crate::finding::Finding;
 use crate::json::shown;
 use crate::local::Local;
@@ -23,6 +23,7 @@ type Generator<'a, S, T> = Box<dyn Fn(&mut Random, &S) -> T + 'a>;
 pub(super) struct Generators<'a, S: StateMachine> {
     pub(super) commands: Option<Generator<'a, S, S::Command>>,
     pub(super) queries: Option<Generator<'a, S, S::Query>>,
+    pub(super) identities: Vec<String>,
 }
 
 /// What every replica of a run does.
@@ -31,11 +32,16 @@ pub(super) struct Script {
     pub(super) actions: Vec<Action>,
     /// Why the script ends before its last step, if it does.
     pub(super) ended_by: Option<Finding>,
+    /// For each command, whether the access rule has denied it.
+    pub(super) denials: Vec<bool>,
 }
 
 pub(super) enum Action {
     Apply(Value),
-    Query(Bytes),
+    Query {
+        identity: String,
+        query: Bytes,
+    },
     /// The twin restarts from a snapshot.
     Snapshot,
     /// Describes the values that follow.
@@ -72,9 +78,9 @@ impl Script {
     pub(super) fn describe<S: StateMachine>(&self, count: usize) -> Vec<String> {
         let describe = |action: &Action| match action {
             Action::Apply(value) => LoggedCommand::all_in::<S>(value).iter().map(line).collect(),
-            Action::Query(bytes) => {
-                let query = decode_request::<S, S::Query>(bytes);
-                query.iter().map(|query| format!("query {}", shown(query))).collect()
+            Action::Query { identity, query } => {
+                let query = decode_request::<S, S::Query>(query);
+                query.iter().map(|query| format!("query {} as {identity}", shown(query))).collect()
             }
             Action::Snapshot => vec!["a replica restarts from a snapshot".to_owned()],
             Action::Note(text) => vec![text.clone()],
@@ -91,21 +97,26 @@ impl Script {
         let command = |seed: u64, state: &S| {
             generators.commands.as_ref().expect("it was checked")(&mut Random::new(seed), state)
         };
+        let identities = &generators.identities;
+        let caller = |seed: u64| &identities[(seed % identities.len() as u64) as usize];
         match *step {
             Step::Commands { client, ref seeds } => {
-                let clients = CLIENTS.into_iter().cycle().skip(client);
+                let clients = identities.iter().map(String::as_str).cycle().skip(client);
                 let commands = seeds.iter().map(|seed| command(*seed, local.state()));
                 let batch: Vec<_> = clients.zip(commands).collect();
-                local.run_batch(&batch)?;
+                self.denials.extend(local.run_batch(&batch)?.iter().map(|it| it.is_denial()));
             }
             Step::KeyedCommand { seed } => {
                 self.note("the next command has a session of its own".to_owned());
-                local.run_once(&seed.to_string(), &command(seed, local.state()))?;
+                let command = command(seed, local.state());
+                let reply = local.run_once(caller(seed), &seed.to_string(), &command)?;
+                self.denials.push(reply.is_denial());
             }
             Step::Query { seed } => {
                 if let Some(next) = &generators.queries {
                     let query = next(&mut Random::new(seed), local.state());
-                    self.actions.push(Action::Query(values::request::<S, _>("query", &query)?));
+                    let query = values::request::<S, _>("query", &query)?;
+                    self.actions.push(Action::Query { identity: caller(seed).clone(), query });
                 }
             }
             Step::Advance(duration) => {
@@ -116,8 +127,8 @@ impl Script {
                 self.note(note(passed));
             }
             Step::EndSession { client } => {
-                self.note(format!("the session of {} ends", CLIENTS[client]));
-                local.end_session(CLIENTS[client]);
+                self.note(format!("the session of {} ends", identities[client]));
+                local.end_session(&identities[client]);
             }
             Step::ChangeLeader => {
                 self.note("another node becomes the leader".to_owned());

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-/// The identities of the clients.
+/// The identities of the clients, unless the test names others.
 pub(super) const CLIENTS: [&str; 3] = ["client/ada", "client/bob", "client/eve"];
 
 /// Shrinking ends after this many runs.
@@ -45,12 +45,12 @@ pub(super) struct StepSource {
 }
 
 impl StepSource {
-    pub(super) fn new(seed: u64, length: RangeInclusive<usize>) -> Self {
+    pub(super) fn new(seed: u64, length: RangeInclusive<usize>, clients: usize) -> Self {
         let mut random = Random::new(seed);
         let bytes = [random.draw(), random.draw()].map(u64::to_le_bytes);
         let rng = TestRng::from_seed(RngAlgorithm::XorShift, bytes.as_flattened());
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-        let tree = vec(step(), length).new_tree(&mut runner).expect("no value is rejected");
+        let tree = vec(step(clients), length).new_tree(&mut runner).expect("no value is rejected");
         StepSource { runner, tree: Box::new(tree) }
     }
 
@@ -97,15 +97,15 @@ fn simplest(
     simplest
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let (seed, client) = (|| any::<u64>().no_shrink(), || 0..CLIENTS.len());
+fn step(clients: usize) -> impl Strategy<Value = Step> {
+    let (seed, client) = (|| any::<u64>().no_shrink(), || 0..clients);
     let commands = |most: usize| {
         (client(), vec(seed(), 1..=most))
             .prop_map(|(client, seeds)| Step::Commands { client, seeds })
     };
     prop_oneof![
         16 => commands(1),
-        4 => commands(CLIENTS.len()),
+        4 => commands(clients),
         2 => seed().prop_map(|seed| Step::KeyedCommand { seed }),
         4 => seed().prop_map(|seed| Step::Query { seed }),
         // From 1 ms to 37 hours, with every magnitude equally often.

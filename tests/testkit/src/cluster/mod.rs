@@ -3,6 +3,7 @@
 mod history;
 mod run;
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -34,6 +35,7 @@ pub fn cluster<S: StateMachine>() -> ClusterCheck<S> {
             nodes: 3,
             faults: ClusterFault::ALL.to_vec(),
             clients: Vec::new(),
+            identities: BTreeMap::new(),
             node_tasks: Vec::new(),
         },
         invariants: Vec::new(),
@@ -56,6 +58,8 @@ struct Workload {
     nodes: u64,
     faults: Vec<ClusterFault>,
     clients: Vec<ClientStep>,
+    /// The identities that the test has chosen, by the number of the client.
+    identities: BTreeMap<u64, String>,
     node_tasks: Vec<NodeTask>,
 }
 
@@ -150,6 +154,22 @@ impl<S: StateMachine> ClusterCheck<S> {
     pub fn eventually(mut self, holds: impl Fn(&S) -> bool + 'static) -> Self {
         self.goals.push(Condition::new(holds));
         self
+    }
+
+    /// Like [`caller`](Self::caller), with this identity. `client/NAME` and `admin/NAME` get a
+    /// certificate and a host. Any other identity, such as `user/NAME`, calls as an HTTP request
+    /// does: each step runs within a random node, and is cancelled if that node stops.
+    ///
+    /// # Panics
+    /// For more than 16 clients.
+    #[track_caller]
+    pub fn caller_as(
+        mut self,
+        identity: &str,
+        step: impl AsyncFn(&ClientOf<S>, &mut Random) + 'static,
+    ) -> Self {
+        self.workload.identities.insert(self.workload.clients.len() as u64, identity.to_owned());
+        self.caller(step)
     }
 
     /// Sets the seeds, one for each run. Default: `0..10`.

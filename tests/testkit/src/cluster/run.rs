@@ -1,13 +1,15 @@
 //! The run of one seed: starts the nodes and the tasks, injects faults, and awaits the recovery.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use paxos_actors::LoggedCommand;
+use paxos_actors::{Client, LoggedCommand, NodeHandle};
+use paxos_core::encoding::marks;
 use paxos_core::{Configurations, Membership, NodeId, Outcome, Random, Replica, StateMachine};
 use paxos_machines::{
     ClusterSpec, Conditions, FaultCounts, FaultInjector, FaultKind, FaultPlan, Printed, Trace,
@@ -17,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::history::{History, OutsideWorld, seconds};
-use super::{ClusterCheck, ClusterFault, Task, Workload};
+use super::{ClientStep, ClusterCheck, ClusterFault, Task, Workload};
 use crate::finding::{Finding, FindingKind};
 use crate::invariant::{Condition, check_invariants};
 use crate::json::shown;
@@ -87,8 +89,10 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
             let checked = panics::catch(|| {
                 let applied = self.replica.apply(self.replica.next(), &value);
                 let applied = applied.map_err(|error| values::unreadable("A command", error))?;
-                self.has_commands |=
-                    applied.outcomes.iter().any(|it| matches!(it, Outcome::Replied(_)));
+                self.has_commands |= applied
+                    .outcomes
+                    .iter()
+                    .any(|it| matches!(it, Outcome::Replied(reply) if !marks::is_denial(reply)));
                 check_invariants(self.invariants, self.replica.machine())
             });
             if let Err(finding) = checked {
@@ -124,7 +128,8 @@ fn run_cluster<'a>(
         let monitor = |_| History::new(trace.clone());
         let (cluster, history) = VirtualCluster::new(spec, random.draw(), trace.clone(), monitor)
             .expect("a disk in memory can be formatted");
-        let mut run = Run { cluster, history: history.clone(), state, random };
+        let mut run =
+            Run { cluster, history: history.clone(), state, random, nodes: Rc::default() };
         let ended = tokio::select! {
             biased;
             panic = first_panic() => Err(panic),
@@ -147,6 +152,37 @@ struct Run<'a> {
     history: Arc<Mutex<History>>,
     state: &'a mut dyn StateCheck,
     random: Random,
+    nodes: StartedNodes,
+}
+
+/// The latest start of each node.
+type StartedNodes = Rc<RefCell<BTreeMap<NodeId, NodeHandle>>>;
+
+/// How the calls of a client reach the cluster.
+enum ClientPath {
+    Network(Client),
+    /// Each step runs within a random node, and ends if that node stops.
+    WithinNode {
+        identity: String,
+        nodes: StartedNodes,
+    },
+}
+
+impl ClientPath {
+    async fn run(&self, step: &ClientStep, random: &mut Random) {
+        let (identity, nodes) = match self {
+            ClientPath::Network(client) => return step(client, random).await,
+            ClientPath::WithinNode { identity, nodes } => (identity, nodes),
+        };
+        let nodes: Vec<_> = nodes.borrow().values().cloned().collect();
+        let Some(node) = random.pick(nodes) else { return };
+        let client = node.client().with_identity(identity.as_str());
+        tokio::select! {
+            biased;
+            _ = node.failed() => {}
+            () = step(&client, random) => {}
+        }
+    }
 }
 
 impl Run<'_> {
@@ -169,7 +205,9 @@ impl Run<'_> {
 
     fn start_nodes(&mut self, workload: &Workload) -> Result<(), String> {
         let (tasks, history) = (workload.node_tasks.clone(), self.history.clone());
+        let nodes = self.nodes.clone();
         self.cluster.on_start(move |node| {
+            nodes.borrow_mut().insert(node.id(), node.clone());
             for task in &tasks {
                 let world = OutsideWorld { node: node.id(), history: history.clone() };
                 let (node, task) = (node.clone(), task(node.clone(), world));
@@ -192,11 +230,17 @@ impl Run<'_> {
     ) -> Result<JoinSet<()>, String> {
         let mut clients = JoinSet::new();
         for (number, step) in (0..).zip(workload.clients.clone()) {
-            let client = self.cluster.client(number, None)?;
+            let path = match workload.identities.get(&number).cloned() {
+                None => ClientPath::Network(self.cluster.client(number, None)?),
+                Some(name) if name.starts_with("client/") || name.starts_with("admin/") => {
+                    ClientPath::Network(self.cluster.client_as(number, &name)?)
+                }
+                Some(identity) => ClientPath::WithinNode { identity, nodes: self.nodes.clone() },
+            };
             let (mut random, has_faults) = (Random::new(self.random.draw()), has_faults.clone());
             let steps: Task<'static> = Box::pin(async move {
                 while has_faults.get() {
-                    step(&client, &mut random).await;
+                    path.run(&step, &mut random).await;
                     sleep(random.duration_below(CLIENT_PAUSE_MAX)).await;
                 }
             });

@@ -4,6 +4,7 @@
 mod check;
 mod cluster;
 mod compatible;
+mod identities;
 mod local;
 mod services;
 
