@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
+use crate::compat::member_lists::{WHOLE_LIST, list_name};
 use crate::compat::pages::across_gaps;
 use crate::machine::{Answer, ChatCommand, ChatError, ChatService, MessageIds, Query, RoomSummary};
 use crate::message::Line;
@@ -65,6 +66,19 @@ pub async fn rooms(
         Read { answer: Answer::Rooms(answer), source } => Ok(Read { answer, source }),
         _ => Err(unexpected_answer()),
     }
+}
+
+/// Reads the identities of the members of a room. There are none unless the room is private.
+///
+/// # Errors
+/// Client errors.
+pub async fn members(
+    client: &Client,
+    room: &str,
+    level: ReadLevel,
+) -> Result<Read<Vec<String>>, ClientError> {
+    let Read { answer, source } = history(client, &list_name(room), WHOLE_LIST, level).await?;
+    Ok(Read { answer: answer.messages.into_iter().map(|member| member.text).collect(), source })
 }
 
 /// Reads the hash of all messages of a room up to `upto`.

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
-use paxos_core::{Position, ReadLevel, Slot, TopicFilter};
+use paxos_core::{Position, ReadLevel, Slot};
 use paxos_net::client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
 use tokio::time::sleep;
 
 use crate::client::history;
 use crate::cursor::{Cursor, OutOfOrder, RoomUpdate};
-use crate::machine::{ChatEvent, ChatService, topic};
+use crate::machine::{ChatEvent, ChatService, topic_filters};
 use crate::room::{RoomPage, Span};
 
 /// After this time without an event, the follower reads from the node to check that it still works.
@@ -294,7 +294,7 @@ pub async fn read_page(
 
 /// Watches for messages of a room that are applied from slot `next` on.
 pub fn watch(client: &Client, room: &str, next: Slot) -> Watcher {
-    client.watch(vec![TopicFilter::Exact(topic(room))], Position::start_of(next))
+    client.watch(topic_filters(room), Position::start_of(next))
 }
 
 fn is_disconnected(behind_ms: Option<u64>, round_trip: Duration) -> bool {

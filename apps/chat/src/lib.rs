@@ -4,7 +4,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`machine`] | the state machine: commands, queries and replies |
-//! | [`room`], [`message`] | the parts of its state |
+//! | [`room`], [`message`], [`members`] | the parts of its state |
 //! | [`client`] | typed client functions for commands and queries |
 //! | [`cursor`] | the position of a follower in a room |
 //! | [`follower`] | follows a room on a cluster and continues at another node if one fails |
@@ -20,6 +20,7 @@ pub mod follower;
 mod limits;
 pub mod load;
 pub mod machine;
+pub mod members;
 pub mod message;
 pub mod room;
 

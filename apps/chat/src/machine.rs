@@ -2,32 +2,48 @@
 
 #[cfg(test)]
 mod delete_tests;
+mod private_rooms;
+#[cfg(test)]
+mod private_tests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, FrameworkVersion, NodeId, StateMachine};
-use serde::{Deserialize, Serialize};
+use paxos_core::{
+    Access, AccessContext, Context, FrameworkVersion, NodeId, StateMachine, Time, TopicFilter,
+};
+use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::compat;
+use crate::compat::member_lists::{StoredChat, as_room, listed_room};
 use crate::limits::DELETED_ROOMS_MAX;
+use crate::members::MemberList;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{Digest, Room, RoomPage, Span};
 
 pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
 
-/// The chat service. Since version 3, a new room begins above the ids of all forgotten rooms.
+const TOPIC_PREFIX: &str = "room/";
+
+const NO_MESSAGES: MessageIds = MessageIds { first: 1, last: 0 };
+
+/// The chat service. Since version 3, a room can be private, and a new room begins above the ids
+/// of all forgotten rooms. A service that contains this one must forward [`StateMachine::allows`]
+/// and [`StateMachine::query_for`], or no room is private.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChatService(pub(crate) Chat);
 
 /// Rooms by name. The first message to a room creates it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "StoredChat<'static>")]
 pub struct Chat {
     rooms: BTreeMap<String, Room>,
+    /// The members of each private room.
+    members: BTreeMap<String, MemberList>,
 }
 
 /// A command that changes the rooms.
@@ -54,10 +70,31 @@ pub enum ChatCommand {
         line: Line,
     },
     /// Deletes a room with its messages. The reply has their ids; `first` exceeds `last` if there
-    /// were none. A new room of this name continues with higher ids. Since version 2.
+    /// were none. A new room of this name continues with higher ids. A private room keeps its
+    /// members. Since version 2.
     Delete {
         /// The name of the room.
         room: String,
+    },
+    /// Adds a member to a private room. If the name is free, it first creates a private room with
+    /// the caller as a member. It is denied for a public room. Since version 3.
+    ///
+    /// The reply has no ids. [`ChatError::AuthorName`] means that `member` is no identity,
+    /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::members::MEMBERS_MAX) members,
+    /// and [`ChatError::TooMany`] that there are [`ROOMS_MAX`] private rooms.
+    Invite {
+        /// The name of the room.
+        room: String,
+        /// An identity, such as `client/ada`.
+        member: String,
+    },
+    /// Removes a member from a private room. Without members, the room is deleted and its name is
+    /// free. The reply has the ids of the deleted messages. Since version 3.
+    Remove {
+        /// The name of the room.
+        room: String,
+        /// An identity, such as `client/ada`.
+        member: String,
     },
 }
 
@@ -85,7 +122,7 @@ pub enum Query {
         /// [`crate::client::history`] avoids that.
         limit: u64,
     },
-    /// All rooms, ordered by name; the answer is [`Answer::Rooms`].
+    /// All rooms that the caller may read, ordered by name; the answer is [`Answer::Rooms`].
     Rooms,
     /// The hash of all messages of a room up to a given one; the answer is [`Answer::Digest`].
     Digest {
@@ -112,7 +149,7 @@ pub enum Answer {
 pub struct RoomSummary {
     /// Its name.
     pub room: String,
-    /// The id of the oldest stored message.
+    /// The id of the oldest stored message. It exceeds `last` in a private room without messages.
     pub first: u64,
     /// The id of the newest message.
     pub last: u64,
@@ -185,9 +222,18 @@ pub fn check_text(text: &str) -> Result<(), ChatError> {
     Ok(())
 }
 
-/// The topic of a room's [`ChatEvent`] events.
+/// The topic of the [`ChatEvent`] events of a public room.
 pub fn topic(room: &str) -> String {
-    format!("room/{room}")
+    format!("{TOPIC_PREFIX}{room}")
+}
+
+/// The filters for the [`ChatEvent`] events of a room, whether it is public or private.
+pub fn topic_filters(room: &str) -> Vec<TopicFilter> {
+    vec![TopicFilter::Exact(topic(room)), TopicFilter::Prefix(private_topic_prefix(room))]
+}
+
+fn private_topic_prefix(room: &str) -> String {
+    topic(room) + " "
 }
 
 impl StateMachine for ChatService {
@@ -199,7 +245,15 @@ impl StateMachine for ChatService {
     type Answer = Answer;
 
     fn introduced_in(command: &ChatCommand) -> u32 {
-        if matches!(command, ChatCommand::Delete { .. }) { 2 } else { 1 }
+        match command {
+            ChatCommand::Say { .. } | ChatCommand::SayByHttp { .. } => 1,
+            ChatCommand::Delete { .. } => 2,
+            ChatCommand::Invite { .. } | ChatCommand::Remove { .. } => 3,
+        }
+    }
+
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, ChatCommand, Query>) -> bool {
+        self.0.rule(caller, access)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: ChatCommand) -> Self::Reply {
@@ -212,11 +266,17 @@ impl StateMachine for ChatService {
                 self.0.say(context, &room, &author.ok_or(ChatError::AuthorName)?, vec![line])
             }
             ChatCommand::Delete { room } => self.0.delete(&room),
+            ChatCommand::Invite { room, member } => self.0.invite(context, &room, member),
+            ChatCommand::Remove { room, member } => self.0.remove(&room, &member),
         }
     }
 
     fn query(&self, query: Query) -> Answer {
-        self.0.answer(query)
+        self.0.answer(None, query)
+    }
+
+    fn query_for(&self, caller: AccessContext<'_>, _: Time, query: Query) -> Answer {
+        self.0.answer(Some(caller), query)
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {
@@ -225,14 +285,16 @@ impl StateMachine for ChatService {
 }
 
 impl Chat {
-    pub(crate) fn answer(&self, query: Query) -> Answer {
+    pub(crate) fn answer(&self, caller: Option<AccessContext<'_>>, query: Query) -> Answer {
         match query {
             Query::History { room, span, limit } => {
-                let page = self.rooms.get(&room).map(|room| compat::pages::page(room, span, limit));
+                let list = listed_room(&room).and_then(|room| self.members.get(room)).map(as_room);
+                let room = list.as_ref().or(self.rooms.get(&room));
+                let page = room.map(|room| compat::pages::page(room, span, limit));
                 let empty = RoomPage { first: 1, last: 0, messages: Vec::new() };
                 Answer::History(page.unwrap_or(empty))
             }
-            Query::Rooms => Answer::Rooms(self.summaries()),
+            Query::Rooms => Answer::Rooms(self.summaries(caller)),
             Query::Digest { room, upto } => {
                 let digest = self.rooms.get(&room).map(|room| room.digest(upto));
                 Answer::Digest(digest.unwrap_or_else(|| Room::default().digest(upto)))
@@ -262,7 +324,7 @@ impl Chat {
         let used = if is_new && skips_ids { self.forgotten_id_bound() } else { 0 };
         let room = self.rooms.entry(name.to_owned()).or_insert_with(|| Room::after(used));
         let first = (room.last() + 1).max(context.first_number());
-        let topic = topic(name);
+        let topic = self.members.get(name).map_or_else(|| topic(name), |list| list.topic.clone());
         for (id, line) in (first..).zip(lines) {
             let message = room.say_with_id(id, author, line).clone();
             context.publish(&topic, &ChatEvent::Said(message));
@@ -274,7 +336,7 @@ impl Chat {
     fn delete(&mut self, name: &str) -> Result<MessageIds, ChatError> {
         check_name(name)?;
         let Some(room) = self.rooms.get_mut(name) else {
-            return Ok(MessageIds { first: 1, last: 0 });
+            return Ok(NO_MESSAGES);
         };
         let ids = MessageIds { first: room.first(), last: room.last() };
         room.clear();
@@ -307,14 +369,35 @@ impl Chat {
         self.rooms.iter().filter(|(_, room)| !room.is_deleted())
     }
 
-    fn summaries(&self) -> Vec<RoomSummary> {
-        let summary = |(name, room): (&String, &Room)| RoomSummary {
-            room: name.clone(),
-            first: room.first(),
-            last: room.last(),
-            said_at: room.newest().map_or(0, |newest| newest.said_at),
+    /// The rooms that the caller may read. A private room exists also without messages.
+    fn summaries(&self, caller: Option<AccessContext<'_>>) -> Vec<RoomSummary> {
+        let mut names: BTreeSet<_> = self.existing().map(|(name, _)| name).collect();
+        for (name, list) in &self.members {
+            match caller.is_some_and(|caller| list.admits(caller)) {
+                true => names.insert(name),
+                false => names.remove(name),
+            };
+        }
+        let empty = Room::default();
+        let summary = |name: &String| {
+            let room = self.rooms.get(name).unwrap_or(&empty);
+            let said_at = room.newest().map_or(0, |newest| newest.said_at);
+            RoomSummary { room: name.clone(), first: room.first(), last: room.last(), said_at }
         };
-        self.existing().map(summary).collect()
+        names.into_iter().map(summary).collect()
+    }
+}
+
+impl Serialize for Chat {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredChat::join(&self.rooms, &self.members).serialize(serializer)
+    }
+}
+
+impl From<StoredChat<'_>> for Chat {
+    fn from(stored: StoredChat<'_>) -> Self {
+        let (rooms, members) = stored.split();
+        Chat { rooms, members }
     }
 }
 

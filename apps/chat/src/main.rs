@@ -16,6 +16,7 @@ use chat::ChatService;
 use crate::commands::delete::DeleteRoom;
 use crate::commands::demo;
 use crate::commands::history::ShowHistory;
+use crate::commands::membership::{self, ChangeRoomMember, ListRoomMembers};
 use crate::commands::rooms::ListRooms;
 use crate::commands::say::SayInRoom;
 use crate::commands::tail::TailRoom;
@@ -39,6 +40,18 @@ enum Command {
     History(ShowHistory),
     Rooms(ListRooms),
     Delete(DeleteRoom),
+    /// Add a member to a private room, or create such a room
+    ///
+    /// If the name is free, this creates a private room with you and the member. Only members and
+    /// admins can use it. Exit 77 if you are neither, or if a public room has this name.
+    #[command(after_help = membership::INVITE_EXAMPLES)]
+    Invite(ChangeRoomMember),
+    /// Remove a member from a private room
+    ///
+    /// With its last member, the room and its messages are deleted, and its name is free.
+    #[command(after_help = membership::REMOVE_EXAMPLES)]
+    Remove(ChangeRoomMember),
+    Who(ListRoomMembers),
     Verify(VerifyRoom),
     /// Show that readers receive every message once although the leader is killed
     ///
@@ -61,6 +74,9 @@ fn main() -> ExitCode {
         Command::History(history) => history.run(output),
         Command::Rooms(rooms) => rooms.run(output),
         Command::Delete(delete) => delete.run(output),
+        Command::Invite(change) => change.run(true, output),
+        Command::Remove(change) => change.run(false, output),
+        Command::Who(who) => who.run(output),
         Command::Verify(verify) => verify.run(output),
         Command::Demo => demo::run(output),
     })

@@ -9,6 +9,8 @@ const RETRY_DELAY_MS = 1000;
 const section = addSection("Chat");
 const rooms = element("select", { id: "room" });
 const newRoom = element("button", { type: "button" }, "New room");
+const invite = element("button", { type: "button" }, "Invite");
+const members = element("div", { id: "members-of-room", className: "row" });
 const messages = element("div", { id: "messages-of-room", className: "messages", tabIndex: 0 });
 messages.setAttribute("role", "log");
 messages.setAttribute("aria-label", "Messages");
@@ -42,6 +44,7 @@ function line({ seq, author: name, text: said, said_at, gone }) {
 }
 
 const path = () => `/v1/rooms/${encodeURIComponent(room)}/messages`;
+const membersPath = () => `/v1/rooms/${encodeURIComponent(room)}/members`;
 
 // Shows the newest messages of the room, and then each new one.
 async function open() {
@@ -119,11 +122,44 @@ async function showRooms() {
   rooms.value = room;
 }
 
+async function showMembers() {
+  const asked = room;
+  const answer = await get(`${membersPath()}?read=stale`).catch((error) => error);
+  if (asked !== room || (answer instanceof Error && ![400, 403].includes(answer.status))) return;
+  // A stream does not show its status. Opening the room again shows the denial.
+  if (answer.status === 403 && last !== null) open();
+  const names = answer.members ?? [];
+  invite.disabled = names.length === 0 && (last === null || first <= last);
+  if (members.dataset.names === names.join("\n")) return;
+  members.dataset.names = names.join("\n");
+  members.replaceChildren(...names.map((member) => {
+    const button = element("button", { type: "button" }, "Remove ", element("bdi", {}, member));
+    Object.assign(button.style, { maxWidth: "100%", overflowWrap: "anywhere" });
+    button.onclick = () => {
+      if (names.length > 1 || confirm("Delete the room with its last member?")) changeMember("DELETE", member);
+    };
+    return button;
+  }));
+  if (names.length > 0) members.prepend(element("span", { className: "quiet" }, "Private room"));
+}
+
+async function changeMember(method, member) {
+  problem.textContent = "";
+  try {
+    await send(method, membersPath(), { member });
+  } catch (error) {
+    problem.textContent = error.message;
+  }
+  await showMembers();
+}
+
 function enter(name) {
   room = name;
   remember("key", "");
   showRooms().catch(() => {});
-  open();
+  members.replaceChildren();
+  members.dataset.names = "";
+  open().then(showMembers);
 }
 
 // The draft and its key survive a move to another node. The message is then said once, although it is
@@ -167,8 +203,13 @@ newRoom.onclick = () => {
   const name = prompt("Name of the room");
   if (name) enter(name);
 };
+invite.onclick = () => {
+  const member = prompt("Name of the member. Only members can use this room.");
+  if (member) changeMember("POST", member);
+};
 
-section.append(element("div", { className: "row" }, element("label", { htmlFor: "room" }, "Room"), rooms, newRoom),
-  messages, form, problem);
+section.append(element("div", { className: "row" }, element("label", { htmlFor: "room" }, "Room"), rooms, newRoom, invite),
+  members, messages, form, problem);
 repeat(ROOMS_INTERVAL_MS, showRooms);
+repeat(ROOMS_INTERVAL_MS, showMembers);
 open();

@@ -100,6 +100,10 @@ impl Room {
         self.messages.back()
     }
 
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &ChatMessage> {
+        self.messages.iter()
+    }
+
     /// Adds a message, and deletes the oldest ones if the room exceeds its limits.
     pub fn say(&mut self, author: &str, line: Line) -> &ChatMessage {
         self.say_with_id(self.last() + 1, author, line)

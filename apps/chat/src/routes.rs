@@ -12,15 +12,17 @@ use paxos_net::client::{Client, ClientError, Watched, Watcher};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
-use chat::client::{digest, history, rooms};
+use chat::client::{digest, history, members, rooms};
 use chat::cursor::{Cursor, RoomUpdate};
 use chat::follower::{read_page, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
+use chat::members::parse_member;
 use chat::message::Line;
 use chat::room::{PAGE_MESSAGES_MAX, Span};
 use chat::{ChatCommand, ChatService};
 
 use crate::commands::delete::DeletedRoom;
+use crate::commands::membership::{RoomMember, RoomMembers, explain};
 use crate::commands::rooms::RoomLine;
 use crate::commands::say::Numbered;
 use crate::commands::shared::{Deleted, JsonMessage};
@@ -30,7 +32,7 @@ pub const ROUTES: Routes =
     Routes { add, openapi: Paths::openapi, page: Some(include_str!("page.js")) };
 
 #[derive(OpenApi)]
-#[openapi(paths(list, remove, messages, say))]
+#[openapi(paths(list, remove, messages, say, list_members, invite, remove_member))]
 struct Paths;
 
 fn add(config: &mut ServiceConfig) {
@@ -38,7 +40,10 @@ fn add(config: &mut ServiceConfig) {
         .route("/v1/rooms", get().to(list))
         .route("/v1/rooms/{room}", delete().to(remove))
         .route("/v1/rooms/{room}/messages", get().to(messages))
-        .route("/v1/rooms/{room}/messages", post().to(say));
+        .route("/v1/rooms/{room}/messages", post().to(say))
+        .route("/v1/rooms/{room}/members", get().to(list_members))
+        .route("/v1/rooms/{room}/members", post().to(invite))
+        .route("/v1/rooms/{room}/members", delete().to(remove_member));
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -78,6 +83,14 @@ struct Messages {
 #[serde(deny_unknown_fields)]
 struct NoArguments {}
 
+#[derive(Deserialize, IntoParams, ToSchema)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct NamedMember {
+    /// The name in the certificate of a client, or an identity such as `http`.
+    member: String,
+}
+
 #[derive(Serialize, ToSchema)]
 struct Rooms<'a> {
     rooms: Vec<RoomLine<'a>>,
@@ -93,7 +106,7 @@ struct Page<'a> {
     messages: Vec<JsonMessage<'a>>,
 }
 
-/// All rooms.
+/// All rooms that the caller may read.
 #[utoipa::path(
     get,
     path = "/v1/rooms",
@@ -126,6 +139,72 @@ async fn remove(
     let ids = caller.execute::<ChatService>(&ChatCommand::Delete { room: room.clone() }).await?;
     let ids = ids.map_err(|error| HttpError::invalid(error.to_string()))?;
     Ok(answer(DeletedRoom::new(&room, ids)))
+}
+
+/// The members of a private room.
+#[utoipa::path(
+    get,
+    path = "/v1/rooms/{room}/members",
+    tag = "rooms",
+    params(
+        ("room" = String, Path),
+        ("read" = Option<String>, Query, description = "linearizable, lease or stale")
+    ),
+    responses((status = 200, body = RoomMembers))
+)]
+async fn list_members(
+    caller: HttpCaller,
+    room: Path<String>,
+    parameter: Arguments<ReadParameter>,
+) -> Result<HttpResponse, HttpError> {
+    check_name(&room).map_err(|error| HttpError::invalid(error.to_string()))?;
+    let read = members(caller.client(), &room, parameter.read).await?;
+    Ok(answer_from(read.source, RoomMembers { room: &room, members: read.answer }))
+}
+
+/// Adds a member to a private room. A free name becomes a private room of the caller first.
+#[utoipa::path(
+    post,
+    path = "/v1/rooms/{room}/members",
+    tag = "rooms",
+    params(("room" = String, Path)),
+    request_body = NamedMember,
+    responses((status = 200, body = RoomMember))
+)]
+async fn invite(
+    caller: HttpCaller,
+    room: Path<String>,
+    body: Arguments<NamedMember>,
+) -> Result<HttpResponse, HttpError> {
+    let member = parse_member(&body.member).map_err(HttpError::invalid)?;
+    change_member(&caller, RoomMember { room: &room, member: &member, is_member: true }).await
+}
+
+/// Removes a member from a private room. With the last one, the room is deleted.
+#[utoipa::path(
+    delete,
+    path = "/v1/rooms/{room}/members",
+    tag = "rooms",
+    params(("room" = String, Path), NamedMember),
+    responses((status = 200, body = RoomMember))
+)]
+async fn remove_member(
+    caller: HttpCaller,
+    room: Path<String>,
+    query: Arguments<NamedMember>,
+) -> Result<HttpResponse, HttpError> {
+    let member = parse_member(&query.member).map_err(HttpError::invalid)?;
+    change_member(&caller, RoomMember { room: &room, member: &member, is_member: false }).await
+}
+
+async fn change_member(
+    caller: &HttpCaller,
+    change: RoomMember<'_>,
+) -> Result<HttpResponse, HttpError> {
+    check_name(change.room).map_err(|error| HttpError::invalid(error.to_string()))?;
+    let reply = caller.execute::<ChatService>(&change.command()).await?;
+    reply.map_err(|error| HttpError::rejected(&explain(&error)))?;
+    Ok(answer(change))
 }
 
 /// Adds a message to a room. The first message creates the room.
@@ -190,9 +269,16 @@ async fn messages(
         return Err(HttpError::invalid("a stream has no `before` and no `limit`: use `after`"));
     }
     let last_event = caller.last_event_id()?;
+    let read = |level| history(caller.client(), &room, (newest, 0), level);
     let after = match last_event.or(query.after) {
-        Some(after) => after,
-        None => history(caller.client(), &room, (newest, 0), query.read).await?.answer.last,
+        Some(after) => {
+            // A denial comes before the stream. This node may not have applied an invitation yet.
+            if let Err(ClientError::Denied) = read(ReadLevel::Stale).await {
+                read(query.read).await?;
+            }
+            after
+        }
+        None => read(query.read).await?.answer.last,
     };
     let client = caller.client().clone();
     let watcher = watch(&client, &room, paxos_core::Slot(0));

@@ -31,6 +31,7 @@ mod members;
 mod node_log;
 mod old_disks;
 mod own_service;
+mod private_rooms;
 mod program;
 mod quorums;
 mod refused_starts;

@@ -18,7 +18,8 @@ Examples:
 
 /// Delete a room with all its messages
 ///
-/// The next message creates the room again, and its number continues after the deleted ones.
+/// The next message creates the room again, and its number continues after the deleted ones. A
+/// private room keeps its members.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DeleteRoom {

@@ -3,6 +3,7 @@
 pub mod delete;
 pub mod demo;
 pub mod history;
+pub mod membership;
 pub mod rooms;
 pub mod say;
 pub mod shared;

@@ -1,5 +1,6 @@
 //! What programs, clients and data of earlier releases need. Today's service is in `machine.rs`.
 
+pub(crate) mod member_lists;
 pub(crate) mod migration;
 mod names;
 pub(crate) mod pages;

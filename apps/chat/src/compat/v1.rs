@@ -3,7 +3,7 @@
 //! the same encoding, so its clients and nodes work in a cluster of any version.
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, NodeId, ServiceVisitor, StateMachine};
+use paxos_core::{Access, AccessContext, Context, NodeId, ServiceVisitor, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Answer, Chat, ChatCommand, ChatError, ChatService, MessageIds, Query};
@@ -55,7 +55,22 @@ impl StateMachine for Chat {
     }
 
     fn query(&self, query: Query) -> Answer {
-        self.answer(query)
+        self.answer(None, query)
+    }
+
+    fn query_for(&self, caller: AccessContext<'_>, _: Time, query: Query) -> Answer {
+        self.answer(Some(caller), query)
+    }
+
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, Command, Query>) -> bool {
+        match access {
+            Access::Command(Command::Say { room, .. } | Command::SayByHttp { room, .. }) => {
+                self.admits(caller, room)
+            }
+            Access::Query(query) => self.rule(caller, Access::Query(query)),
+            Access::Watch(topics) => self.rule(caller, Access::Watch(topics)),
+            _ => false,
+        }
     }
 
     fn migrate(part: StoredPart, bytes: &[u8]) -> Option<Vec<u8>> {

@@ -48,6 +48,8 @@ impl Rooms {
                     expected = self.delete(room);
                     continue;
                 }
+                // They publish nothing, and the list of public rooms must omit their room.
+                ChatCommand::Invite { .. } | ChatCommand::Remove { .. } => continue,
                 _ => return Err(format!("rooms: the checker has no rule for {command:?}")),
             };
             let mut said = |line| self.say(version, room, (author, line), events.next());

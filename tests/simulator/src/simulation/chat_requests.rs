@@ -45,6 +45,7 @@ enum Kind {
     /// `count` messages. Without any, the request is invalid.
     Say,
     SayByHttp,
+    /// With a `count`, it first replaces a member of a private room.
     Delete,
     /// Creates and deletes `count` rooms from `room` on, so that a run needs no 2,000 slots for it.
     Pass,
@@ -86,7 +87,7 @@ impl ChatRequest {
             0 => request(Kind::Say, busy, 0),
             1..9 => request(Kind::SayByHttp, busy, 1),
             // Excluded: a deletion in version 1. The gateway refuses it before it reaches the log.
-            9..11 if version >= 2 => request(Kind::Delete, busy, 0),
+            9..11 if version >= 2 => request(Kind::Delete, busy, u64::from(version >= 3)),
             11..13 if forgets_rooms => request(Kind::Say, quiet, 1 + random.below(2)),
             13..16 if forgets_rooms => request(Kind::Delete, quiet, 0),
             16..22 if forgets_rooms => {
@@ -128,6 +129,13 @@ impl ChatRequest {
                 let (room, name) = (room_name(room), "guest".to_owned());
                 vec![ChatCommand::SayByHttp { room, name, node: NodeId(1), line: line(0) }]
             }
+            // Excluded: messages and denials in private rooms. The rule needs complete nodes, as in
+            // `tests/tests/simulated/rights.rs`. Here, members must survive snapshots and replays.
+            Kind::Delete if count > 0 => vec![
+                ChatCommand::Invite { room: "private".into(), member: format!("user/{room}") },
+                ChatCommand::Remove { room: "private".into(), member: format!("user/{client}") },
+                delete(room),
+            ],
             Kind::Delete => vec![delete(room)],
             Kind::Pass => (room..room + count)
                 .flat_map(|it| [say(it, PASSING_MESSAGES), delete(it)])

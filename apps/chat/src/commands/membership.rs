@@ -1,0 +1,141 @@
+//! `invite`, `remove` and `who`: the members of a private room.
+
+use chat::client::members;
+use chat::machine::ROOMS_MAX;
+use chat::members::{MEMBERS_MAX, parse_member};
+use chat::{ChatCommand, ChatError, ChatService};
+use clap::Args;
+use paxos_app::exit::{Exit, Fault};
+use paxos_app::options::{Common, ReadOption, print_read};
+use paxos_app::output::Output;
+use paxos_net::client::Read;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::commands::shared::{escaped, parse_room};
+
+pub const INVITE_EXAMPLES: &str = "\
+Examples:
+  chat invite plans bob --identity D/ada
+  chat invite plans http    (all users of the page)
+  chat invite plans client/bob -o json";
+
+pub const REMOVE_EXAMPLES: &str = "\
+Examples:
+  chat remove plans bob --identity D/ada
+  chat remove plans ada --identity D/admin
+  chat remove plans http -o json";
+
+const WHO_EXAMPLES: &str = "\
+Examples:
+  chat who plans --identity D/ada
+  chat who plans -o json
+  chat who plans --read stale --via 2";
+
+#[derive(Args, Debug)]
+pub struct ChangeRoomMember {
+    /// Name of the room
+    #[arg(value_parser = parse_room)]
+    room: String,
+
+    /// Name in the certificate of a client, or an identity such as `http`
+    #[arg(value_parser = parse_member)]
+    member: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Print the members of a private room
+#[derive(Args, Debug)]
+#[command(after_help = WHO_EXAMPLES)]
+pub struct ListRoomMembers {
+    /// Name of the room
+    #[arg(value_parser = parse_room)]
+    room: String,
+
+    #[command(flatten)]
+    read: ReadOption,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A change of the members of a room.
+#[derive(Serialize, ToSchema)]
+pub struct RoomMember<'a> {
+    pub room: &'a str,
+    /// An identity, such as `client/ada`.
+    pub member: &'a str,
+    /// Whether it is a member after the change.
+    pub is_member: bool,
+}
+
+/// The members of a room.
+#[derive(Serialize, ToSchema)]
+pub struct RoomMembers<'a> {
+    pub room: &'a str,
+    /// Their identities. The list is empty if the room is not private.
+    pub members: Vec<String>,
+}
+
+impl ChangeRoomMember {
+    /// Adds or removes the member. It is no error if that changes nothing.
+    ///
+    /// # Errors
+    /// Client errors, or an error if a limit is reached.
+    pub fn run(&self, is_member: bool, output: &Output) -> anyhow::Result<Exit> {
+        let change = RoomMember { room: &self.room, member: &self.member, is_member };
+        let command = change.command();
+        self.common
+            .with_client(async |client| {
+                Ok(client.typed::<ChatService>()?.execute(&command).await?)
+            })?
+            .map_err(|error| Fault::new(Exit::CheckFailed, explain(&error)))?;
+        let article = if is_member { "a" } else { "no" };
+        let text = format!("{} is {article} member of {}", self.member, self.room);
+        output.result(escaped(&text), &change)?;
+        Ok(Exit::Done)
+    }
+}
+
+impl ListRoomMembers {
+    /// Reads the members and prints them.
+    ///
+    /// # Errors
+    /// Client errors.
+    pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
+        let room = &self.room;
+        let Read { answer, source } = self.common.with_client(async |client| {
+            Ok(members(client, room, self.read.apply_to(client)?).await?)
+        })?;
+        if answer.is_empty() {
+            output.message(format_args!("{} is not private", escaped(room)));
+        }
+        let lines: Vec<_> = answer.iter().map(|member| escaped(member)).collect();
+        print_read(output, &lines.join("\n"), &RoomMembers { room, members: answer }, source)?;
+        Ok(Exit::Done)
+    }
+}
+
+impl RoomMember<'_> {
+    /// The command that makes this change.
+    pub fn command(&self) -> ChatCommand {
+        let (room, member) = (self.room.to_owned(), self.member.to_owned());
+        match self.is_member {
+            true => ChatCommand::Invite { room, member },
+            false => ChatCommand::Remove { room, member },
+        }
+    }
+}
+
+/// What an error means in the reply to [`ChatCommand::Invite`].
+pub fn explain(error: &ChatError) -> String {
+    match error {
+        ChatError::Count { .. } => format!("the room has {MEMBERS_MAX} members: remove one first"),
+        ChatError::TooMany => {
+            format!("there are {ROOMS_MAX} private rooms: remove all members of one first")
+        }
+        other => other.to_string(),
+    }
+}

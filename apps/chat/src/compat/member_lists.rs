@@ -1,0 +1,71 @@
+//! The encodings of the state and of the queries are released, also as parts of other services.
+//! They know only rooms. So a list of members is stored and read as a room with one message for
+//! each member. Its name has spaces, which no release accepts for a real room.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::members::{MEMBERS_MAX, MemberList};
+use crate::message::Line;
+use crate::room::{PAGE_MESSAGES_MAX, Room, Span};
+
+const PREFIX: &str = "members of ";
+
+/// Selects all members.
+pub(crate) const WHOLE_LIST: (Span, u64) = (Span::After(0), u64::MAX);
+
+const _: () = assert!(MEMBERS_MAX <= PAGE_MESSAGES_MAX, "a list is read as one page");
+
+type ByName<T> = BTreeMap<String, T>;
+
+/// The encoded form of the state.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Chat")]
+pub(crate) struct StoredChat<'a> {
+    rooms: ByName<Cow<'a, Room>>,
+}
+
+impl<'a> StoredChat<'a> {
+    pub(crate) fn join(rooms: &'a ByName<Room>, members: &ByName<MemberList>) -> Self {
+        let rooms = rooms.iter().map(|(name, room)| (name.clone(), Cow::Borrowed(room)));
+        let lists = members.iter().map(|(name, list)| (list_name(name), Cow::Owned(as_room(list))));
+        StoredChat { rooms: rooms.chain(lists).collect() }
+    }
+
+    pub(crate) fn split(self) -> (ByName<Room>, ByName<MemberList>) {
+        let (mut rooms, mut members) = (BTreeMap::new(), BTreeMap::new());
+        for (name, room) in self.rooms {
+            if let Some(name) = listed_room(&name) {
+                members.extend(as_list(&room).map(|list| (name.to_owned(), list)));
+            } else {
+                rooms.insert(name, room.into_owned());
+            }
+        }
+        (rooms, members)
+    }
+}
+
+/// The name under which the members of a room are stored and read.
+pub(crate) fn list_name(room: &str) -> String {
+    format!("{PREFIX}{room}")
+}
+
+/// The reverse of [`list_name`].
+pub(crate) fn listed_room(name: &str) -> Option<&str> {
+    name.strip_prefix(PREFIX)
+}
+
+pub(crate) fn as_room(list: &MemberList) -> Room {
+    let mut room = Room::default();
+    for identity in &list.identities {
+        room.say(&list.topic, Line { said_at: 0, text: identity.clone() });
+    }
+    room
+}
+
+fn as_list(room: &Room) -> Option<MemberList> {
+    let topic = room.newest()?.author.clone();
+    Some(MemberList { topic, identities: room.messages().map(|it| it.text.clone()).collect() })
+}

@@ -1,0 +1,92 @@
+//! Private rooms: the access rule, and the commands that change their members.
+
+use paxos_core::{Access, AccessContext, Context, TopicFilter};
+
+use super::{
+    Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, Query, ROOMS_MAX, TOPIC_PREFIX,
+    check_name, private_topic_prefix,
+};
+use crate::compat::member_lists::listed_room;
+use crate::members::{MEMBERS_MAX, MemberList, is_identity};
+use crate::room::Room;
+
+impl Chat {
+    /// The access rule. It needs no version, because earlier versions have no private rooms.
+    pub(crate) fn rule(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, ChatCommand, Query>,
+    ) -> bool {
+        match access {
+            Access::Command(ChatCommand::Invite { room, .. }) if self.is_public(room) => false,
+            Access::Command(
+                ChatCommand::Say { room, .. }
+                | ChatCommand::SayByHttp { room, .. }
+                | ChatCommand::Delete { room }
+                | ChatCommand::Invite { room, .. }
+                | ChatCommand::Remove { room, .. },
+            ) => self.admits(caller, room),
+            Access::Query(Query::History { room, .. } | Query::Digest { room, .. }) => {
+                self.admits(caller, listed_room(room).unwrap_or(room))
+            }
+            Access::Watch(TopicFilter::Exact(topic)) => self.may_watch(caller, topic),
+            // The list omits the rooms of others. Under a prefix, the node asks for each topic.
+            Access::Query(Query::Rooms) | Access::Watch(TopicFilter::Prefix(_)) => true,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn admits(&self, caller: AccessContext<'_>, room: &str) -> bool {
+        self.members.get(room).is_none_or(|list| list.admits(caller))
+    }
+
+    pub(super) fn invite(
+        &mut self,
+        context: &Context<'_>,
+        room: &str,
+        member: String,
+    ) -> Result<MessageIds, ChatError> {
+        check_name(room)?;
+        if !is_identity(&member) {
+            return Err(ChatError::AuthorName);
+        }
+        if !self.members.contains_key(room) && self.members.len() >= ROOMS_MAX {
+            return Err(ChatError::TooMany);
+        }
+        let list = self.members.entry(room.to_owned()).or_insert_with(|| MemberList {
+            topic: format!("{}{}.{}", private_topic_prefix(room), context.slot.0, context.index),
+            identities: [context.identity.to_owned()].into(),
+        });
+        if list.identities.len() >= MEMBERS_MAX && !list.identities.contains(&member) {
+            return Err(ChatError::Count { count: list.identities.len() as u64 + 1 });
+        }
+        list.identities.insert(member);
+        Ok(NO_MESSAGES)
+    }
+
+    pub(super) fn remove(&mut self, name: &str, member: &str) -> Result<MessageIds, ChatError> {
+        check_name(name)?;
+        let Some(list) = self.members.get_mut(name) else { return Ok(NO_MESSAGES) };
+        list.identities.remove(member);
+        if !list.identities.is_empty() {
+            return Ok(NO_MESSAGES);
+        }
+        self.members.remove(name);
+        let deleted = self.delete(name)?;
+        // Everybody can now read the hash of the room. It would confirm a guess of the messages.
+        if let Some(room) = self.rooms.get_mut(name) {
+            *room = Room::after(room.last());
+        }
+        Ok(deleted)
+    }
+
+    fn is_public(&self, room: &str) -> bool {
+        !self.members.contains_key(room) && self.rooms.get(room).is_some_and(|it| !it.is_deleted())
+    }
+
+    fn may_watch(&self, caller: AccessContext<'_>, topic: &str) -> bool {
+        let Some(name) = topic.strip_prefix(TOPIC_PREFIX) else { return true };
+        let Some((room, _)) = name.split_once(' ') else { return self.admits(caller, name) };
+        self.members.get(room).is_some_and(|list| list.topic == topic && list.admits(caller))
+    }
+}

@@ -1,0 +1,161 @@
+//! Private rooms.
+
+use paxos_core::encoding::ContentHash;
+use paxos_testkit::{DENIED, Local};
+
+use super::*;
+use crate::compat::member_lists::list_name;
+use crate::members::{MEMBER_NAME_MAX, MEMBERS_MAX, parse_member};
+use crate::message::CHAIN_BEGINS;
+
+const ADA: &str = "client/ada";
+const BOB: &str = "client/bob";
+const EVE: &str = "client/eve";
+
+fn line() -> Line {
+    Line { said_at: 7, text: "hi".to_owned() }
+}
+
+fn say(room: &str) -> ChatCommand {
+    ChatCommand::Say { room: room.to_owned(), lines: vec![line()] }
+}
+
+fn invite(room: &str, member: &str) -> ChatCommand {
+    ChatCommand::Invite { room: room.to_owned(), member: member.to_owned() }
+}
+
+fn remove(room: &str, member: &str) -> ChatCommand {
+    ChatCommand::Remove { room: room.to_owned(), member: member.to_owned() }
+}
+
+fn history(room: &str) -> Query {
+    Query::History { room: room.to_owned(), span: Span::After(0), limit: u64::MAX }
+}
+
+/// The room `plans` of Ada and Bob, and the topic of its one message.
+fn plans() -> (Local<ChatService>, TopicFilter) {
+    let mut chat = Local::<ChatService>::new();
+    chat.execute(invite("plans", BOB)).unwrap();
+    chat.execute(say("plans")).unwrap();
+    let topic = chat.driver().events[0].topic.clone();
+    assert!(topic_filters("plans").iter().any(|filter| filter.matches(&topic)));
+    chat.restart();
+    (chat, TopicFilter::Exact(topic))
+}
+
+#[test]
+fn only_members_and_administrators_use_a_private_room() {
+    let room = || "plans".to_owned();
+    for caller in [ADA, BOB, "admin/root", EVE, "user/ada", "http", "app"] {
+        let is_allowed = [ADA, BOB, "admin/root"].contains(&caller);
+        let denial = (!is_allowed).then(|| DENIED.to_owned());
+        let (mut chat, events) = plans();
+        // The deletion comes first: the room must stay private after it.
+        for command in [
+            ChatCommand::Delete { room: room() },
+            say("plans"),
+            ChatCommand::SayByHttp {
+                room: room(),
+                name: ADA.into(),
+                node: NodeId(1),
+                line: line(),
+            },
+            invite("plans", EVE),
+            remove("plans", EVE),
+        ] {
+            assert_eq!(chat.try_execute_as(caller, command).err(), denial, "{caller}");
+        }
+        assert!(chat.try_query_as(EVE, history("plans")).is_err());
+        let digest = Query::Digest { room: room(), upto: 1 };
+        for query in [history("plans"), history(&list_name("plans")), digest] {
+            assert_eq!(chat.try_query_as(caller, query).err(), denial, "{caller}");
+        }
+        for filter in [events, TopicFilter::Exact(topic("plans"))] {
+            assert_eq!(chat.may_watch(caller, &filter), is_allowed, "{caller}");
+        }
+        assert_eq!(chat.query_as(caller, Query::Rooms) != Answer::Rooms(vec![]), is_allowed);
+    }
+}
+
+#[test]
+fn a_public_room_does_not_become_private() {
+    let mut chat = Local::<ChatService>::new();
+    chat.execute(say("tea")).unwrap();
+    assert_eq!(chat.try_execute(invite("tea", BOB)).unwrap_err(), DENIED);
+    assert_eq!(chat.execute(remove("tea", ADA)), Ok(NO_MESSAGES));
+    assert_eq!(chat.execute_as(EVE, say("tea")), Ok(MessageIds { first: 2, last: 2 }));
+    assert_eq!(chat.execute(say(&list_name("tea"))), Err(ChatError::NameCharacters));
+}
+
+#[test]
+fn a_room_that_has_ended_shows_nothing_to_the_next_users_of_its_name() {
+    let (mut chat, events) = plans();
+    assert_eq!(chat.execute(remove("plans", BOB)), Ok(NO_MESSAGES));
+    assert_eq!(chat.execute(remove("plans", ADA)), Ok(MessageIds { first: 1, last: 1 }));
+    let digest = chat.query_as(EVE, Query::Digest { room: "plans".to_owned(), upto: 1 });
+    assert_eq!(digest, Answer::Digest(Digest { first: 2, last: 1, chain: Some(CHAIN_BEGINS) }));
+    assert!(!chat.may_watch(EVE, &events));
+    chat.execute_as(EVE, invite("plans", EVE)).unwrap();
+    assert!(!chat.may_watch(EVE, &events));
+}
+
+#[test]
+fn members_and_private_rooms_have_limits() {
+    let (mut chat, room) = (Local::<ChatService>::new(), "x".repeat(NAME_MAX));
+    let member = |number: usize| format!("client/{number:0MEMBER_NAME_MAX$}");
+    (1..MEMBERS_MAX).for_each(|it| assert!(chat.execute(invite(&room, &member(it))).is_ok()));
+    assert_eq!(chat.execute(invite(&room, BOB)), Err(ChatError::Count { count: 501 }));
+    assert!(chat.execute(invite(&room, ADA)).is_ok());
+    let Answer::History(list) = chat.query(history(&list_name(&room))) else { panic!("no page") };
+    assert_eq!(list.messages.len(), MEMBERS_MAX);
+    for invalid in ["", "client/", "root/ada", "user/a\nb", &format!("{}0", member(0))] {
+        assert_eq!(chat.execute(invite("new", invalid)), Err(ChatError::AuthorName));
+        assert!(parse_member(invalid).is_err());
+    }
+    (1..ROOMS_MAX).for_each(|it| assert!(chat.execute(invite(&it.to_string(), ADA)).is_ok()));
+    assert_eq!(chat.execute(invite("new", BOB)), Err(ChatError::TooMany));
+    chat.execute_as("admin/root", remove("1", ADA)).unwrap();
+    assert!(chat.execute(invite("new", BOB)).is_ok());
+}
+
+#[test]
+fn the_first_type_of_the_service_keeps_a_room_private() {
+    let (chat, events) = plans();
+    let old = Chat::restore(&chat.state().snapshot(3), 3).unwrap();
+    assert_eq!(old, chat.state().0);
+    let say = Command::Say { room: "plans".to_owned(), lines: vec![line()] };
+    for access in [Access::Command(&say), Access::Query(&history("plans")), Access::Watch(&events)]
+    {
+        let allowed = [BOB, EVE].map(|caller| old.allows(AccessContext::new(caller, 3), access));
+        assert_eq!(allowed, [true, false]);
+    }
+    assert_eq!(old.query(Query::Rooms), Answer::Rooms(vec![]));
+}
+
+#[test]
+fn a_state_without_private_rooms_has_its_released_bytes_and_hash() {
+    #[derive(Serialize)]
+    struct Chat<'a> {
+        rooms: &'a BTreeMap<String, Room>,
+    }
+    let mut chat = Local::<ChatService>::new();
+    chat.execute(say("tea")).unwrap();
+    let released = Chat { rooms: &chat.state().0.rooms };
+    assert_eq!(chat.state().snapshot(2), postcard::to_stdvec(&released).unwrap());
+    assert_eq!(ContentHash::of_value(chat.state()), ContentHash::of_value(&released));
+}
+
+#[test]
+fn random_changes_of_members_survive_snapshots() {
+    paxos_testkit::check::<ChatService>()
+        .commands(|random, _| {
+            let room = random.pick(["a", "z"]).unwrap();
+            let member = random.pick([ADA, BOB, EVE]).unwrap();
+            let delete = ChatCommand::Delete { room: room.to_owned() };
+            random.pick([say(room), delete, invite(room, member), remove(room, member)]).unwrap()
+        })
+        .queries(|random, _| random.pick([Query::Rooms, history(&list_name("a"))]).unwrap())
+        .invariant(|chat| chat.0.members.values().all(|list| !list.identities.is_empty()))
+        .seeds(0..20)
+        .run();
+}
