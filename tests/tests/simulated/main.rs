@@ -13,6 +13,7 @@ mod old_disks;
 mod operators;
 mod planned_steps;
 mod rejoins;
+mod rights;
 mod scenarios;
 mod service_commands;
 mod simulation;
