@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::service::batch::{COMMAND_MAX, Commands};
+use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands};
 use paxos_core::{
     Applied, Ballot, Configurations, Effect, LeaderChange, LocalMessage, Membership, NodeId,
     Operation, Origin, Outcome, Proposal, ReadLevel, Refusal, Rejection, Replica, SessionId, Slot,
@@ -110,6 +110,24 @@ fn the_oldest_leader_change_is_removed_first() {
         remember(&mut changes, ChangeRecord { at_ms, change });
     }
     assert_eq!((changes.len(), changes[0].at_ms), (CHANGES_MAX, 2));
+}
+
+#[test]
+fn the_names_of_many_callers_keep_a_batch_within_its_limit() {
+    let mut table = table(GatewayOptions { batch_bytes: COMMAND_MAX, ..GatewayOptions::default() });
+    table.on_effect(Time(0), led_by(Some(ME)));
+    for id in 0..1100 {
+        let caller = Caller { identity: format!("user/{id:128}").into(), ..caller() };
+        let command = vec![0; 1000].into();
+        let call = Call::Operate(Operation::Run { session: SessionId(id), sequence: 1, command });
+        table.requests(Time(0), caller, vec![ClientRequest { id, timeout_ms: 1000, call }]);
+    }
+    let GatewayAction::Send(LocalMessage::Propose { proposal: Proposal::Commands(bytes), .. }) =
+        table.actions().remove(0)
+    else {
+        panic!("a batch is proposed")
+    };
+    assert!((COMMAND_MAX..=BATCH_MAX).contains(&bytes.len()), "{}", bytes.len());
 }
 
 #[test]

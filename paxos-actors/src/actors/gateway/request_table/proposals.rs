@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::service::batch::{Commands, Entry};
+use paxos_core::service::batch::{BATCH_MAX, Commands, Entry};
 use paxos_core::{AcceptedEncodings, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::{Call, Refused};
 
 use crate::actors::gateway::fair_queue::FairQueue;
 use crate::actors::gateway::pending::Pending;
 use crate::runtime::router::LogCapacity;
+
+/// What an identity counts in a batch besides its text. Each command may have another one.
+const NAME_BYTES: usize = 8;
 
 /// Checks an encoded command against a version of the service.
 pub type CommandCheck = fn(&[u8], u32) -> Result<(), Rejection>;
@@ -115,7 +118,7 @@ impl ProposalBuilder {
             return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
         }
         let mut pending = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut names) = (0, 0);
         while let Some(next) = waiting.front() {
             let Call::Operate(operation) = &next.call else { break };
             if let Some(command) = operation.command()
@@ -125,7 +128,8 @@ impl ProposalBuilder {
                 continue;
             }
             bytes += next.call.size();
-            if !pending.is_empty() && bytes > self.batch_bytes {
+            names += next.identity.len() + NAME_BYTES;
+            if !pending.is_empty() && (bytes > self.batch_bytes || bytes + names > BATCH_MAX) {
                 break;
             }
             pending.push(waiting.pop_front());
