@@ -87,7 +87,7 @@ mod runtime;
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
 pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle};
-pub use paxos_core::{Context, Encoding, NodeId, StateMachine, Time};
+pub use paxos_core::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
 pub use paxos_net::Client;
 
 /// What a service needs besides [`StateMachine`] and [`Context`].

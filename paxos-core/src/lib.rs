@@ -114,6 +114,7 @@ pub use roles::election::Election;
 pub use roles::learner::Learner;
 pub use roles::proposer::Proposer;
 pub use roles::snapshot_sync::SnapshotSync;
+pub use service::access::{Access, AccessContext};
 pub use service::context::{ContextSavepoint, SavedContext};
 pub use service::replica::Replica;
 pub use service::state_machine::{Context, StateMachine};

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::{env, io};
 
 use bytes::Bytes;
-use paxos_core::{Context, StateMachine, Time};
+use paxos_core::{Access, AccessContext, Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 /// Nodes and clients with this environment variable use padded commands.
@@ -43,6 +43,23 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
     fn query_at(&self, now: Time, query: S::Query) -> S::Answer {
         self.0.query_at(now, query)
+    }
+
+    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: S::Query) -> S::Answer {
+        self.0.query_for(caller, now, query)
+    }
+
+    fn allows(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, Self::Command, S::Query>,
+    ) -> bool {
+        match access {
+            Access::Command((command, _)) => self.0.allows(caller, Access::Command(command)),
+            Access::Query(query) => self.0.allows(caller, Access::Query(query)),
+            Access::Watch(topics) => self.0.allows(caller, Access::Watch(topics)),
+            _ => false,
+        }
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {

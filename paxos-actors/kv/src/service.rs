@@ -2,7 +2,7 @@
 
 use paxos_actors::database::QueryContext;
 use paxos_actors::service::SessionId;
-use paxos_actors::{Context, Encoding, ServiceRefusal, Time};
+use paxos_actors::{Access, AccessContext, Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -52,6 +52,19 @@ pub trait KvService: 'static {
         context: &QueryContext,
         query: Self::Query,
     ) -> Result<Self::Answer, ServiceRefusal>;
+
+    /// The [rule for access](paxos_actors::StateMachine::allows). Default: allows all.
+    ///
+    /// # Errors
+    /// A refusal, which counts as a denial. Only the log of the node has its text.
+    fn allows(
+        reader: &KvReader,
+        caller: AccessContext<'_>,
+        access: Access<'_, Self::Command, Self::Query>,
+    ) -> Result<bool, ServiceRefusal> {
+        let _ = (reader, caller, access);
+        Ok(true)
+    }
 
     /// Converts the data when the cluster rises to version `to`. A new cluster does not call it.
     /// Its changes must fit in memory. Default: does nothing.

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use fjall::Slice;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
 use paxos_actors::service::{SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, Encoding, ServiceRefusal, Time};
+use paxos_actors::{
+    Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
+};
 
 use crate::export::{KvView, read_entry};
 use crate::files::ChangeBatch;
@@ -151,13 +153,18 @@ impl<S: KvService> KvStore<S> {
         })
     }
 
+    /// `None` if the rule denies the query.
     fn answer(
-        state: LayeredState,
+        reader: &KvReader,
         context: &QueryContext,
         query: S::Query,
-    ) -> io::Result<S::Answer> {
-        let reader = KvReader::new(state, Some(context.clone()));
-        Ok(reader.outcome(S::query(&reader, context, query))??)
+    ) -> Result<Option<S::Answer>, ServiceRefusal> {
+        let allows = S::allows(reader, context.caller(), Access::Query(&query));
+        match ServiceRefusal::logged("allows", allows) {
+            true => S::query(reader, context, query).map(Some),
+            // The time limit may have interrupted the rule.
+            false => context.check_time().map(|()| None),
+        }
     }
 }
 
@@ -199,14 +206,34 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     }
 
     fn query_at(&self, now: Time, query: S::Query) -> io::Result<S::Answer> {
-        Self::answer(self.state(), &QueryContext::new(now, self.queries.time), query)
+        self.query_for(AccessContext::new("", S::VERSION), now, query)
+    }
+
+    fn query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: S::Query,
+    ) -> io::Result<S::Answer> {
+        let context = QueryContext::new(now, self.queries.time).with_caller(caller);
+        let reader = KvReader::new(self.state(), Some(context.clone()));
+        Ok(reader.outcome(S::query(&reader, &context, query))??)
+    }
+
+    fn allows(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, S::Command, S::Query>,
+    ) -> io::Result<bool> {
+        self.read(|reader| Ok(ServiceRefusal::logged("allows", S::allows(reader, caller, access))))
     }
 
     fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {
         let state = self.state();
-        let answer =
-            move |context: &mut QueryContext, query| Self::answer(state.clone(), context, query);
-        Some(DatabaseReader::new(self.queries, answer))
+        Some(DatabaseReader::with_rule(self.queries, move |context, query| {
+            let reader = KvReader::new(state.clone(), Some(context.clone()));
+            Ok(reader.outcome(Self::answer(&reader, context, query))??)
+        }))
     }
 
     fn commit(&mut self, mark: &[u8]) -> io::Result<()> {

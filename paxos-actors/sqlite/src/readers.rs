@@ -62,6 +62,7 @@ impl Readers {
             connection.forget_statements();
         }
         context.next = context.next.max(position.next);
+        context.version = position.version;
         let guard = CallGuard { version: position.version, ..self.guard(context) };
         let (result, mut outcome) =
             connection.call(guard, || query(&SqlReader::new(&connection), context));

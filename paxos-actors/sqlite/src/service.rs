@@ -2,7 +2,7 @@
 
 use paxos_actors::database::QueryContext;
 use paxos_actors::service::SessionId;
-use paxos_actors::{Context, Encoding, ServiceRefusal, Time};
+use paxos_actors::{Access, AccessContext, Context, Encoding, ServiceRefusal, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -54,6 +54,20 @@ pub trait SqlService: 'static {
         context: &QueryContext,
         query: Self::Query,
     ) -> Result<Self::Answer, ServiceRefusal>;
+
+    /// The [rule for access](paxos_actors::StateMachine::allows). No limit of steps applies, so
+    /// look rights up by an index. Default: allows all.
+    ///
+    /// # Errors
+    /// A refusal, which counts as a denial. Only the log of the node has its text.
+    fn allows(
+        reader: &SqlReader<'_>,
+        caller: AccessContext<'_>,
+        access: Access<'_, Self::Command, Self::Query>,
+    ) -> Result<bool, ServiceRefusal> {
+        let _ = (reader, caller, access);
+        Ok(true)
+    }
 
     /// Changes the schema and the data from version `to - 1` to `to`. A new cluster calls it for
     /// every version from 1 on, and an upgrade for each new one. No limit of steps applies.

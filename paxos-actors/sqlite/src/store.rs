@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
 use paxos_actors::service::{SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, Encoding, ServiceRefusal, Time};
+use paxos_actors::{
+    Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
+};
 
 use crate::checkpoints::Checkpointer;
 use crate::export::{self, SqlView};
@@ -71,6 +73,20 @@ impl<S: SqlService> SqlStore<S> {
 
     fn version(&self) -> u32 {
         self.writer.borrow().position.version
+    }
+
+    /// `None` if the rule denies the query.
+    fn answer(
+        reader: &SqlReader<'_>,
+        context: &QueryContext,
+        query: S::Query,
+    ) -> Result<Option<S::Answer>, ServiceRefusal> {
+        let allows = S::allows(reader, context.caller(), Access::Query(&query));
+        match ServiceRefusal::logged("allows", allows) {
+            true => S::query(reader, context, query).map(Some),
+            // The time limit may have interrupted the rule.
+            false => context.check_time().map(|()| None),
+        }
     }
 
     /// Runs the migrations up to the version of the context.
@@ -139,15 +155,37 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn query_at(&self, now: Time, query: S::Query) -> io::Result<S::Answer> {
-        let context = QueryContext::new(now, self.queries.time);
+        self.query_for(AccessContext::new("", self.version()), now, query)
+    }
+
+    fn query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: S::Query,
+    ) -> io::Result<S::Answer> {
+        let context = QueryContext::new(now, self.queries.time).with_caller(caller);
         let guard = self.readers.guard(&context);
         Ok(self.writer.borrow_mut().read(guard, |reader| S::query(reader, &context, query))??)
     }
 
+    fn allows(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, S::Command, S::Query>,
+    ) -> io::Result<bool> {
+        // Before the first migration, there are neither tables nor events. The node asks again.
+        if matches!(access, Access::Watch(_)) && self.version() == 0 {
+            return Ok(true);
+        }
+        let allows = self.writer.borrow_mut().read_for_hook(|it| S::allows(it, caller, access))?;
+        Ok(ServiceRefusal::logged("allows", allows))
+    }
+
     fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {
         let readers = self.readers.clone();
-        Some(DatabaseReader::new(self.queries, move |context, query| {
-            readers.answer(context, |reader, context| S::query(reader, context, query))
+        Some(DatabaseReader::with_rule(self.queries, move |context, query| {
+            readers.answer(context, |reader, context| Self::answer(reader, context, query))
         }))
     }
 

@@ -19,6 +19,7 @@ pub use self::handle::Database;
 pub(crate) use self::handle::{AnyReader, Opened, Opener, View};
 pub(crate) use self::mark::{head_of, mark_of};
 pub use self::on_disk::OnDisk;
+pub(crate) use self::reader::DeniedQuery;
 pub use self::reader::{DatabaseReader, QueryContext, QueryLimits};
 pub use self::refusal::ServiceRefusal;
 pub(crate) use self::retention::Retention;

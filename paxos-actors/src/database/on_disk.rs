@@ -9,7 +9,9 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::service::values::{decode_request, encode_answer};
-use paxos_core::{Context, Encoding, RestoreError, SessionId, StateMachine, Time};
+use paxos_core::{
+    Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
+};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -46,13 +48,16 @@ impl<D: DiskStateMachine> OnDisk<D> {
 
     fn reader(database: &mut Database) -> Option<AnyReader> {
         let reader = database.typed::<D>().ok()?.reader()?;
-        Some(DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
+        let has_rule = reader.has_rule;
+        let mut encoded = DatabaseReader::new(reader.limits, move |context, bytes: Bytes| {
             let answer = match decode_request::<Self, D::Query>(&bytes) {
                 Ok(query) => reader.answer(context, query)?,
                 Err(rejection) => return Ok(Err(rejection)),
             };
             Ok(Ok(encode_answer::<Self>(&answer, &bytes).into()))
-        }))
+        });
+        encoded.has_rule = has_rule;
+        Some(encoded)
     }
 
     fn adds_data(command: &[u8]) -> bool {
@@ -63,7 +68,7 @@ impl<D: DiskStateMachine> OnDisk<D> {
     fn unless_refused<T>(&self, result: Option<T>) -> T {
         result.unwrap_or_else(|| match self.take_refusal() {
             Some(reason) => panic!("the service has refused the call: {reason}"),
-            None => panic!("a node calls `try_apply` and `try_query_at`"),
+            None => panic!("a node calls `try_apply` and `try_query_for`"),
         })
     }
 }
@@ -101,6 +106,23 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
 
     fn try_query_at(&self, now: Time, query: D::Query) -> Option<D::Answer> {
         self.database.borrow_mut().request(|database: &mut D| database.query_at(now, query))
+    }
+
+    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: D::Query) -> D::Answer {
+        self.unless_refused(self.try_query_for(caller, now, query))
+    }
+
+    fn try_query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: D::Query,
+    ) -> Option<D::Answer> {
+        self.database.borrow_mut().request(|it: &mut D| it.query_for(caller, now, query))
+    }
+
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, D::Command, D::Query>) -> bool {
+        self.read(|database| database.allows(caller, access)).unwrap_or(false)
     }
 
     fn take_refusal(&self) -> Option<String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use paxos_core::{Slot, Time};
+use paxos_core::{AccessContext, Slot, Time};
 
 use super::refusal::ServiceRefusal;
 
@@ -25,8 +25,15 @@ pub struct QueryLimits {
 /// [`DiskStateMachine::reader`](super::DiskStateMachine::reader).
 pub struct DatabaseReader<Q, A> {
     pub(crate) limits: QueryLimits,
+    /// Whether it asks the rule for access itself.
+    pub(crate) has_rule: bool,
     answer: Arc<Answering<Q, A>>,
 }
+
+/// A denial within an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("the rule for access denies the query")]
+pub(crate) struct DeniedQuery;
 
 /// The context of a query.
 #[derive(Clone, Debug)]
@@ -36,6 +43,9 @@ pub struct QueryContext {
     /// The first slot that the state does not contain. A reader raises it if it reads a later
     /// commit.
     pub next: Slot,
+    /// The version of the service in that state. Such a reader sets it too.
+    pub version: u32,
+    pub(crate) identity: Arc<str>,
     began: Instant,
     time_limit: Duration,
     is_cancelled: Arc<AtomicBool>,
@@ -54,7 +64,22 @@ impl<Q, A> DatabaseReader<Q, A> {
         limits: QueryLimits,
         answer: impl Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sync + 'static,
     ) -> Self {
-        DatabaseReader { limits, answer: Arc::new(answer) }
+        DatabaseReader { limits, has_rule: false, answer: Arc::new(answer) }
+    }
+
+    /// Like [`DatabaseReader::new`], but the function applies the rule for access, in the state
+    /// that it reads, and returns `None` for a denial.
+    ///
+    /// For other readers, the node asks [`allows`](super::DiskStateMachine::allows) before the
+    /// query waits for a thread. That is not enough for a reader that can see later commits.
+    pub fn with_rule(
+        limits: QueryLimits,
+        answer: impl Fn(&mut QueryContext, Q) -> io::Result<Option<A>> + Send + Sync + 'static,
+    ) -> Self {
+        let reader = Self::new(limits, move |context, query| {
+            answer(context, query)?.ok_or_else(|| io::Error::other(DeniedQuery))
+        });
+        DatabaseReader { has_rule: true, ..reader }
     }
 
     /// Answers a query on this thread.
@@ -66,6 +91,12 @@ impl<Q, A> DatabaseReader<Q, A> {
     }
 }
 
+impl DeniedQuery {
+    pub(crate) fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.is::<Self>())
+    }
+}
+
 impl QueryContext {
     /// The context of a query that begins now.
     pub fn new(now: Time, time_limit: Duration) -> Self {
@@ -73,7 +104,26 @@ impl QueryContext {
     }
 
     pub(crate) fn cancelled_by(flag: Arc<AtomicBool>, now: Time, time_limit: Duration) -> Self {
-        QueryContext { now, next: Slot(0), began: Instant::now(), time_limit, is_cancelled: flag }
+        QueryContext {
+            now,
+            next: Slot(0),
+            version: 1,
+            identity: Arc::default(),
+            began: Instant::now(),
+            time_limit,
+            is_cancelled: flag,
+        }
+    }
+
+    /// The same context for this caller, instead of one with an empty identity.
+    #[must_use]
+    pub fn with_caller(self, caller: AccessContext<'_>) -> Self {
+        QueryContext { identity: caller.identity.into(), version: caller.version, ..self }
+    }
+
+    /// The caller of the query.
+    pub fn caller(&self) -> AccessContext<'_> {
+        AccessContext::new(&self.identity, self.version)
     }
 
     /// For how long the query has run.

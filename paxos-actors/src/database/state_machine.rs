@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
-use paxos_core::{Context, Encoding, SessionId, Slot, Time};
+use paxos_core::{Access, AccessContext, Context, Encoding, SessionId, Slot, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -203,6 +203,34 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     fn query_at(&self, now: Time, query: Self::Query) -> io::Result<Self::Answer> {
         let _ = now;
         self.query(query)
+    }
+
+    /// Answers a query for a caller. Default: calls [`query_at`](Self::query_at).
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: Self::Query,
+    ) -> io::Result<Self::Answer> {
+        let _ = caller;
+        self.query_at(now, query)
+    }
+
+    /// The [rule for access](paxos_core::StateMachine::allows). It must see the changes of the open
+    /// transaction. With a reader, see [`DatabaseReader::with_rule`]. Default: allows all.
+    ///
+    /// # Errors
+    /// If the database fails.
+    fn allows(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, Self::Command, Self::Query>,
+    ) -> io::Result<bool> {
+        let _ = (caller, access);
+        Ok(true)
     }
 
     /// The replicated time at which to call [`on_timer`](Self::on_timer). It is called for every

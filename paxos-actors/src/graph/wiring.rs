@@ -277,6 +277,7 @@ impl Mailboxes {
             },
             state: run.hosted.learns.then(|| StateActors {
                 apply: Addr::new(self.apply.sender()).recipient(),
+                queries: Addr::new(self.apply.sender()).recipient(),
                 snapshot_store: self.snapshot_store.address().recipient(),
             }),
             gateway: self.gateway.address().recipient(),

@@ -52,7 +52,7 @@ pub enum LogInput {
 pub enum ApplyInput {
     /// [`Effect::Apply`] and [`Effect::Restore`] of the learner, in order.
     Effects(Vec<Effect>),
-    /// Answer queries.
+    /// Answer queries, for a caller with an empty identity.
     Query(QueryRequest),
     /// Answer a watcher.
     Watch(WatchRequest),
@@ -77,9 +77,7 @@ impl ApplyInput {
     pub fn size(&self) -> usize {
         match self {
             ApplyInput::Effects(effects) => effects.iter().map(effect_size).sum(),
-            ApplyInput::Query(request) => {
-                request.queries.iter().map(|query| query.len() + 32).sum()
-            }
+            ApplyInput::Query(request) => request.queries.iter().map(query_size).sum(),
             ApplyInput::Watch(request) => request.size(),
             // Postponed values are counted as unsaved.
             _ => 32,
@@ -92,6 +90,10 @@ pub(crate) fn effect_size(effect: &Effect) -> usize {
         Effect::Apply { value, .. } => value.size() + 32,
         _ => 32,
     }
+}
+
+fn query_size(query: &Bytes) -> usize {
+    query.len() + 32
 }
 
 /// Queries to answer once the state is new enough.
@@ -107,12 +109,34 @@ pub struct QueryRequest {
     pub queries: Vec<Bytes>,
 }
 
+/// To the actor of the state machine: a [`QueryRequest`] with the caller of each query.
+#[derive(Debug, ActixMessage)]
+#[rtype(result = "()")]
+pub struct QueryGroup {
+    pub(crate) ticket: u64,
+    pub(crate) next: Slot,
+    pub(crate) until: Time,
+    pub(crate) queries: Vec<(Arc<str>, Bytes)>,
+}
+
+impl QueryGroup {
+    pub(crate) fn anonymous(QueryRequest { ticket, next, until, queries }: QueryRequest) -> Self {
+        let queries = queries.into_iter().map(|query| (Arc::default(), query)).collect();
+        QueryGroup { ticket, next, until, queries }
+    }
+
+    /// The size in bytes that counts towards the limit of the queue.
+    pub(crate) fn size(&self) -> usize {
+        self.queries.iter().map(|(_, query)| query_size(query)).sum()
+    }
+}
+
 /// To the gateway: take the answers that the threads for queries have left here.
 #[derive(Clone, Debug, Default, ActixMessage)]
 #[rtype(result = "()")]
 pub(crate) struct PooledAnswers(pub(crate) Arc<Mutex<Vec<PooledAnswer>>>);
 
-/// The answer to one query of a [`QueryRequest`].
+/// The answer to one query of a [`QueryGroup`].
 #[derive(Debug)]
 pub(crate) struct PooledAnswer {
     pub(crate) ticket: u64,

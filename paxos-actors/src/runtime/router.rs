@@ -25,7 +25,9 @@ use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
 use crate::runtime::load::Load;
-use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::messages::{
+    ApplyInput, GatewayInput, LogInput, QueryGroup, RoleInput, SnapshotInput,
+};
 use crate::runtime::peers::Peers;
 use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease, UpkeepHandle};
 
@@ -94,6 +96,8 @@ pub struct Router {
 pub struct StateActors {
     /// The actor of the state machine.
     pub apply: Recipient<ApplyInput>,
+    /// The same actor.
+    pub queries: Recipient<QueryGroup>,
     /// The snapshot store.
     pub snapshot_store: Recipient<SnapshotInput>,
 }
@@ -307,12 +311,24 @@ impl Router {
     /// Like [`Router::send_to_state_machine`], for a request of a client. If the queue of the state
     /// machine is too full, returns the request.
     pub fn try_send_to_state_machine(&self, request: ApplyInput) -> Result<(), ApplyInput> {
-        let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
-        if self.state.is_none() || is_behind || self.upkeep.status().is_blocked {
+        if self.state_with_room().is_none() {
             return Err(request);
         }
         self.send_to_state_machine(request);
         Ok(())
+    }
+
+    /// Like [`Router::try_send_to_state_machine`]. Returns whether the queries were sent.
+    pub fn try_send_queries(&self, queries: QueryGroup) -> bool {
+        let Some(state) = self.state_with_room() else { return false };
+        self.load.applying.fetch_add(queries.size(), Ordering::Relaxed);
+        state.queries.do_send(queries);
+        true
+    }
+
+    fn state_with_room(&self) -> Option<&StateActors> {
+        let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
+        self.state.as_ref().filter(|_| !is_behind && !self.upkeep.status().is_blocked)
     }
 
     /// Sends an input to the snapshot store.
@@ -350,7 +366,7 @@ impl Router {
         for role in self.roles.values() {
             role.send(RoleInput::Shutdown).await.ok();
         }
-        if let Some(StateActors { apply, snapshot_store }) = &self.state {
+        if let Some(StateActors { apply, snapshot_store, .. }) = &self.state {
             snapshot_store.send(SnapshotInput::Shutdown).await.ok();
             apply.send(ApplyInput::Shutdown).await.ok();
         }
@@ -363,7 +379,7 @@ impl Router {
         self.gateway.do_send(GatewayInput::Shutdown);
         self.upkeep.mailbox.do_send(ForUpkeep::Shutdown);
         self.roles.values().for_each(|role| role.do_send(RoleInput::Shutdown));
-        if let Some(StateActors { apply, snapshot_store }) = &self.state {
+        if let Some(StateActors { apply, snapshot_store, .. }) = &self.state {
             snapshot_store.do_send(SnapshotInput::Shutdown);
             apply.do_send(ApplyInput::Shutdown);
         }
@@ -490,16 +506,17 @@ mod tests {
     async fn the_queue_of_the_state_machine_is_limited() {
         let received = Arc::<AtomicUsize>::default();
         let (learner, nobody) = (Learner(received.clone()).start(), Nobody.start());
+        let queries = nobody.clone().recipient();
         let (apply, snapshot_store) = (nobody.clone().recipient(), nobody.recipient());
         let router = Router {
             roles: [(RoleKind::Learner, learner.clone().recipient())].into(),
-            state: Some(StateActors { apply, snapshot_store }),
+            state: Some(StateActors { apply, queries, snapshot_store }),
             ..Arc::into_inner(router()).unwrap()
         };
         let until = Time(0).after(Duration::from_secs(1));
         let query = || {
             let queries = vec![Bytes::new()];
-            ApplyInput::Query(QueryRequest { ticket: 1, next: Slot(0), until, queries })
+            QueryGroup::anonymous(QueryRequest { ticket: 1, next: Slot(0), until, queries })
         };
         let receive = || {
             let fetch = Message::Learner(LearnerMessage::Fetch { first: Slot(1) });
@@ -511,13 +528,10 @@ mod tests {
             let effects = vec![Effect::Apply { slot: Slot(1), value }];
             router.send_to_state_machine(ApplyInput::Effects(effects));
         };
-        assert!(router.try_send_to_state_machine(query()).is_ok());
+        assert!(router.try_send_queries(query()));
         apply(APPLY_QUEUE_MAX / 2);
         receive();
-        assert!(
-            router.try_send_to_state_machine(query()).is_err(),
-            "queries leave room for chosen values"
-        );
+        assert!(!router.try_send_queries(query()), "queries leave room for chosen values");
         apply(APPLY_QUEUE_MAX / 2);
         receive();
         // The mailbox keeps the order, so this message is handled after all others.

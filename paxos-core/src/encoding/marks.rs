@@ -14,6 +14,9 @@ const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";
 /// The reason of a failure begins with this if it is a refusal. So an older client shows it too.
 const REFUSED: &str = "refused: ";
 
+/// The reason of a denial. Invariant: it never changes, because replicas store and compare it.
+const DENIED: &str = "access was denied, and nothing has changed";
+
 /// The maximum length of a text that may contain input of a client, in characters.
 const TEXT_MAX: usize = 1000;
 
@@ -35,6 +38,17 @@ pub fn refusal(reason: impl Display) -> Vec<u8> {
 /// The reason, if the bytes are a [`refusal`].
 pub fn refusal_in(bytes: &[u8]) -> Option<&str> {
     failure_in(bytes)?.strip_prefix(REFUSED)
+}
+
+/// Bytes that stand for a command or query that the rule for access has denied. They are a
+/// [`failure`].
+pub fn denial() -> Vec<u8> {
+    failure(DENIED)
+}
+
+/// Whether the bytes are a [`denial`].
+pub fn is_denial(bytes: &[u8]) -> bool {
+    failure_in(bytes) == Some(DENIED)
 }
 
 /// Marks the stored reply to a repeated idempotency key.

@@ -9,6 +9,7 @@ use twox_hash::XxHash3_64;
 use crate::base::ids::{SessionId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::encoding::{Encoding, marks};
+use crate::service::access::AccessContext;
 use crate::service::events::{Event, Position};
 
 /// The context of a call. It has the same contents on every node, and it publishes events.
@@ -24,7 +25,7 @@ pub struct Context<'a> {
     pub version: u32,
     /// The session of the command; 0 in calls without a command.
     pub session: SessionId,
-    /// The name of the client from its certificate; empty in calls without a command.
+    /// The [identity](AccessContext::identity) of the caller; empty in calls without a command.
     pub identity: &'a str,
     events: &'a mut Vec<Event>,
     pub(crate) migrated: bool,
@@ -101,6 +102,12 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with_framework_version(self, framework: FrameworkVersion) -> Self {
         Context { framework, ..self }
+    }
+
+    /// The caller, as the [rule for access](crate::StateMachine::allows) gets it.
+    #[inline]
+    pub fn caller(&self) -> AccessContext<'a> {
+        AccessContext::new(self.identity, self.version)
     }
 
     /// The version of the framework that the cluster runs in this slot. No program of a release

@@ -78,7 +78,7 @@ impl TopicFilter {
     }
 
     /// The topic or the prefix.
-    pub(super) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         match self {
             TopicFilter::Exact(text) | TopicFilter::Prefix(text) => text,
         }

@@ -1,6 +1,7 @@
 //! The [`StateMachine`](state_machine::StateMachine) trait, which a replicated service implements,
 //! and the code that applies the log to it.
 
+pub mod access;
 pub mod batch;
 pub(crate) mod context;
 mod default_restore;

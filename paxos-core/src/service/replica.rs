@@ -37,8 +37,9 @@ use crate::extension::announcement::Announcement;
 use crate::extension::digests::LogDigest;
 use crate::protocol::local::{LocalMessage, Restored};
 use crate::protocol::value::{Batch, Value};
+use crate::service::access::{Access, AccessContext};
 use crate::service::batch::{Commands, Decoded, Undecodable, encode};
-use crate::service::events::Event;
+use crate::service::events::{Event, TopicFilter};
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::rejection::Rejection;
@@ -521,10 +522,12 @@ impl<S: StateMachine> Replica<S> {
     ) -> Vec<u8> {
         self.compact.exists |= encoding.is_compact();
         let place = place(context);
-        let (reply, hash) = match self.machine.try_apply(context, command) {
+        let is_allowed = self.machine.allows_command(context, &command);
+        let reply = if is_allowed { self.machine.try_apply(context, command) } else { None };
+        let (reply, hash) = match reply {
             Some(reply) => encode_result::<S, _>(&reply, encoding),
             None => {
-                let reply = self.missing_result();
+                let reply = if is_allowed { self.missing_result() } else { marks::denial() };
                 let hash = ContentHash::of(XxHash3_64::oneshot(&reply));
                 (reply, hash)
             }
@@ -538,7 +541,7 @@ impl<S: StateMachine> Replica<S> {
         self.machine.take_refusal().map_or_else(|| marks::failure(STATE_FAILED), marks::refusal)
     }
 
-    /// Answers an encoded query.
+    /// Answers an encoded query, for a caller with an empty identity.
     ///
     /// # Errors
     /// [`Rejection::NotACommand`] or [`Rejection::Unreadable`] if the bytes are not a valid query.
@@ -551,12 +554,34 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// As for [`Replica::query`].
     pub fn query_at(&self, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
+        self.query_for("", now, bytes)
+    }
+
+    /// Like [`Replica::query_at`], for this caller. The answer may be a [denial](marks::denial).
+    ///
+    /// # Errors
+    /// As for [`Replica::query`].
+    pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;
-        let Some(answer) = self.machine.try_query_at(now, decode_request::<S, _>(bytes)?) else {
+        let (caller, query) = (self.caller(identity), decode_request::<S, _>(bytes)?);
+        if !self.machine.allows(caller, Access::Query(&query)) {
+            return Ok(marks::denial().into());
+        }
+        let Some(answer) = self.machine.try_query_for(caller, now, query) else {
             return Ok(self.missing_result().into());
         };
         Ok(encode_answer::<S>(&answer, bytes).into())
+    }
+
+    /// Whether this caller may watch these topics in the present state.
+    pub fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
+        self.machine.allows(self.caller(identity), Access::Watch(topics))
+    }
+
+    /// A caller in the present state.
+    pub fn caller<'a>(&self, identity: &'a str) -> AccessContext<'a> {
+        AccessContext::new(identity, self.version_in(self.next))
     }
 }
 

@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::base::ids::{SessionId, Time};
 use crate::encoding::{Encoding, compact, marks};
 use crate::extension::migrated::StoredPart;
+use crate::service::access::{Access, AccessContext};
 pub use crate::service::context::Context;
 use crate::service::default_restore;
 
@@ -146,6 +147,31 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         self.query(query)
     }
 
+    /// Answers a query whose answer depends on the caller, such as a list of its own items.
+    /// Default: calls [`query_at`](Self::query_at).
+    fn query_for(&self, caller: AccessContext<'_>, now: Time, query: Self::Query) -> Self::Answer {
+        let _ = caller;
+        self.query_at(now, query)
+    }
+
+    /// The rule for access. It applies to every caller, also to admins. Default: allows all.
+    ///
+    /// It decides a command directly before [`apply`](Self::apply), a query in the state that
+    /// answers it, and a watch whenever events are delivered. A denied caller gets no reason.
+    ///
+    /// Like `apply`, it must be deterministic and quick, and must not panic. A new or changed rule
+    /// needs a higher [`VERSION`](Self::VERSION), and must decide as before while
+    /// [`AccessContext::version`] is lower. A service that wraps another one must forward this
+    /// method and [`query_for`](Self::query_for).
+    fn allows(
+        &self,
+        caller: AccessContext<'_>,
+        access: Access<'_, Self::Command, Self::Query>,
+    ) -> bool {
+        let _ = (caller, access);
+        true
+    }
+
     /// Called once when a new cluster is created from a backup, before any node runs.
     ///
     /// The old cluster may have handed out further ids or tokens after the backup. Raise each such
@@ -270,7 +296,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     /// The storage of a state that is not in memory. Only `paxos_actors::OnDisk` has one, and
-    /// implements this and the next three methods.
+    /// implements this and the next four methods.
     #[doc(hidden)]
     fn external_state(&mut self) -> Option<&mut dyn Any> {
         None
@@ -293,10 +319,27 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         Some(self.query_at(now, query))
     }
 
+    /// Like `try_query_at`, for [`query_for`](Self::query_for).
+    #[doc(hidden)]
+    fn try_query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: Self::Query,
+    ) -> Option<Self::Answer> {
+        Some(self.query_for(caller, now, query))
+    }
+
     /// The reason, if the last call has returned `None` for a refusal.
     #[doc(hidden)]
     fn take_refusal(&self) -> Option<String> {
         None
+    }
+
+    /// Asks the rule. A node implements it, to name the command if the rule fails.
+    #[doc(hidden)]
+    fn allows_command(&mut self, context: &Context<'_>, command: &Self::Command) -> bool {
+        self.allows(context.caller(), Access::Command(command))
     }
 }
 

@@ -187,6 +187,19 @@ impl Client {
         Err(FailedCall { error, doubt })
     }
 
+    /// Sends a call without an effect, and does not repeat it.
+    pub(super) fn try_once<'a>(&'a self, call: &'a Call) -> Boxed<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            match self.ask_once(call, self.deadline(), &mut Attempts::default()).await {
+                Step::Answered(_) => Ok(()),
+                Step::Failed(error) | Step::Refused(error) | Step::OutcomeUnknown(error, _) => {
+                    Err(error)
+                }
+                Step::NotSent | Step::NotOpened => Err(ClientError::Busy),
+            }
+        })
+    }
+
     async fn ask_once(&self, call: &Call, deadline: Instant, attempts: &mut Attempts) -> Step {
         let nodes = &self.inner.nodes;
         let wire = match nodes.current_wire() {
@@ -340,6 +353,7 @@ impl Client {
             Ok((Response::Done(Outcome::Replied(reply)), _)) => {
                 match (marks::refusal_in(&reply), marks::failure_in(&reply)) {
                     (Some(reason), _) => Err(ClientError::RefusedByService(reason.to_owned())),
+                    (None, Some(_)) if marks::is_denial(&reply) => Err(ClientError::Denied),
                     (None, Some(reason)) => Err(ClientError::ReplyLost(reason.to_owned())),
                     (None, None) => Ok(reply),
                 }

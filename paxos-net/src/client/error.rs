@@ -106,6 +106,10 @@ pub enum ClientError {
     /// The client was closed.
     #[error("the client was closed: create a new one")]
     Closed,
+    /// The [rule](paxos_core::StateMachine::allows) of the service denies the command, query or
+    /// watch. Nothing has changed. The request id or idempotency key is used up.
+    #[error("{}", Refused::Denied)]
+    Denied,
 }
 
 impl ClientError {
@@ -138,7 +142,9 @@ impl ClientError {
             ClientError::Refused(Refused::Unsupported) => 78,
             ClientError::TooLarge { .. }
             | ClientError::Refused(Refused::NoState { .. } | Refused::NotLeader { .. }) => 64,
-            ClientError::Refused(Refused::NotAllowed { .. }) | ClientError::Certificate(_) => 77,
+            ClientError::Refused(Refused::NotAllowed { .. })
+            | ClientError::Denied
+            | ClientError::Certificate(_) => 77,
             ClientError::Busy
             | ClientError::Behind { .. }
             | ClientError::Unavailable(_)
@@ -177,6 +183,7 @@ impl ClientError {
                 | ClientError::ReplyLost(_)
                 | ClientError::ServiceFault(_)
                 | ClientError::RefusedByService(_)
+                | ClientError::Denied
                 | ClientError::Rejected(Rejection::Unreadable(_))
                 | ClientError::Refused(Refused::Unsupported)
                 | ClientError::Closed
@@ -188,6 +195,7 @@ impl From<Refused> for ClientError {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Busy => ClientError::Busy,
+            Refused::Denied => ClientError::Denied,
             Refused::TooLarge { size, limit } => ClientError::TooLarge { size, limit },
             Refused::Unavailable(unavailable) => ClientError::Unavailable(unavailable),
             Refused::Rejected(rejection) => ClientError::Rejected(rejection),

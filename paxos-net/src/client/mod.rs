@@ -335,9 +335,12 @@ impl Client {
             };
             let done = self.run(session.id, session.next, &command, deadline).await;
             match &done {
-                Ok(_) | Err(ClientError::ReplyLost(_) | ClientError::RefusedByService(_)) => {
-                    permit.put_back(Session { next: session.next + 1, ..session })
-                }
+                Ok(_)
+                | Err(
+                    ClientError::ReplyLost(_)
+                    | ClientError::RefusedByService(_)
+                    | ClientError::Denied,
+                ) => permit.put_back(Session { next: session.next + 1, ..session }),
                 // The session has expired and the command was never sent: retry in a new session.
                 Err(ClientError::Rejected(Rejection::SessionExpired { .. })) => continue,
                 // The outcome is unknown, or client and node disagree on it: abandon the session.
@@ -430,6 +433,10 @@ impl Client {
                     return Err(ClientError::RefusedByService(reason.to_owned()));
                 }
                 if let Some(reason) = marks::failure_in(&answer) {
+                    if marks::is_denial(&answer) {
+                        self.read_from(next);
+                        return Err(ClientError::Denied);
+                    }
                     return Err(ClientError::ServiceFault(format!("the query failed: {reason}")));
                 }
                 self.read_from(next);

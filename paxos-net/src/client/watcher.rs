@@ -69,6 +69,26 @@ impl Client {
         let client = self.clone();
         Watcher { client, topics, after, fetched: VecDeque::new(), end: after }
     }
+
+    /// Asks one node whether the service allows this watch, without waiting for an event.
+    ///
+    /// # Errors
+    /// [`ClientError::Denied`] only if a state with all acknowledged commands denies it. Any other
+    /// error leaves the question open.
+    pub async fn check_watch(
+        &self,
+        topics: Vec<TopicFilter>,
+        after: Position,
+    ) -> Result<(), ClientError> {
+        match self.try_once(&Call::Watch { topics: topics.clone(), after, max: 0 }).await {
+            Err(ClientError::Denied) => {}
+            checked => return checked,
+        }
+        // The node may not have applied the grant yet.
+        let after = Position::start_of(self.read_index().await?);
+        let call = Call::Watch { topics, after, max: 0 };
+        self.ask(&call, self.deadline()).await.map(drop).map_err(|failed| failed.error)
+    }
 }
 
 impl Watcher {

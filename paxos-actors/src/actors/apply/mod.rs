@@ -22,13 +22,13 @@ use paxos_core::{
 
 use crate::actors::apply::commits::Committer;
 use crate::actors::apply::query_pool::{QueryPool, ReadState};
-use crate::actors::apply::watches::{Watches, send_replies};
+use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies};
 use crate::actors::snapshot_store::{self, FetchedStates};
 use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
-    AppliedBatch, ApplyInput, GatewayInput, QueryRequest, SnapshotInput, effect_size,
+    AppliedBatch, ApplyInput, GatewayInput, QueryGroup, SnapshotInput, effect_size,
 };
 use crate::runtime::router::{LogCapacity, SharedRouter};
 use crate::runtime::service::{ApplyError, BoxedReplica};
@@ -60,7 +60,7 @@ pub struct ApplyActor {
     fetched: FetchedStates,
     /// Effects that wait for disk space. They count towards the limit of the queue.
     held: VecDeque<Effect>,
-    waiting: BTreeMap<Slot, Vec<QueryRequest>>,
+    waiting: BTreeMap<Slot, Vec<QueryGroup>>,
     /// Whether a timer will answer the queries that wait for a commit.
     will_answer: bool,
     watches: Watches,
@@ -139,16 +139,29 @@ impl ApplyActor {
         Ok(committer.folder.check(&mut *self.replica)?)
     }
 
-    /// The upkeep notices if this takes too long.
-    fn handle_input(
-        &mut self,
-        input: ApplyInput,
-        context: &mut Context<Self>,
-    ) -> Result<(), ApplyError> {
+    /// The upkeep notices if this step takes too long.
+    fn monitored<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
         self.router.upkeep.begin_step();
-        let handled = self.on_input(input, context);
+        let result = step(self);
         self.router.upkeep.become_idle();
-        handled
+        result
+    }
+
+    /// Runs the step for a message of this size.
+    fn on_message(
+        &mut self,
+        size: usize,
+        context: &mut Context<Self>,
+        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
+    ) {
+        self.router.load.applying.fetch_sub(size, Ordering::Relaxed);
+        if !self.router.load.stopping.load(Ordering::Relaxed) {
+            self.guard(context, |actor, context| actor.monitored(|actor| step(actor, context)));
+            // Timers run only when the mailbox is empty.
+            if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
+                self.send_delayed_reports();
+            }
+        }
     }
 
     fn on_input(
@@ -158,10 +171,11 @@ impl ApplyActor {
     ) -> Result<(), ApplyError> {
         let mut batches = Vec::new();
         match input {
-            ApplyInput::Query(request) => return self.query(request, context),
+            ApplyInput::Query(request) => {
+                return self.query(QueryGroup::anonymous(request), context);
+            }
             ApplyInput::Watch(request) => {
-                send_replies(self.watches.watch(request));
-                return Ok(());
+                return self.serve_watchers(|watches, rule| watches.watch(request, rule));
             }
             ApplyInput::RejectWatchers(why) => {
                 send_replies(self.watches.reject_watchers(why));
@@ -192,8 +206,19 @@ impl ApplyActor {
             context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
         self.answer_ready(context)?;
-        send_replies(self.watches.ready());
-        Ok(())
+        self.serve_watchers(Watches::ready)
+    }
+
+    /// Sends the replies of a step, which gets the rule in the present state.
+    fn serve_watchers<R: IntoIterator<Item = WatchReply>>(
+        &mut self,
+        step: impl FnOnce(&mut Watches, WatchRule<'_>) -> R,
+    ) -> Result<(), ApplyError> {
+        let replica = &self.replica;
+        let replies =
+            step(&mut self.watches, &|identity, topics| replica.allows_watch(identity, topics));
+        // A failed database denies everything. Its watchers must move to another node instead.
+        self.check_database().map(|()| send_replies(replies))
     }
 
     /// Applies a slot. Returns the results of its batch if this run of this node proposed it.
@@ -403,13 +428,15 @@ impl ApplyActor {
         committer.watch_space(&mut *self.replica, &self.router)?;
         match self.held.is_empty() {
             true => self.save_if_due(),
-            false => self.handle_input(ApplyInput::Effects(Vec::new()), context),
+            false => {
+                self.monitored(|actor| actor.on_input(ApplyInput::Effects(Vec::new()), context))
+            }
         }
     }
 
     fn query(
         &mut self,
-        request: QueryRequest,
+        request: QueryGroup,
         context: &mut Context<Self>,
     ) -> Result<(), ApplyError> {
         if request.next <= self.replica.next() {
@@ -422,7 +449,7 @@ impl ApplyActor {
     /// Answers queries about the present state, or passes them to the pool.
     fn answer_all(
         &mut self,
-        requests: Vec<QueryRequest>,
+        requests: Vec<QueryGroup>,
         context: &mut Context<Self>,
     ) -> Result<(), ApplyError> {
         let (Some(pool), Some(committer)) = (&mut self.pool, &mut self.committer) else {
@@ -444,12 +471,20 @@ impl ApplyActor {
         let (time, reached) = self.advanced;
         let now = time.after(router.clock.now().since(reached));
         let (next, encodings) = (replica.next(), replica.summary().encodings);
-        let state = Arc::new(ReadState { reader, next, now, encodings });
-        requests.into_iter().for_each(|request| pool.submit(&state, request));
+        let version = replica.configurations().at(next).service_version;
+        let state = Arc::new(ReadState { reader, next, now, version, encodings });
+        for request in requests {
+            let mut denied = Vec::new();
+            if !state.reader.has_rule {
+                denied.extend(request.queries.iter().map(|(by, it)| replica.denies_query(by, it)));
+                committer.folder.check(replica)?;
+            }
+            pool.submit(&state, request, &denied);
+        }
         Ok(())
     }
 
-    fn answer_later(&mut self, requests: Vec<QueryRequest>, at: Time, context: &mut Context<Self>) {
+    fn answer_later(&mut self, requests: Vec<QueryGroup>, at: Time, context: &mut Context<Self>) {
         self.waiting.entry(self.replica.next()).or_default().extend(requests);
         if !std::mem::replace(&mut self.will_answer, true) {
             context.run_later(at.since(self.router.clock.now()), |actor, context| {
@@ -459,7 +494,7 @@ impl ApplyActor {
         }
     }
 
-    fn answer(&mut self, request: QueryRequest) -> Result<(), ApplyError> {
+    fn answer(&mut self, request: QueryGroup) -> Result<(), ApplyError> {
         let (ticket, next) = (request.ticket, self.replica.next());
         let mut since = self.router.clock.now();
         if request.until <= since {
@@ -468,10 +503,10 @@ impl ApplyActor {
         }
         self.router.load.answering.store(ticket, Ordering::Relaxed);
         let (mut answers, last) = (Vec::new(), request.queries.len() - 1);
-        for (index, query) in request.queries.iter().enumerate() {
+        for (index, (identity, query)) in request.queries.iter().enumerate() {
             self.router.upkeep.begin_step();
             let (time, reached) = self.advanced;
-            answers.push(self.replica.query_at(time.after(since.since(reached)), query));
+            answers.push(self.replica.query_for(identity, time.after(since.since(reached)), query));
             self.check_database()?;
             let now = self.router.clock.now();
             if index == last || now.since(since) >= ANSWER_DELAY_MAX {
@@ -517,6 +552,7 @@ impl Actor for ApplyActor {
             // Ticks continue when a full disk has space again.
             actor.guard(context, |actor, context| {
                 actor.report_deadline();
+                actor.monitored(|actor| actor.serve_watchers(Watches::revoked))?;
                 actor.watch_database(context)
             });
         });
@@ -540,13 +576,14 @@ impl Handler<ApplyInput> for ApplyActor {
         if matches!(input, ApplyInput::Shutdown) {
             return context.stop();
         }
-        self.router.load.applying.fetch_sub(input.size(), Ordering::Relaxed);
-        if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.guard(context, |actor, context| actor.handle_input(input, context));
-            // Timers run only when the mailbox is empty.
-            if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
-                self.send_delayed_reports();
-            }
-        }
+        self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
+    }
+}
+
+impl Handler<QueryGroup> for ApplyActor {
+    type Result = ();
+
+    fn handle(&mut self, queries: QueryGroup, context: &mut Context<Self>) {
+        self.on_message(queries.size(), context, |actor, context| actor.query(queries, context));
     }
 }

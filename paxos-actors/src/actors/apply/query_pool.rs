@@ -14,9 +14,9 @@ use paxos_core::encoding::marks;
 use paxos_core::{AcceptedEncodings, Slot, Time};
 use paxos_net::protocol::Refused;
 
-use crate::database::{AnyReader, QueryContext, ServiceRefusal};
+use crate::database::{AnyReader, DeniedQuery, QueryContext, ServiceRefusal};
 use crate::runtime::database_folder::DatabaseFolder;
-use crate::runtime::messages::{PooledAnswer, PooledAnswers, QueryRequest};
+use crate::runtime::messages::{PooledAnswer, PooledAnswers, QueryGroup};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::panics;
 
@@ -42,6 +42,7 @@ pub(super) struct ReadState {
     pub(super) reader: AnyReader,
     pub(super) next: Slot,
     pub(super) now: Time,
+    pub(super) version: u32,
     pub(super) encodings: AcceptedEncodings,
 }
 
@@ -66,6 +67,8 @@ struct QueryJob {
     ticket: u64,
     index: usize,
     until: Time,
+    identity: Arc<str>,
+    is_denied: bool,
     query: Bytes,
 }
 
@@ -82,13 +85,16 @@ impl QueryPool {
         QueryPool { shared: Arc::new(shared), threads: Vec::new(), has_threads }
     }
 
-    pub(super) fn submit(&mut self, state: &Arc<ReadState>, request: QueryRequest) {
-        let QueryRequest { ticket, until, queries, .. } = request;
-        let jobs = queries.into_iter().enumerate().map(|(index, query)| QueryJob {
+    /// `denied` has the decision about each query. It is empty if the reader decides.
+    pub(super) fn submit(&mut self, state: &Arc<ReadState>, request: QueryGroup, denied: &[bool]) {
+        let QueryGroup { ticket, until, queries, .. } = request;
+        let jobs = queries.into_iter().enumerate().map(|(index, (identity, query))| QueryJob {
             state: state.clone(),
             ticket,
             index,
             until,
+            identity,
+            is_denied: denied.get(index) == Some(&true),
             query,
         });
         if !self.start_threads(state.reader.limits.threads) {
@@ -157,17 +163,22 @@ impl SharedQueries {
     }
 
     fn run(&self, job: &QueryJob) {
-        let ReadState { reader, next, now, .. } = &*job.state;
+        let ReadState { reader, next, now, version, .. } = &*job.state;
         let rest = job.until.since(self.router.clock.now());
         if rest.is_zero() || self.is_closing() {
             return self.send(job, *next, Err(Refused::Busy));
         }
+        if job.is_denied {
+            return self.send(job, *next, Ok(marks::denial().into()));
+        }
         let limit = reader.limits.time.min(rest - ANSWER_TIME.min(rest / 4));
         let mut context = QueryContext::cancelled_by(self.is_closing.clone(), *now, limit);
+        (context.identity, context.version) = (job.identity.clone(), *version);
         let answer = self.answer(job, &mut context).unwrap_or_else(|error| {
             match ServiceRefusal::within(&error) {
                 _ if self.is_closing() || error.kind() == ErrorKind::WouldBlock => {}
                 Some(refusal) => return Ok(marks::refusal(refusal).into()),
+                None if DeniedQuery::is_in(&error) => return Ok(marks::denial().into()),
                 None => self.router.fail(self.folder.failed_in("a query", &error).into()),
             }
             Err(Refused::Busy)

@@ -32,6 +32,12 @@ impl Default for WatchOptions {
 /// Approximate memory for a waiting request, in addition to its topics.
 const REQUEST_BYTES: usize = 400;
 
+/// How many filters one call of [`Watches::revoked`] checks. Commands wait meanwhile.
+const CHECKS_MAX: usize = 2048;
+
+/// Whether an identity may watch some topics in the present state.
+pub type WatchRule<'a> = &'a dyn Fn(&str, &TopicFilter) -> bool;
+
 /// A response and its receiver.
 pub type WatchReply = (Arc<Caller>, ClientResponse);
 
@@ -50,6 +56,10 @@ pub struct Watches {
     deadlines: BTreeSet<(Time, u64)>,
     /// The requests for which there are events, and the slot of the first one.
     ready: BTreeMap<u64, Slot>,
+    /// The requests with a position that this node has not reached. It may lack their grants.
+    ahead: BTreeSet<(Slot, u64)>,
+    /// The number of the request at which [`Watches::revoked`] continues.
+    next_check: u64,
     /// The number of the last waiting request.
     last: u64,
     bytes: usize,
@@ -66,6 +76,8 @@ impl Watches {
             topics: TopicIndex::default(),
             deadlines: BTreeSet::new(),
             ready: BTreeMap::new(),
+            ahead: BTreeSet::new(),
+            next_check: 0,
             last: 0,
             bytes: 0,
             bytes_by_identity: BTreeMap::new(),
@@ -103,14 +115,16 @@ impl Watches {
     }
 
     /// Handles a request. Returns the response, or `None` if the request waits for events.
-    pub fn watch(&mut self, request: WatchRequest) -> Option<WatchReply> {
+    pub fn watch(&mut self, mut request: WatchRequest, rule: WatchRule<'_>) -> Option<WatchReply> {
         let size = |topic: &TopicFilter| topic.size() <= FILTER_BYTES_MAX;
         if request.topics.len() > FILTERS_MAX || !request.topics.iter().all(size) {
             return Some(refuse(request, Refused::TooManyTopics));
         }
-        match self.page(&request, request.after) {
-            Page::Events { events, .. } if events.is_empty() => {}
-            page => return Some(answer(request, page)),
+        if self.denies(&request, rule) {
+            return Some(refuse(request, Refused::Denied));
+        }
+        if let Some(page) = self.page(&mut request, rule) {
+            return Some(answer(request, page));
         }
         let bytes = size_of(&request);
         let identity = &request.caller.identity;
@@ -125,19 +139,41 @@ impl Watches {
         self.last += 1;
         self.topics.insert(self.last, &request.topics);
         self.deadlines.insert((request.until, self.last));
+        if self.is_ahead(&request) {
+            self.ahead.insert((request.after.slot, self.last));
+        }
         self.waiting.insert(self.last, request);
         None
     }
 
     /// The responses to requests for which there are events now.
-    pub fn ready(&mut self) -> Vec<WatchReply> {
+    pub fn ready(&mut self, rule: WatchRule<'_>) -> Vec<WatchReply> {
+        let next = self.recent.next();
+        for (_, number) in self.ahead.iter().take_while(|(slot, _)| *slot <= next) {
+            self.ready.entry(*number).or_insert(next);
+        }
         let ready = std::mem::take(&mut self.ready).into_iter();
         let answered = ready.filter_map(|(number, slot)| {
-            let request = self.remove(number)?;
-            let page = self.page(&request, request.after.max(Position::start_of(slot)));
-            Some(answer(request, page))
+            let mut request = self.remove(number)?;
+            request.after = request.after.max(Position::start_of(slot));
+            self.watch(request, rule)
         });
         answered.collect()
+    }
+
+    /// Refuses waiting requests that have lost their right. Each call checks the next ones.
+    pub fn revoked(&mut self, rule: WatchRule<'_>) -> Vec<WatchReply> {
+        let (mut denied, mut checks) = (Vec::new(), 0);
+        for (number, request) in self.waiting.range(std::mem::take(&mut self.next_check)..) {
+            if checks >= CHECKS_MAX {
+                self.next_check = *number;
+                break;
+            }
+            checks += request.topics.len();
+            denied.extend(self.denies(request, rule).then_some(*number));
+        }
+        let denied = denied.into_iter().filter_map(|number| self.remove(number));
+        denied.map(|request| refuse(request, Refused::Denied)).collect()
     }
 
     /// The responses to requests that have expired. Also removes the requests of clients that have
@@ -153,6 +189,10 @@ impl Watches {
         let end = Position::start_of(self.recent.next());
         let answered = expired.into_iter().filter_map(|number| {
             let request = self.remove(number)?;
+            if request.max == 0 {
+                // An empty page would mean that the watch is allowed.
+                return Some(refuse(request, Refused::Busy));
+            }
             let end = request.after.max(end);
             Some(answer(request, Page::Events { events: Vec::new(), end }))
         });
@@ -171,6 +211,7 @@ impl Watches {
         self.topics.remove(number, &request.topics);
         self.deadlines.remove(&(request.until, number));
         self.ready.remove(&number);
+        self.ahead.remove(&(request.after.slot, number));
         let bytes = size_of(&request);
         self.bytes -= bytes;
         if let Some(share) = self.bytes_by_identity.get_mut(&request.caller.identity) {
@@ -182,11 +223,44 @@ impl Watches {
         Some(request)
     }
 
-    /// The events for a request after this position.
-    fn page(&mut self, request: &WatchRequest, after: Position) -> Page {
-        let max = usize::try_from(request.max).unwrap_or(usize::MAX);
-        self.recent.search(&request.topics, after, max.min(self.options.page_events))
+    fn is_ahead(&self, request: &WatchRequest) -> bool {
+        request.after.slot > self.recent.next()
     }
+
+    fn denies(&self, request: &WatchRequest, rule: WatchRule<'_>) -> bool {
+        !self.is_ahead(request)
+            && !request.topics.iter().all(|topics| rule(&request.caller.identity, topics))
+    }
+
+    /// The page for an allowed request, or `None` if it has to wait. Skips the denied events.
+    fn page(&mut self, request: &mut WatchRequest, rule: WatchRule<'_>) -> Option<Page> {
+        if request.max == 0 {
+            let empty = Page::Events { events: Vec::new(), end: request.after };
+            return (!self.is_ahead(request)).then_some(empty);
+        }
+        let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(self.options.page_events);
+        let mut page = self.recent.search(&request.topics, request.after, max);
+        if let Page::Events { events, end } = &mut page {
+            if request.topics.iter().any(|topics| matches!(topics, TopicFilter::Prefix(_))) {
+                events.retain_mut(|event| allows_topic(&request.caller, &mut event.topic, rule));
+            }
+            // After a full page of denied events, the client asks again. That limits one step.
+            if events.is_empty() && end.slot >= self.recent.next() {
+                request.after = *end;
+                return None;
+            }
+        }
+        Some(page)
+    }
+}
+
+/// Moves the topic into a filter and back, which saves a copy for each event.
+fn allows_topic(caller: &Caller, topic: &mut String, rule: WatchRule<'_>) -> bool {
+    let exact = TopicFilter::Exact(std::mem::take(topic));
+    let is_allowed = rule(&caller.identity, &exact);
+    let (TopicFilter::Exact(text) | TopicFilter::Prefix(text)) = exact;
+    *topic = text;
+    is_allowed
 }
 
 /// The approximate memory for a waiting request. The index contains its topics again.
@@ -217,6 +291,9 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use paxos_net::Replies;
+
+    const ALL: WatchRule<'_> = &|_, _| true;
+    const NOTHING: WatchRule<'_> = &|_, _| false;
 
     /// Watchers that may wait with this number of small requests.
     fn watches(waiting: usize) -> Watches {
@@ -250,9 +327,9 @@ mod tests {
     #[test]
     fn a_watcher_waits_until_there_are_events_or_its_request_expires() {
         let mut watches = watches(100);
-        assert!(watches.watch(request(1, Position::default())).is_none());
+        assert!(watches.watch(request(1, Position::default()), ALL).is_none());
         watches.add(Slot(1), &[event(1, "b")]);
-        assert!(watches.ready().is_empty(), "another topic");
+        assert!(watches.ready(ALL).is_empty(), "another topic");
         assert!(watches.expired(Time(99)).is_empty());
         let end = Position::start_of(Slot(2));
         let nothing = Page::Events { events: vec![], end };
@@ -261,22 +338,75 @@ mod tests {
             [(1, nothing)],
             "the response contains the position reached"
         );
-        assert!(watches.watch(request(2, end)).is_none());
+        assert!(watches.watch(request(2, end), ALL).is_none());
         watches.add(Slot(2), &[event(2, "a")]);
         let events = vec![event(2, "a")];
         let something = Page::Events { events, end: Position::start_of(Slot(3)) };
-        assert_eq!(pages(watches.ready()), [(2, something)]);
+        assert_eq!(pages(watches.ready(ALL)), [(2, something)]);
         assert!(watches.waiting.is_empty());
     }
 
     #[test]
     fn waiting_watchers_are_rejected_if_the_node_has_no_leader() {
         let mut watches = watches(100);
-        assert!(watches.watch(request(1, Position::default())).is_none());
+        assert!(watches.watch(request(1, Position::default()), ALL).is_none());
         let why = Unavailable { reached: 1, total: 3, needed: 2 };
         let [(_, reply)] = &watches.reject_watchers(why)[..] else { panic!("one waited") };
         assert_eq!((reply.id, &reply.response), (1, &Response::Refused(Refused::Unavailable(why))));
         assert!(watches.waiting.is_empty() && watches.reject_watchers(why).is_empty());
+    }
+
+    fn denials(replies: impl IntoIterator<Item = WatchReply>) -> usize {
+        let responses: Vec<_> = replies.into_iter().map(|(_, reply)| reply.response).collect();
+        assert!(responses.iter().all(|it| *it == Response::Refused(Refused::Denied)));
+        responses.len()
+    }
+
+    #[test]
+    fn the_state_at_the_delivery_decides_about_events() {
+        let mut watches = watches(100);
+        assert!(watches.watch(request(1, Position::default()), ALL).is_none());
+        watches.add(Slot(1), &[event(1, "a")]);
+        assert_eq!(denials(watches.ready(NOTHING)), 1);
+        assert_eq!(denials(watches.watch(request(2, Position::default()), NOTHING)), 1);
+    }
+
+    #[test]
+    fn waiting_watchers_are_checked_in_turns() {
+        let mut watches = watches(4 * CHECKS_MAX);
+        for id in 0..CHECKS_MAX as u64 + 5 {
+            assert!(watches.watch(request(id, Position::default()), ALL).is_none());
+        }
+        let rounds = [ALL, NOTHING, NOTHING].map(|rule| denials(watches.revoked(rule)));
+        assert_eq!((rounds, watches.bytes), ([0, 5, CHECKS_MAX], 0));
+    }
+
+    #[test]
+    fn a_node_decides_once_it_has_reached_the_position_of_a_watcher() {
+        let mut watches = watches(100);
+        let ahead = |max| WatchRequest { max, ..request(1, Position::start_of(Slot(3))) };
+        assert!(watches.watch(ahead(0), NOTHING).is_none());
+        assert_eq!(watches.expired(Time(100))[0].1.response, Response::Refused(Refused::Busy));
+        assert!(watches.watch(ahead(10), NOTHING).is_none());
+        watches.add(Slot(1), &[]);
+        assert!(watches.ready(NOTHING).is_empty() && watches.revoked(NOTHING).is_empty());
+        watches.add(Slot(2), &[]);
+        assert_eq!((denials(watches.ready(NOTHING)), watches.ahead.len()), (1, 0));
+    }
+
+    #[test]
+    fn a_denied_event_under_an_allowed_prefix_wakes_no_watcher() {
+        let mut watches = watches(100);
+        let rule: WatchRule<'_> = &|_, topics| topics.text() != "secret";
+        let topics = vec![TopicFilter::Prefix(String::new())];
+        let request = WatchRequest { topics, ..request(1, Position::default()) };
+        assert!(watches.watch(request, rule).is_none());
+        watches.add(Slot(1), &[event(1, "secret")]);
+        assert!(watches.ready(rule).is_empty());
+        watches.add(Slot(2), &[event(2, "a")]);
+        watches.add(Slot(3), &[event(3, "secret")]);
+        let page = Page::Events { events: vec![event(2, "a")], end: Position::start_of(Slot(4)) };
+        assert_eq!(pages(watches.ready(rule)), [(1, page)]);
     }
 
     #[test]
@@ -284,7 +414,7 @@ mod tests {
         let mut watches = watches(100);
         let (closed, open) = (request(1, Position::default()), request(2, Position::default()));
         let replies = closed.caller.replies.clone();
-        assert!(watches.watch(closed).is_none() && watches.watch(open).is_none());
+        assert!(watches.watch(closed, ALL).is_none() && watches.watch(open, ALL).is_none());
         replies.close();
         assert!(watches.expired(Time(0)).is_empty());
         assert_eq!(watches.waiting.len(), 1);
@@ -294,36 +424,36 @@ mod tests {
     #[test]
     fn a_quiet_watcher_misses_nothing_however_many_events_others_receive() {
         let mut watches = watches(100);
-        assert!(watches.watch(request(1, Position::default())).is_none());
+        assert!(watches.watch(request(1, Position::default()), ALL).is_none());
         for slot in 1..=50 {
             watches.add(Slot(slot), &[event(slot, "b")]);
-            assert!(watches.ready().is_empty());
+            assert!(watches.ready(ALL).is_empty());
         }
         watches.add(Slot(51), &[event(51, "a")]);
         let events = vec![event(51, "a")];
         let something = Page::Events { events, end: Position::start_of(Slot(52)) };
-        assert_eq!(pages(watches.ready()), [(1, something)]);
+        assert_eq!(pages(watches.ready(ALL)), [(1, something)]);
         // A slot with more events than the buffer holds.
-        assert!(watches.watch(request(2, Position::start_of(Slot(52)))).is_none());
+        assert!(watches.watch(request(2, Position::start_of(Slot(52))), ALL).is_none());
         watches.add(Slot(52), &vec![event(52, "b"); 3]);
-        assert_eq!(pages(watches.ready()), [(2, Page::Lagged { next: Slot(53) })]);
+        assert_eq!(pages(watches.ready(ALL)), [(2, Page::Lagged { next: Slot(53) })]);
     }
 
     #[test]
     fn cli7_a_slow_watcher_is_told_which_events_it_missed() {
         let mut watches = watches(100);
         assert!(
-            watches.watch(request(1, Position::start_of(Slot(10)))).is_none(),
+            watches.watch(request(1, Position::start_of(Slot(10))), ALL).is_none(),
             "the watcher is ahead of the node"
         );
         for slot in 1..=5 {
             watches.add(Slot(slot), &[event(slot, "a")]);
         }
-        assert!(watches.ready().is_empty());
-        let late = watches.watch(request(2, Position::start_of(Slot(3)))).unwrap();
+        assert!(watches.ready(ALL).is_empty());
+        let late = watches.watch(request(2, Position::start_of(Slot(3))), ALL).unwrap();
         assert_eq!(pages(vec![late]), [(2, Page::Lagged { next: Slot(4) })]);
         watches.restored(Slot(21));
-        assert_eq!(pages(watches.ready()), [(1, Page::Lagged { next: Slot(21) })]);
+        assert_eq!(pages(watches.ready(ALL)), [(1, Page::Lagged { next: Slot(21) })]);
     }
 
     #[test]
@@ -335,7 +465,8 @@ mod tests {
             None => None,
         };
         let end = Position::start_of(Slot(1));
-        let asked: Vec<_> = (0..9).map(|id| refused(watches.watch(request(id, end)))).collect();
+        let asked: Vec<_> =
+            (0..9).map(|id| refused(watches.watch(request(id, end), ALL))).collect();
         assert_eq!(
             asked.iter().filter(|refused| refused.is_none()).count(),
             6,
@@ -346,7 +477,7 @@ mod tests {
         let long = vec![TopicFilter::Exact("x".repeat(FILTER_BYTES_MAX + 1))];
         for topics in [many, long] {
             let request = WatchRequest { topics, ..request(1, end) };
-            assert_eq!(refused(watches.watch(request)), Some(Refused::TooManyTopics));
+            assert_eq!(refused(watches.watch(request, ALL)), Some(Refused::TooManyTopics));
         }
     }
 }

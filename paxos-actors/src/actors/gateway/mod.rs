@@ -194,7 +194,7 @@ impl GatewayActor {
                 GatewayAction::Send(message) => self.router.send_local(message),
                 GatewayAction::Query(query) => {
                     let ticket = query.ticket;
-                    if self.router.try_send_to_state_machine(ApplyInput::Query(query)).is_err() {
+                    if !self.router.try_send_queries(query) {
                         self.request_table.queries_refused(ticket);
                     }
                 }

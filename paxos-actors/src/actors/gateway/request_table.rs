@@ -34,7 +34,7 @@ use paxos_net::protocol::{
 
 use super::pending::{Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
-use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryRequest, WatchRequest};
+use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use crate::runtime::router::LogCapacity;
 use batches::Batches;
 use freshness::Freshness;
@@ -65,7 +65,7 @@ pub enum GatewayAction {
     /// Send a message to the roles of this node.
     Send(LocalMessage),
     /// Send queries to the state machine.
-    Query(QueryRequest),
+    Query(QueryGroup),
     /// Send a watcher to the state machine.
     Watch(WatchRequest),
     /// Reject all waiting watchers, because this node reaches no leader.

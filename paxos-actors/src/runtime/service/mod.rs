@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::service::replica::service_of_snapshot;
+use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
 use paxos_core::{
-    Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage, Lineage, LocalMessage,
+    Access, Applied, Configurations, FrameworkVersion, KeyLimits, KeyUsage, Lineage, LocalMessage,
     LogDigest, Rejection, Replica, RestoreError, Restored, ServiceTypes, ServiceVisitor, Slot,
-    StateDigest, StateMachine, Time, Undecodable, Value,
+    StateDigest, StateMachine, Time, TopicFilter, Undecodable, Value,
 };
 
 pub use self::logged_command::LoggedCommand;
@@ -139,7 +140,7 @@ impl From<ApplyError> for Failure {
     }
 }
 
-/// The methods of [`Replica`] that a node calls. `apply` and `query_at` also catch panics.
+/// The methods of [`Replica`] that a node calls. Those that run a request also catch panics.
 pub(crate) trait AnyReplica: Send {
     fn next(&self) -> Slot;
     fn sessions(&self) -> usize;
@@ -161,7 +162,10 @@ pub(crate) trait AnyReplica: Send {
     fn report_deadline(&mut self) -> Option<LocalMessage>;
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError>;
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError>;
-    fn query_at(&self, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
+    fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
+    /// False for bytes that are no query: their caller gets another error.
+    fn denies_query(&self, identity: &str, query: &[u8]) -> bool;
+    fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool;
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
     fn into_snapshot(self: Box<Self>) -> Bytes;
@@ -260,9 +264,18 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         Replica::apply_missing(self, values)
     }
 
-    fn query_at(&self, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
-        panics::catch(|| Replica::query_at(self, now, query))
+    fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
+        panics::catch(|| Replica::query_for(self, identity, now, query))
             .unwrap_or_else(|panic| Ok(panics::as_answer(&panic)))
+    }
+
+    fn denies_query(&self, identity: &str, query: &[u8]) -> bool {
+        let denies = |query| !self.machine().allows(self.caller(identity), Access::Query(&query));
+        panics::catch(|| decode_request::<S, S::Query>(query).is_ok_and(denies)).unwrap_or(true)
+    }
+
+    fn allows_watch(&self, identity: &str, topics: &TopicFilter) -> bool {
+        panics::catch(|| Replica::allows_watch(self, identity, topics)).unwrap_or(false)
     }
 
     fn verify_encoding(&self) -> Result<(), RestoreError> {

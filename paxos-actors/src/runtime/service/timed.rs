@@ -4,7 +4,9 @@ use std::any::{Any, type_name};
 use std::time::{Duration, Instant};
 
 use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, Encoding, RestoreError, SessionId, StateMachine, Time};
+use paxos_core::{
+    Access, AccessContext, Context, Encoding, RestoreError, SessionId, StateMachine, Time,
+};
 use serde::de::value::Error as Stopped;
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
@@ -43,7 +45,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, command: S::Command) -> Option<S::Reply> {
-        panics::begin(ServiceCall::Command(context.index));
         let head = Head::of(&command);
         let name = || format!("command {}", head.name());
         let reply = measured(|| self.0.try_apply(context, command), name);
@@ -55,9 +56,27 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.0.query(query)
     }
 
-    fn try_query_at(&self, now: Time, query: S::Query) -> Option<S::Answer> {
+    fn try_query_for(
+        &self,
+        caller: AccessContext<'_>,
+        now: Time,
+        query: S::Query,
+    ) -> Option<S::Answer> {
         let head = Head::of(&query);
-        measured(|| self.0.try_query_at(now, query), || format!("query {}", head.name()))
+        measured(|| self.0.try_query_for(caller, now, query), || format!("query {}", head.name()))
+    }
+
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, S::Command, S::Query>) -> bool {
+        self.0.allows(caller, access)
+    }
+
+    fn allows_command(&mut self, context: &Context<'_>, command: &S::Command) -> bool {
+        panics::begin(ServiceCall::Command(context.index));
+        let is_allowed = self.0.allows_command(context, command);
+        if !is_allowed {
+            self.note_failure();
+        }
+        is_allowed
     }
 
     fn take_refusal(&self) -> Option<String> {

@@ -1,7 +1,8 @@
 //! The hook that converts a state when its cluster rises to a new version.
 
-use paxos_actors::{Context, Encoding, StateMachine};
-use paxos_core::{Replica, Value};
+use paxos_actors::{Access, AccessContext, Context, Encoding, StateMachine};
+use paxos_core::encoding::marks;
+use paxos_core::{IdempotencyKey, Operation, Outcome, Replica, Value};
 use paxos_testkit::Local;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -24,6 +25,11 @@ impl<const VERSION: u32> StateMachine for Price<VERSION> {
     fn apply(&mut self, context: &mut Context<'_>, by: u64) {
         self.0 += by * 10_u64.pow(context.version - 1);
         context.publish("raised", &json!({ "by": by }));
+    }
+
+    /// From version 2 on, a raise has a limit.
+    fn allows(&self, caller: AccessContext<'_>, access: Access<'_, u64, ()>) -> bool {
+        caller.version < 2 || !matches!(access, Access::Command(100..))
     }
 
     fn on_upgrade(&mut self, context: &mut Context<'_>, to: u32) {
@@ -76,6 +82,21 @@ fn the_hook_follows_the_commands_of_the_last_old_slot_whichever_snapshot_a_node_
         replica.apply_missing(&price.log).unwrap();
         assert_eq!(replica.snapshot(), price.replica.snapshot());
     }
+}
+
+#[test]
+fn a_new_rule_for_access_decides_only_the_slots_of_its_version() {
+    let mut price = Driver::<Price<2>>::in_version(1);
+    let start = price.replica.snapshot();
+    price.run(100);
+    price.upgrade();
+    let command = Encoding::SelfDescribing.encode(&100).unwrap().into();
+    let operation = Operation::RunOnce { key: IdempotencyKey::new("key", b""), command };
+    assert_eq!(price.operate(vec![("app", operation)]), [Outcome::Replied(marks::denial().into())]);
+    assert_eq!(price.replica.machine().0, 1000);
+    let mut replayed = Replica::<Price<2>>::restore(&start).unwrap();
+    replayed.apply_missing(&price.log).unwrap();
+    assert_eq!(replayed.snapshot(), price.replica.snapshot());
 }
 
 #[actix_rt::test]

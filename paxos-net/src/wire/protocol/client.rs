@@ -106,7 +106,7 @@ pub enum Call {
         topics: Vec<TopicFilter>,
         /// Only events after this position are returned.
         after: Position,
-        /// The maximum number of events to return.
+        /// The maximum number of events to return. With 0, the node only checks the access.
         max: u64,
     },
     /// Return the membership that the node knows.
@@ -393,6 +393,9 @@ pub enum Refused {
         /// The obstacle, and what to do.
         why: String,
     },
+    /// The rule of the service denies the watch.
+    #[error("access denied: the service does not allow this call for this identity")]
+    Denied,
 }
 
 fn names(nodes: &[NodeId]) -> String {

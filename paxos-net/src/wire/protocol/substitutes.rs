@@ -40,6 +40,9 @@ impl ClientResponse {
             let why = format!("the membership change is refused: {why}");
             self.response = Response::Refused(Refused::TransferFailed { why });
         }
+        if let Response::Refused(refused @ Refused::Denied) = &mut self.response {
+            *refused = Refused::NotAllowed { identity: "access denied: the caller".to_owned() };
+        }
     }
 
     /// Replaces what a program of release 056cc99 cannot decode.

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use paxos_core::{NodeId, ReadLevel, Slot, Time};
 use paxos_net::protocol::{Call, ClientRequest, Forwarded, Relay};
 
 use crate::actors::gateway::pending::Pending;
-use crate::runtime::messages::QueryRequest;
+use crate::runtime::messages::QueryGroup;
 
 /// Timeout of a request for a read index at the leader's gateway.
 const INDEX_TIMEOUT_MS: u64 = 5_000;
@@ -56,7 +55,7 @@ pub(super) struct ConfirmedGroup {
     /// The requests that need only the read index. They have left the group.
     pub(super) index_requests: Vec<Pending>,
     /// The queries of the other requests, if there are any.
-    pub(super) query: Option<QueryRequest>,
+    pub(super) query: Option<QueryGroup>,
 }
 
 impl Reads {
@@ -80,7 +79,7 @@ impl Reads {
     }
 
     /// Adds a stale read. It needs no confirmation, only every slot below `next`.
-    pub(super) fn add_stale(&mut self, ticket: u64, next: Slot, pending: Pending) -> QueryRequest {
+    pub(super) fn add_stale(&mut self, ticket: u64, next: Slot, pending: Pending) -> QueryGroup {
         let group = Group {
             level: ReadLevel::Stale,
             asked_node: None,
@@ -233,14 +232,16 @@ impl Group {
         self.pending.iter_mut().filter_map(|place| place.take_if(|it| selected(it))).collect()
     }
 
-    fn query(&self, ticket: u64, next: Slot) -> QueryRequest {
+    fn query(&self, ticket: u64, next: Slot) -> QueryGroup {
         let until = self.pending.iter().flatten().map(|pending| pending.deadline).max();
         let query = |pending: &Option<Pending>| match pending {
-            Some(Pending { call: Call::Query { query, .. }, .. }) => query.clone(),
-            Some(_) | None => Bytes::new(),
+            Some(Pending { call: Call::Query { query, .. }, identity, .. }) => {
+                (identity.clone(), query.clone())
+            }
+            Some(_) | None => Default::default(),
         };
         let queries = self.pending.iter().map(query).collect();
-        QueryRequest { ticket, next, until: until.unwrap_or_default(), queries }
+        QueryGroup { ticket, next, until: until.unwrap_or_default(), queries }
     }
 }
 
