@@ -138,7 +138,7 @@ impl Ingress {
         })
     }
 
-    fn details(&self, peers: &Peers) -> NodeDetails {
+    fn details(&self, caller: &Caller, peers: &Peers) -> NodeDetails {
         let status = self.router.upkeep.status().clone();
         let mut network = self.settings.clone();
         network.links = status.links;
@@ -156,6 +156,7 @@ impl Ingress {
         details.network = Some(Box::new(network));
         details.commands = self.router.load.throughput.lock().rate;
         details.keys = status.keys.map(Box::new);
+        health::restrict_to(&caller.identity, &mut details);
         details
     }
 
@@ -301,7 +302,7 @@ impl Service for Ingress {
             return ExtendedResponse::Refused(Refused::Busy);
         };
         match call {
-            ExtendedCall::Details => ExtendedResponse::Details(self.details(peers)),
+            ExtendedCall::Details => ExtendedResponse::Details(self.details(caller, peers)),
             ExtendedCall::ChangeLease(change) => {
                 self.change_setting(caller, &ExtendedEntry::Lease(change))
             }

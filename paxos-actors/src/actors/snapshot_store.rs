@@ -24,6 +24,7 @@ use self::chunks::{ChunkSender, READS_MAX, is_read, refuse};
 use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots};
 use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::failure::Failure;
+use crate::runtime::health::SERVICE_REASON;
 use crate::runtime::messages::{ApplyInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{AnyService, BoxedReplica};
@@ -302,8 +303,8 @@ fn report_size(router: &SharedRouter, snapshot_bytes: u64) {
 /// The text of the alarm for a snapshot that cannot be decoded.
 fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
     format!(
-        "the service cannot decode its own snapshot of every slot below {end} ({reason}). The node \
-         discards the snapshot and keeps its log, which grows in memory and on disk"
+        "the service cannot decode its own snapshot of every slot below {end}. The node discards \
+         the snapshot and keeps its log, which grows in memory and on disk{SERVICE_REASON}{reason}"
     )
 }
 

@@ -17,6 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use actix_tls::accept::rustls_0_23::TlsStream;
+use actix_web::HttpMessage;
 use actix_web::dev::{Extensions, ServiceRequest};
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
@@ -26,23 +27,25 @@ use base64::prelude::BASE64_STANDARD;
 use paxos_net::https::{HttpsCertificate, HttpsClient};
 
 use super::HttpError;
+use super::login::{Authenticate, HttpUser};
 use super::proxy::Proxy;
 use super::token::{TokenFile, is_equal};
 use crate::config::settings::NodeSettings;
 
-/// The identity of all callers without a client certificate. It is the same at every node, so that
-/// a caller can repeat a request at another one.
+/// The identity of all callers without a name. It is the same at every node, so that a caller
+/// can repeat a request at another one.
 pub(super) const ANONYMOUS: &str = "http";
 
 /// The header in which the page of this server sends its token.
 const PAGE_TOKEN: HeaderName = HeaderName::from_static("x-page-token");
 
 /// The rules of one server.
-pub(super) struct Access {
+pub(super) struct HttpAccess {
     /// Whether only programs of this host can connect.
     is_local: bool,
-    /// Whether callers need a certificate or the token.
+    /// Whether callers need a certificate, the token, or a name from `authenticate`.
     pub(super) needs_credentials: bool,
+    pub(super) authenticate: Option<Authenticate>,
     pub(super) proxy: Proxy,
     /// What callers without a client certificate send.
     pub(super) token: TokenFile,
@@ -53,24 +56,26 @@ pub(super) struct Access {
 /// The client of a connection, if it has shown a certificate.
 pub(super) type CertifiedClient = RefCell<HttpsClient>;
 
-impl Access {
+impl HttpAccess {
     /// The rules for a server on this address.
     pub(super) fn new(
         address: SocketAddr,
         folder: &Path,
         settings: &NodeSettings,
+        authenticate: Option<Authenticate>,
     ) -> Result<Self, String> {
         let (token, is_local) = (TokenFile::open(folder)?, address.ip().is_loopback());
         let is_required =
             settings.http_requires_token.unwrap_or(settings.http_public_url.is_some());
-        if is_local && is_required {
+        if is_local && is_required && authenticate.is_none() {
             token.require()?;
         }
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| error.to_string())?;
         let page_token = random.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (needs_credentials, proxy) = (is_required || !is_local, Proxy::new(settings));
-        Ok(Access { is_local, needs_credentials, proxy, token, page_token })
+        let needs_credentials = is_required || !is_local || authenticate.is_some();
+        let proxy = Proxy::new(settings);
+        Ok(HttpAccess { is_local, needs_credentials, authenticate, proxy, token, page_token })
     }
 
     pub(super) fn is_local(&self) -> bool {
@@ -92,15 +97,8 @@ impl Access {
                  `http_public_url` for a proxy"
             )));
         }
-        if let Some(client) = request.conn_data::<CertifiedClient>() {
-            if !client.borrow_mut().is_trusted() {
-                return Err(HttpError::revoked());
-            }
-        } else if self.needs_credentials {
-            let sent = header(AUTHORIZATION).and_then(sent_token);
-            if !sent.is_some_and(|sent| self.token.accepts(&sent)) {
-                return Err(HttpError::unauthorized());
-            }
+        if self.needs_credentials {
+            self.identify(request)?;
         } else {
             self.proxy.warn_if_forwarded(request);
         }
@@ -118,6 +116,37 @@ impl Access {
             }
         }
         Ok(())
+    }
+
+    /// Checks the credentials of a request, and stores its user in it.
+    fn identify(&self, request: &ServiceRequest) -> Result<(), HttpError> {
+        let sender = self.sender(request)?;
+        // The reason of a failed probe is not for users.
+        if let Some(authenticate) = self.authenticate.as_ref().filter(|_| !is_probe(request))
+            && let Some(user) = HttpUser::of(authenticate, request.request(), sender.as_deref())?
+        {
+            request.extensions_mut().insert(user);
+            return Ok(());
+        }
+        match (sender, &self.authenticate) {
+            (Some(_), _) => Ok(()),
+            (None, Some(_)) => Err(HttpError::unknown_user()),
+            (None, None) => Err(HttpError::unauthorized()),
+        }
+    }
+
+    /// The identity that the certificate or the token of a request proves.
+    fn sender(&self, request: &ServiceRequest) -> Result<Option<String>, HttpError> {
+        if let Some(client) = request.conn_data::<CertifiedClient>() {
+            let mut client = client.borrow_mut();
+            return match client.is_trusted() {
+                true => Ok(Some(client.identity().name())),
+                false => Err(HttpError::revoked()),
+            };
+        }
+        let sent =
+            request.headers().get(AUTHORIZATION).and_then(|it| sent_token(it.to_str().ok()?));
+        Ok(sent.filter(|sent| self.token.accepts(sent)).map(|_| ANONYMOUS.to_owned()))
     }
 }
 
@@ -148,7 +177,9 @@ pub(crate) fn names_this_host(host: &str) -> bool {
 
 /// Whether a request is one that every caller may send.
 pub(super) fn is_probe(request: &ServiceRequest) -> bool {
-    request.method() == Method::GET && ["/livez", "/readyz"].contains(&request.path())
+    // The router sees this form of the path, in which `%7a` is `z`.
+    let path = request.match_info().as_str();
+    request.method() == Method::GET && ["/livez", "/readyz"].contains(&path)
 }
 
 /// Stores the [`CertifiedClient`] of a new connection.

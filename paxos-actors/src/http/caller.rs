@@ -11,9 +11,10 @@ use paxos_net::{Client, ClientError, Read};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use super::access::CertifiedClient;
+use super::access::{ANONYMOUS, CertifiedClient};
 use super::arguments::without_cache_buster;
 use super::headers::IDEMPOTENCY_KEY;
+use super::login::HttpUser;
 use super::{HttpError, ServerState, body};
 
 /// Maximum length of [`IDEMPOTENCY_KEY`]. The rest of a key is for the number of the command.
@@ -53,6 +54,8 @@ pub(super) const LAST_EVENT_ID: &str = "Last-Event-ID";
 pub struct HttpCaller {
     server: web::Data<ServerState>,
     client: Client,
+    /// `None` for a caller without a name.
+    identity: Option<String>,
     pub(super) request: HttpRequest,
     /// The number of commands that have run under the key of the request.
     commands: Mutex<u32>,
@@ -128,6 +131,11 @@ impl HttpCaller {
         Ok(self.client.query_as::<S>(query, level).await?)
     }
 
+    /// The [identity](paxos_core::AccessContext::identity) of the caller, such as `user/ada`.
+    pub fn identity(&self) -> &str {
+        self.identity.as_deref().unwrap_or(ANONYMOUS)
+    }
+
     /// A client with the identity of the caller. It does not use the `Idempotency-Key` header.
     pub fn client(&self) -> &Client {
         &self.client
@@ -193,11 +201,14 @@ impl FromRequest for HttpCaller {
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let server = request.app_data::<web::Data<ServerState>>().cloned();
         let server = server.expect("the server of a node has this data");
-        let client = match request.conn_data::<CertifiedClient>() {
-            Some(client) => server.client_of(client.borrow().identity().name()),
+        let user = request.extensions().get::<HttpUser>().map(|user| user.identity.clone());
+        let certified = request.conn_data::<CertifiedClient>();
+        let identity = user.or_else(|| Some(certified?.borrow().identity().name()));
+        let client = match &identity {
+            Some(identity) => server.client_of(identity),
             None => server.client.clone(),
         };
         let request = request.clone();
-        ready(Ok(HttpCaller { server, client, request, commands: Mutex::new(0) }))
+        ready(Ok(HttpCaller { server, client, identity, request, commands: Mutex::new(0) }))
     }
 }

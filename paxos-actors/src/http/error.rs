@@ -82,6 +82,10 @@ impl HttpError {
         Self::new(StatusCode::TOO_MANY_REQUESTS, message)
     }
 
+    pub(super) fn unknown_user() -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "the request has no valid credentials of this service")
+    }
+
     pub(super) fn unauthorized() -> Self {
         let message = "use a client certificate of this cluster, or send the header \
                        `Authorization: Bearer TOKEN` with the token of the node; in a browser, \

@@ -5,10 +5,12 @@ use std::future::Future;
 use std::num::ParseIntError;
 use std::rc::Rc;
 use std::str::FromStr;
+use std::time::Duration;
 
-use actix_web::HttpResponse;
+use actix_web::dev::ServiceResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::web::Bytes;
+use actix_web::{HttpMessage, HttpResponse};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{LocalBoxStream, try_unfold, unfold};
@@ -16,9 +18,17 @@ use paxos_core::{Position, Slot, TopicFilter};
 use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::access::CertifiedClient;
+use super::login::HttpUser;
 use super::{HttpCaller, HttpError, ServerEvent};
+
+/// A stream of a user checks its credentials at this interval.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The watch behind the stream of a request. The handler cannot wait for its check.
+struct UncheckedWatch(Client, Vec<TopicFilter>);
 
 /// What a stream does if its node is cut off.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,9 +39,18 @@ pub(super) enum IfCutOff {
 }
 
 impl HttpCaller {
+    /// Lets a handler answer 403 before its [stream](Self::stream) begins. Without it, a denied
+    /// watch ends the stream with an `error` event.
+    ///
+    /// # Errors
+    /// If the service denies the caller these topics.
+    pub async fn check_watch(&self, topics: Vec<TopicFilter>) -> Result<(), HttpError> {
+        UncheckedWatch(self.client().clone(), topics).check().await
+    }
+
     /// Answers with a stream of events. `next` waits for the next one. The stream ends with an
-    /// `error` event if `next` fails, if the node stops or is cut off, or if the certificate of the
-    /// caller is revoked.
+    /// `error` event if `next` fails, if the node stops or is cut off, or if the credentials of the
+    /// caller are revoked.
     ///
     /// # Errors
     /// If too many streams are open.
@@ -65,6 +84,7 @@ impl HttpCaller {
     ) -> Result<HttpResponse, HttpError> {
         let client = self.client().clone();
         let after = self.last_event_id::<EventId>()?;
+        self.request.extensions_mut().insert(UncheckedWatch(client.clone(), vec![topic.clone()]));
         let watcher = after.map(|id| client.watch(vec![topic.clone()], id.0));
         let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
             if let Some(watcher) = watcher {
@@ -123,6 +143,14 @@ impl HttpCaller {
         let mut stopping = self.server().stopping.subscribe();
         let mut cut_off = self.server().cut_off.subscribe();
         let mut client = self.request.conn_data::<CertifiedClient>().map(|it| it.borrow().clone());
+        let user = self.request.extensions().get::<HttpUser>().cloned();
+        let login = user.zip(self.server().access.authenticate.clone());
+        let login = login.map(|login| (login, self.request.clone()));
+        let logged_out = OptionFuture::from(login.map(async |((user, authenticate), request)| {
+            while user.is_valid(&authenticate, &request) {
+                sleep(LOGIN_INTERVAL).await;
+            }
+        }));
         async move {
             let revoked = OptionFuture::from(client.as_mut().map(|client| client.revoked()));
             let cut_off = async { cut_off.wait_for(Option::is_some).await.ok()?.clone() };
@@ -132,9 +160,29 @@ impl HttpCaller {
                     HttpError::unavailable("the node is stopping: continue at another one")
                 }
                 Some(()) = revoked => HttpError::revoked(),
+                Some(()) = logged_out => HttpError::unknown_user(),
                 Some(error) = cut_off, if if_cut_off == IfCutOff::End => error,
             }
         }
+    }
+}
+
+impl UncheckedWatch {
+    /// The stream reports all other errors.
+    async fn check(self) -> Result<(), HttpError> {
+        match self.0.check_watch(self.1, Position::default()).await {
+            Err(denied @ ClientError::Denied) => Err(denied.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Replaces the stream of a denied watch by the status 403.
+pub(super) async fn unless_denied(response: ServiceResponse) -> ServiceResponse {
+    let watch = response.request().extensions_mut().remove::<UncheckedWatch>();
+    match OptionFuture::from(watch.map(|watch| Box::pin(watch.check()))).await {
+        Some(Err(error)) => response.error_response(error),
+        _ => response,
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use utoipa::IntoParams;
 
 use super::events::IfCutOff;
+use super::login::NoUser;
 use super::status_schema::StatusSchema;
 use super::{Arguments, HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
@@ -46,6 +47,7 @@ struct OverviewOfNode {
     responses((status = 200, body = StatusSchema))
 )]
 pub(super) async fn status(
+    _: NoUser,
     caller: HttpCaller,
     query: Arguments<Follow>,
 ) -> Result<HttpResponse, HttpError> {

@@ -24,7 +24,8 @@
 //! speaks only TLS, with the certificate of the node, and requires a client certificate of the
 //! cluster or the token in the file `http-token` in the folder of the node. The two probes need
 //! neither. `access.rs` has the rules for browsers. For a proxy, see
-//! [`NodeSettings::http_public_url`].
+//! [`NodeSettings::http_public_url`]. A program can also
+//! [authenticate](crate::NodeBuilder::authenticate) users of its own.
 //!
 //! # Limits
 //!
@@ -43,6 +44,7 @@ mod input;
 mod json;
 mod listener;
 mod live;
+mod login;
 mod methods;
 mod metric_help;
 mod metrics;
@@ -79,13 +81,15 @@ pub use arguments::{Arguments, parse_json};
 pub use caller::{HttpCaller, ReadParameter};
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
+pub(crate) use login::Authenticate;
+pub use login::{HttpLogin, USER_NAME_MAX};
 pub use server_event::ServerEvent;
 pub use versioned::Versioned;
 
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
-use access::Access;
+use access::HttpAccess;
 use connections::{HttpConnection, HttpConnections};
 use methods::PathMethods;
 use metrics::Metrics;
@@ -148,6 +152,7 @@ pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
     pub(crate) service: ServiceCalls,
     pub(crate) routes: Vec<Routes>,
+    pub(crate) authenticate: Option<Authenticate>,
     /// The folder of the node.
     pub(crate) folder: &'a Path,
     pub(crate) settings: &'a NodeSettings,
@@ -162,11 +167,12 @@ impl Server {
         client: &Client,
         endpoint: LocalNode,
     ) -> Result<Self, StartError> {
-        let ServerConfig { address, service, routes, folder, settings, credentials } = config;
+        let ServerConfig { address, service, routes, authenticate, folder, settings, credentials } =
+            config;
         let connections = connections_max();
         let failed = |reason: String| StartError::Http { address, reason };
-        let access = Access::new(address, folder, settings).map_err(failed)?;
-        // Probes need no certificate, so `Access` decides, not the handshake.
+        let access = HttpAccess::new(address, folder, settings, authenticate).map_err(failed)?;
+        // Probes need no certificate, so `HttpAccess` decides, not the handshake.
         let certificate = || HttpsCertificate::new(credentials, true);
         let https = (!access.is_local()).then(certificate).transpose();
         let https = https.map_err(|error| failed(error.to_string()))?;
@@ -175,7 +181,7 @@ impl Server {
         let shared = Arc::new(ServerState {
             node: router.me,
             client: client.with_identity(access::ANONYMOUS),
-            certified_clients: Mutex::default(),
+            named_clients: Mutex::default(),
             access,
             metrics: Metrics::new(router.clone(), endpoint),
             router,
@@ -204,7 +210,7 @@ impl Server {
                 .configure(json::configure)
                 .wrap(from_fn(admit))
                 .wrap(data.access.proxy.cors())
-                .configure(routes::add)
+                .configure(|config| routes::add(config, &service))
                 .configure(add)
                 .default_service(web::to(methods::unknown))
         };
@@ -301,10 +307,11 @@ async fn call(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
-    match paths.own_headers(request.request()) {
+    let response = match paths.own_headers(request.request()) {
         Some(own) => headers::call_checked(request, &own, next).await,
         None => next.call(request).await,
-    }
+    };
+    Ok(events::unless_denied(response?).await)
 }
 
 /// A caller without credentials gets no reason, no memory for a body, and no lasting connection.

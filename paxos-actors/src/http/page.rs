@@ -4,6 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
 use actix_web::web::{Data, Path};
 
+use super::login::NoUser;
 use super::{HttpError, Routes};
 
 const HTML: &str = include_str!("page.html");
@@ -41,11 +42,12 @@ impl PageFiles {
     }
 }
 
-pub(super) async fn html(page: Data<PageFiles>) -> HttpResponse {
+pub(super) async fn html(_: NoUser, page: Data<PageFiles>) -> HttpResponse {
     file("text/html; charset=utf-8", page.html.clone())
 }
 
 pub(super) async fn script(
+    _: NoUser,
     page: Data<PageFiles>,
     number: Path<usize>,
 ) -> Result<HttpResponse, HttpError> {

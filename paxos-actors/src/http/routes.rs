@@ -14,6 +14,7 @@ use utoipa::{OpenApi as _, ToSchema};
 
 use super::arguments::{decode, parameters};
 use super::json::{answer, answer_from};
+use super::login::NoUser;
 use super::openapi::Description;
 use super::{HttpCaller, HttpError, ReadParameter, Routes, ServerState, Versioned, live, page};
 
@@ -38,8 +39,12 @@ struct Health {
 
 /// The description of the paths that every service has.
 #[derive(utoipa::OpenApi)]
-#[openapi(paths(command, query, live::status, metrics, livez, readyz))]
+#[openapi(paths(live::status, metrics, livez, readyz))]
 struct CommonPaths;
+
+#[derive(utoipa::OpenApi)]
+#[openapi(paths(command, query))]
+struct GenericPaths;
 
 type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
 
@@ -49,6 +54,8 @@ type Answered = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>>>>;
 pub(crate) struct ServiceCalls {
     name: &'static str,
     version: u32,
+    /// Whether the server has `/v1/command` and `/v1/query`.
+    pub(crate) has_generic_routes: bool,
     command: fn(HttpCaller) -> Answered,
     query: fn(HttpCaller, ReadLevel) -> Answered,
 }
@@ -59,6 +66,7 @@ impl ServiceCalls {
         ServiceCalls {
             name: S::NAME,
             version: S::VERSION,
+            has_generic_routes: true,
             command: |caller| {
                 Box::pin(async move {
                     let reply = caller.execute::<S>(&decode(&caller.request, true)?).await?;
@@ -82,16 +90,20 @@ impl ServiceCalls {
     /// The description of all paths of the service. `added` are its own.
     pub(super) fn describe(&self, added: &[Routes]) -> OpenApi {
         let mut description = CommonPaths::openapi();
+        if self.has_generic_routes {
+            description.merge(GenericPaths::openapi());
+        }
         added.iter().for_each(|routes| description.merge((routes.openapi)()));
         description.info = Info::new(self.name.to_owned(), self.version.to_string());
         description
     }
 }
 
-pub(super) fn add(config: &mut ServiceConfig) {
+pub(super) fn add(config: &mut ServiceConfig, service: &ServiceCalls) {
+    if service.has_generic_routes {
+        config.route("/v1/command", post().to(command)).route("/v1/query", post().to(query));
+    }
     config
-        .route("/v1/command", post().to(command))
-        .route("/v1/query", post().to(query))
         .route("/v1/status", get().to(live::status))
         .route("/", get().to(page::html))
         .route("/page/{number}.js", get().to(page::script))
@@ -137,7 +149,7 @@ async fn openapi(description: Data<Description>) -> Json<Data<Description>> {
 
 /// The figures of the node, in the text format of Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
-async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
+async fn metrics(_: NoUser, server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
     let report = server.report().await?;
     let text = server.metrics.render(&report, &server.findings(&report));
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))

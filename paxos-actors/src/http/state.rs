@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::access::Access;
+use super::access::{ANONYMOUS, HttpAccess};
 use super::metrics::Metrics;
 use super::{HttpError, ServerEvent};
 use crate::runtime::health;
@@ -34,12 +34,12 @@ const IDENTITIES_MAX: usize = 1024;
 /// The state of a server.
 pub(super) struct ServerState {
     pub(super) node: NodeId,
-    /// The client of all callers without a certificate.
+    /// The client of all callers without a name.
     pub(super) client: Client,
     /// The clients of the other callers, by identity.
-    pub(super) certified_clients: Mutex<BTreeMap<String, Client>>,
+    pub(super) named_clients: Mutex<BTreeMap<String, Client>>,
     pub(super) router: SharedRouter,
-    pub(super) access: Access,
+    pub(super) access: HttpAccess,
     pub(super) metrics: Metrics,
     pub(super) live: LiveStatus,
     /// One permit for each event stream.
@@ -62,26 +62,30 @@ pub(super) struct LiveStatus {
 
 impl ServerState {
     /// The client of an identity. Its requests share it, or each would open a new session.
-    pub(super) fn client_of(&self, identity: String) -> Client {
-        let mut clients = self.certified_clients.lock();
+    pub(super) fn client_of(&self, identity: &str) -> Client {
+        let mut clients = self.named_clients.lock();
+        if let Some(client) = clients.get(identity) {
+            return client.clone();
+        }
         if clients.len() >= IDENTITIES_MAX
-            && !clients.contains_key(&identity)
             && let Some((_, evicted)) = clients.pop_first()
         {
             actix_rt::spawn(async move { evicted.close_sessions().await });
         }
-        clients.entry(identity).or_insert_with_key(|name| self.client.with_identity(name)).clone()
+        clients.entry(identity.to_owned()).or_insert(self.client.with_identity(identity)).clone()
     }
 
     /// Closes the idle sessions of all clients.
     pub(super) async fn close_sessions(&self) {
-        let certified = std::mem::take(&mut *self.certified_clients.lock());
-        join_all(certified.values().chain([&self.client]).map(Client::close_sessions)).await;
+        let named = std::mem::take(&mut *self.named_clients.lock());
+        join_all(named.values().chain([&self.client]).map(Client::close_sessions)).await;
     }
 
     /// The findings about this node, the most severe first.
     pub(super) fn findings(&self, report: &NodeReport) -> Vec<HealthFinding> {
-        HealthFinding::of_node(report, &health::details(&self.router, report.service_version))
+        let mut details = health::details(&self.router, report.service_version);
+        health::restrict_to(ANONYMOUS, &mut details);
+        HealthFinding::of_node(report, &details)
     }
 
     /// Fails if the node does not answer, or has a finding of at least this severity.

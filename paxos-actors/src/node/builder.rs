@@ -20,7 +20,7 @@ use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::database::{DiskStateMachine, OnDisk, Opener};
 #[cfg(feature = "http")]
-use crate::http::Routes;
+use crate::http::{HttpLogin, Routes};
 use crate::runtime::environment::NodeStep;
 
 /// The settings of a node that is about to start. Created by [`Node::builder`], or from a
@@ -76,6 +76,27 @@ impl<S: StateMachine> NodeBuilder<S> {
     #[cfg(feature = "http")]
     pub fn routes(self, routes: Routes) -> Self {
         self.with(|launch| launch.config.routes.push(routes))
+    }
+
+    /// Names the user of each HTTP request: `Some("ada")` gives it the identity `user/ada`. After
+    /// `None`, the request needs a certificate or the token of the node, also on a loopback
+    /// address, and keeps that identity. Users cannot read the page, the status or the metrics.
+    ///
+    /// The function must return at once. A stream calls it again every second, and ends if the
+    /// result changes.
+    #[cfg(feature = "http")]
+    pub fn authenticate(
+        self,
+        user_of: impl Fn(&HttpLogin<'_>) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|launch| launch.authenticate = Some(Arc::new(user_of)))
+    }
+
+    /// Removes `/v1/command` and `/v1/query`, so that HTTP reaches the service only through its own
+    /// routes. Clients with a certificate can still send every command and query over QUIC.
+    #[cfg(feature = "http")]
+    pub fn without_generic_routes(self) -> Self {
+        self.with(|launch| launch.calls.has_generic_routes = false)
     }
 
     /// Uses these settings instead of the file `settings.toml` in the folder of the node.

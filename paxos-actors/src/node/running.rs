@@ -50,7 +50,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Launch {
     pub(super) service: AnyService,
     #[cfg(feature = "http")]
-    calls: ServiceCalls,
+    pub(super) calls: ServiceCalls,
+    #[cfg(feature = "http")]
+    pub(super) authenticate: Option<http::Authenticate>,
     pub(super) config: NodeConfig,
     /// `None`: the data directory in the folder.
     pub(super) data: Option<PathBuf>,
@@ -75,6 +77,8 @@ impl Launch {
             service: AnyService::newest_of::<S>(),
             #[cfg(feature = "http")]
             calls: ServiceCalls::of::<S>(),
+            #[cfg(feature = "http")]
+            authenticate: None,
             config,
             data: None,
             opener: None,
@@ -259,7 +263,7 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, config, .. }: &Launch,
+        Launch { calls, authenticate, config, .. }: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
@@ -272,6 +276,7 @@ impl RunningNode {
                 address,
                 service,
                 routes,
+                authenticate: authenticate.clone(),
                 folder: &config.folder,
                 settings,
                 credentials,

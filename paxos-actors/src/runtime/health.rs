@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use paxos_core::Life;
-use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions};
+use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions, is_admin};
 
 use crate::log::DiskSpace;
 use crate::runtime::lag::Lag;
@@ -22,6 +22,9 @@ const UNREADY_AFTER: Duration = Duration::from_secs(10);
 const SYNC_STALLED_AFTER: Duration = Duration::from_secs(10);
 const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 
+/// In an alarm, this precedes an error of the service, which can quote its state.
+pub(crate) const SERVICE_REASON: &str = ". The reason: ";
+
 /// The details with the fields that [`HealthFinding::of_node`] reads.
 pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let mut details = NodeDetails::new(Versions::of_this_program(service_version));
@@ -34,6 +37,24 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.findings = found.into_iter().flatten().map(finding).collect();
     details.findings.extend(router.load.snapshot_damage.finding().map(finding));
     details
+}
+
+/// Removes the names and the data of other callers, unless this identity is an admin.
+pub(crate) fn restrict_to(identity: &str, details: &mut NodeDetails) {
+    if is_admin(identity) {
+        return;
+    }
+    if let Some((largest, _)) = details.keys.as_mut().and_then(|keys| keys.largest.as_mut())
+        && largest != identity
+        && let Some((role, _)) = largest.split_once('/')
+    {
+        *largest = format!("{role}/*");
+    }
+    for alarm in &mut details.alarms {
+        if let Some((general, _)) = alarm.split_once(SERVICE_REASON) {
+            *alarm = format!("{general}{SERVICE_REASON}only admins and the log of the node get it");
+        }
+    }
 }
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {

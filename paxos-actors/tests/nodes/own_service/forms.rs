@@ -6,6 +6,7 @@ use super::fixtures::board::{
     Command, CompactBoard, DescribedBoard, Note, Query, REMEDY, all_samples, samples,
 };
 use super::fixtures::{Cluster, assert_says};
+use crate::support::until;
 
 fn watch(cluster: &Cluster) -> Watcher {
     cluster.via(1).watch(vec![TopicFilter::Exact("notes".to_owned())], Position::default())
@@ -68,6 +69,14 @@ async fn an_unsupported_reply_answer_event_or_state_ends_no_node_and_loses_nothi
         assert_says(next_event(&mut watch(&cluster)).await.unwrap_err(), &[name, REMEDY]);
         cluster.admin.take_snapshot(NodeId(1)).await.unwrap();
         assert_says(cluster.alarm("snapshot").await, &[name, REMEDY]);
+        let mut alarms = Vec::new();
+        until("a client sees the alarm", async || {
+            let details = client.details().await.into_values().flatten();
+            alarms.extend(details.flat_map(|details| details.alarms));
+            !alarms.is_empty()
+        })
+        .await;
+        assert!(alarms[0].contains("only admins") && !alarms[0].contains(REMEDY), "{alarms:?}");
 
         cluster.restart::<CompactBoard>(1).await;
         cluster.run::<CompactBoard>(1, Command::Post(Note::Number(7))).await;
