@@ -78,6 +78,8 @@ impl StateMachine for Bank {
 mod pages {
     #[doc = include_str!("../../../README.md")]
     mod readme {}
+    #[doc = include_str!("../../../docs/build/access.md")]
+    mod access {}
     #[doc = include_str!("../../../docs/build/clients.md")]
     mod clients {}
     #[doc = include_str!("../../../docs/build/databases.md")]
