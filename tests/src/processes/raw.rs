@@ -1,13 +1,14 @@
 //! Connections that send what the client library would never send.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use paxos_core::{ClusterId, NodeId};
-use paxos_net::certs::Leaf;
+use paxos_core::{ClusterId, FrameworkVersion, NodeId, VersionEnvelope};
 use paxos_net::codec::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, append};
 use paxos_net::identity::server_name;
 use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelcome, VERSION};
+use paxos_net::{ExtendedCall, ExtendedResponse};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::pem::PemObject;
@@ -29,16 +30,25 @@ impl RawConnection {
     /// # Panics
     /// If the node rejects the certificate.
     pub async fn open(cluster: &Cluster, identity: &str, node: u64, alpn: &str) -> RawConnection {
-        let folder = cluster.folder().join(identity);
-        let read =
-            |name: &str| std::fs::read_to_string(folder.join(name)).expect("the file exists");
-        let leaf =
-            Leaf { certificate: read("cert.pem"), key: read("key.pem"), authority: read("ca.pem") };
-        let config = ClientConfig::new(Arc::new(crypto(&leaf, alpn)));
+        let (folder, id) = (cluster.folder().join(identity), cluster.client_config().cluster);
+        Self::open_at(id, &folder, node, cluster.address(node), alpn).await
+    }
+
+    /// Like [`RawConnection::open`], for any node, with the certificate in this folder.
+    pub async fn open_at(
+        id: ClusterId,
+        folder: &Path,
+        node: u64,
+        address: &str,
+        alpn: &str,
+    ) -> RawConnection {
+        let mut tls = tls_config(folder, true);
+        tls.alpn_protocols = vec![alpn.as_bytes().to_vec()];
+        let crypto = QuicClientConfig::try_from(tls).expect("QUIC supports TLS 1.3");
+        let config = ClientConfig::new(Arc::new(crypto));
         let any = "127.0.0.1:0".parse().expect("the address is valid");
         let endpoint = Endpoint::client(any).expect("there is a free port");
-        let id: ClusterId = cluster.client_config().cluster;
-        let address = cluster.address(node).parse().expect("the address is valid");
+        let address = address.parse().expect("the address is valid");
         let connecting = endpoint.connect_with(config, address, &server_name(id, NodeId(node)));
         let connection = connecting.expect("the configuration is valid").await;
         let connection = connection.expect("the node accepts the certificate");
@@ -73,6 +83,11 @@ impl RawClient {
         protocol: u32,
     ) -> RawClient {
         let raw = RawConnection::open(cluster, identity, node, "paxos-client/1").await;
+        Self::over(raw, protocol).await
+    }
+
+    /// Exchanges the first messages on a new connection.
+    pub async fn over(raw: RawConnection, protocol: u32) -> RawClient {
         let (mut send, mut receive) = raw.connection.open_bi().await.expect("one stream is free");
         let mut bytes = Vec::new();
         let hello = ClientHello { version: protocol };
@@ -100,6 +115,18 @@ impl RawClient {
             answers
         };
         tokio::join!(sending, answers).1
+    }
+
+    /// Sends an extended call, and returns its answer.
+    pub async fn call_extended(&mut self, call: &ExtendedCall) -> ExtendedResponse {
+        let json = serde_json::to_string(call).expect("plain data always encodes");
+        let (mut bytes, frame) =
+            (Vec::new(), VersionEnvelope::new(FrameworkVersion::V2, (1_u64, json)));
+        append(&mut bytes, Codec::Binary, &frame, CLIENT_FRAME_MAX).expect("the call is short");
+        self.send.write_all(&bytes).await.expect("the connection is open");
+        let answer: VersionEnvelope<(u64, String)> =
+            read(&mut self.receive, &mut self.decoder).await;
+        serde_json::from_str(&answer.body.1).expect("nodes send valid answers")
     }
 
     /// Sends all requests and reads no answers. The node may close the connection.
@@ -134,20 +161,23 @@ async fn read<T: DeserializeOwned>(receive: &mut RecvStream, decoder: &mut Frame
     }
 }
 
-fn crypto(leaf: &Leaf, alpn: &str) -> QuicClientConfig {
-    let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes());
+/// The configuration of a client that trusts the authority in this folder.
+///
+/// # Panics
+/// If the folder lacks a file.
+pub fn tls_config(folder: &Path, shows_certificate: bool) -> rustls::ClientConfig {
+    let certificate =
+        |name| CertificateDer::from_pem_file(folder.join(name)).expect("the certificate is valid");
     let mut roots = rustls::RootCertStore::empty();
-    let authority = certificate(&leaf.authority).expect("the certificate is valid");
-    roots.add(authority).expect("the certificate belongs to an authority");
-    let chain = vec![certificate(&leaf.certificate).expect("the certificate is valid")];
-    let key = PrivateKeyDer::from_pem_slice(leaf.key.as_bytes()).expect("the key is valid");
+    roots.add(certificate("ca.pem")).expect("the certificate belongs to an authority");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+    let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("the provider has TLS 1.3")
-        .with_root_certificates(roots)
-        .with_client_auth_cert(chain, key)
-        .expect("the key matches the certificate");
-    config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
-    QuicClientConfig::try_from(config).expect("QUIC supports TLS 1.3")
+        .with_root_certificates(roots);
+    if !shows_certificate {
+        return config.with_no_client_auth();
+    }
+    let key = PrivateKeyDer::from_pem_file(folder.join("key.pem")).expect("the key is valid");
+    config.with_client_auth_cert(vec![certificate("cert.pem")], key).expect("the key matches")
 }

@@ -1,0 +1,300 @@
+//! Every door with every kind of caller. A call or a path that the tables lack fails a test.
+
+use std::collections::BTreeSet;
+use std::convert::identity;
+use std::fmt::Debug;
+use std::fs;
+
+use paxos_actors::{Client, ClientError, OnDisk, StateMachine, Watched};
+use paxos_core::encoding::marks;
+use paxos_core::{
+    Encoding, IdempotencyKey, LeaseChange, Membership, NodeId, Operation, Outcome, Position,
+    ReadLevel, Slot, TopicFilter,
+};
+use paxos_kv::KvStore;
+use paxos_net::protocol::{Call, ClientRequest, Refused, Response, VERSION};
+use paxos_net::{ExtendedCall, ExtendedResponse};
+use paxos_sqlite::SqlStore;
+use serde::de::DeserializeOwned;
+
+use self::OpenTo::{Admins, All, Identified, Members, Operators};
+use self::Way::{Http, Local, Quic};
+use super::club::{Club, Command, OwnDatabase};
+use super::nodes::{HttpSender, NODE_TOKEN, Nodes, WITNESS, news, post, query, settled, until};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum OpenTo {
+    All,
+    Identified,
+    /// The callers that the rule of the service allows.
+    Members,
+    /// The callers with a certificate or the token of the node.
+    Operators,
+    Admins,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    /// With the certificate in this folder.
+    Quic(&'static str),
+    Local,
+    Http(HttpSender<'static>),
+}
+
+/// Each kind of caller with its identity, which is empty without valid credentials.
+const CALLERS: [(Way, &str); 16] = [
+    (Quic("client"), "client/client"),
+    (Quic("admin"), "admin/admin"),
+    (Quic("node-2"), "peer/2"),
+    (Local, "app"),
+    (Local, "user/ada"),
+    (Http(HttpSender(Some("client"), "")), "client/client"),
+    (Http(HttpSender(Some("admin"), "")), "admin/admin"),
+    (Http(HttpSender(None, NODE_TOKEN)), "http"),
+    (Http(HttpSender(None, "Authorization: Bearer of-ada\r\n")), "user/ada"),
+    (Http(HttpSender(None, "Authorization: Bearer of-admin/admin\r\n")), "user/admin/admin"),
+    (Http(HttpSender(None, "Authorization: Bearer of-app\r\n")), "user/app"),
+    (Http(HttpSender(Some("admin"), "X-User: ada\r\n")), "user/ada"),
+    (Http(HttpSender(Some("client"), "X-User: eve\r\nX-User: ada\r\n")), "client/client"),
+    (Http(HttpSender(None, "X-User: ada\r\n")), ""),
+    (Http(HttpSender(None, "Authorization: Bearer unknown\r\n")), ""),
+    (Http(HttpSender(None, "")), ""),
+];
+
+/// Each request with its body, and the field of the answer that has the identity.
+const PATHS: [(&str, &str, Option<&str>, OpenTo); 15] = [
+    ("POST /v1/command", r#""Post""#, Some("reply"), Members),
+    ("POST /v1/query", "null", Some("answer"), Members),
+    ("POST /v1/query?read=lease", "null", Some("answer"), Members),
+    ("POST /v1/query?read=stale", "null", Some("answer"), Members),
+    ("GET /news", "", None, Members),
+    ("GET /me", "", Some("identity"), Identified),
+    ("GET /v1/openapi.json", "", None, Identified),
+    ("GET /", "", None, Operators),
+    ("GET /page/0.js", "", None, Operators),
+    ("GET /v1/status", "", None, Operators),
+    ("GET /v1/status?follow", "", None, Operators),
+    ("GET /metrics", "", None, Operators),
+    ("HEAD /metrics", "", None, Operators),
+    ("GET /livez", "", None, All),
+    ("GET /readyz", "", None, All),
+];
+
+/// No call of an admin changes the cluster.
+fn calls(membership: Box<Membership>) -> [(Call, OpenTo); 12] {
+    let command = Encoding::SelfDescribing.encode(&Command::Post).unwrap().into();
+    let query = Encoding::SelfDescribing.encode(&()).unwrap().into();
+    let (key, level) = (IdempotencyKey::new("key", b""), ReadLevel::Linearizable);
+    [
+        (Call::Operate(Operation::RunOnce { key, command }), Members),
+        (Call::Query { query, level, next: Slot(0) }, Members),
+        (Call::Watch { topics: vec![news()], after: Position::default(), max: 1 }, Members),
+        (Call::Ping, Operators),
+        (Call::Status, Operators),
+        (Call::Members, Operators),
+        (Call::Changes, Operators),
+        (Call::ReadIndex { level }, Operators),
+        (Call::TakeSnapshot, Admins),
+        (Call::SnapshotChunk { end: None, offset: 0 }, Admins),
+        (Call::Transfer { from: NodeId(WITNESS), to: None }, Admins),
+        (Call::Reconfigure { base: Slot(1 << 40), membership }, Admins),
+    ]
+}
+
+fn extended_calls() -> [(ExtendedCall, OpenTo); 7] {
+    [
+        (ExtendedCall::Details, Operators),
+        (ExtendedCall::Heartbeats(0), Operators),
+        (ExtendedCall::Life(NodeId(1)), Operators),
+        (ExtendedCall::ChangeLease(LeaseChange::Follow), Admins),
+        (ExtendedCall::ChangeKeyLimits(Default::default()), Admins),
+        (ExtendedCall::ReadLog(Default::default()), Admins),
+        (ExtendedCall::ReportBackup(Default::default()), Admins),
+    ]
+}
+
+impl OpenTo {
+    fn admits(self, identity: &str, is_member: bool) -> bool {
+        match self {
+            All => true,
+            _ if identity.is_empty() => false,
+            Identified => true,
+            Members => is_member,
+            Operators => !identity.starts_with("user/"),
+            Admins => identity.starts_with("admin/"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_rule_guards_a_state_in_memory() {
+    try_the_rule::<Club>(&CALLERS).await;
+}
+
+#[tokio::test]
+async fn the_rule_guards_ordered_keys() {
+    try_the_rule::<OnDisk<KvStore<Club>>>(&[CALLERS[0], CALLERS[8]]).await;
+}
+
+#[tokio::test]
+async fn the_rule_guards_sqlite() {
+    try_the_rule::<OnDisk<SqlStore<Club>>>(&[CALLERS[0], CALLERS[8]]).await;
+}
+
+#[tokio::test]
+async fn the_rule_guards_a_reader_that_does_not_apply_it() {
+    try_the_rule::<OnDisk<OwnDatabase>>(&[CALLERS[0]]).await;
+}
+
+#[tokio::test]
+async fn each_path_admits_only_its_callers() {
+    let nodes = Nodes::start::<Club>(identity).await;
+    for (way, identity) in CALLERS {
+        let Http(sender) = way else { continue };
+        for path in PATHS {
+            try_path(&nodes, 1, (sender, identity, false), path).await;
+        }
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test]
+async fn each_call_admits_only_its_callers() {
+    let nodes = Nodes::start::<Club>(identity).await;
+    let members = settled(async || nodes.local(1, "app").members().await).await.unwrap();
+    let calls = calls(members.membership.into());
+    assert_has_all_variants(&calls);
+    assert_has_all_variants(&extended_calls());
+    for (way, identity) in CALLERS {
+        let Quic(folder) = way else { continue };
+        for node in 1..WITNESS {
+            for (call, open_to) in &calls {
+                let admits = until(async || is_admitted(&nodes, node, folder, call).await).await;
+                assert_eq!(admits, open_to.admits(identity, false), "{identity}: {call:?}");
+            }
+            let mut client = nodes.raw(node, folder, VERSION).await;
+            for (call, open_to) in extended_calls() {
+                let answer = client.call_extended(&call).await;
+                let denies =
+                    matches!(answer, ExtendedResponse::Refused(Refused::NotAllowed { .. }));
+                assert_eq!(!denies, open_to.admits(identity, false), "{identity}: {call:?}");
+            }
+        }
+    }
+    nodes.stop().await;
+}
+
+/// actix-web cannot list its routes, so this reads them from the source.
+#[test]
+fn the_table_has_every_path_of_the_server() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../paxos-actors/src/http");
+    let files = fs::read_dir(folder).unwrap().map(|it| fs::read_to_string(it.unwrap().path()));
+    let source: String = files.map(Result::unwrap).collect();
+    let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let code: String = code.flat_map(str::split_whitespace).collect();
+    assert!(!code.contains(".service("), "this test finds only calls of `route`");
+    let routes = code.split(".route(").skip(1).map(|rest| {
+        let (path, method) = rest.split('(').next().unwrap().split_once(',').unwrap();
+        format!("{} {}", method.to_uppercase(), path.trim_matches('"').replace("{number}", "0"))
+    });
+    let further = ["GET /me", "GET /news", "HEAD /metrics"].map(str::to_owned);
+    let table = PATHS.map(|(request, ..)| request.split('?').next().unwrap().to_owned());
+    assert_eq!(routes.chain(further).collect::<BTreeSet<_>>(), table.into());
+}
+
+/// The error of serde lists all variants.
+fn assert_has_all_variants<C: Debug + DeserializeOwned>(table: &[(C, OpenTo)]) {
+    let error = serde_json::from_str::<C>(r#""?""#).unwrap_err().to_string();
+    let variants: BTreeSet<_> = error.split('`').skip(3).step_by(2).map(str::to_owned).collect();
+    let name = |call: &C| format!("{call:?}").split([' ', '(']).next().unwrap().to_owned();
+    assert_eq!(variants, table.iter().map(|(call, _)| name(call)).collect());
+}
+
+/// Each caller is the only member for a while. One voter and the witness relay its calls.
+async fn try_the_rule<S: StateMachine>(callers: &[(Way, &str)]) {
+    let nodes = Nodes::start::<S>(identity).await;
+    for (number, &(way, identity)) in callers.iter().enumerate() {
+        for is_member in [true, false] {
+            nodes.set_member(identity, is_member).await;
+            for node in 1..=WITNESS {
+                let client = match way {
+                    Quic(folder) => nodes.remote(node, folder),
+                    Local => nodes.local(node, identity),
+                    Http(sender) => {
+                        for path in PATHS.into_iter().filter(|path| path.3 == Members) {
+                            try_path(&nodes, node, (sender, identity, is_member), path).await;
+                        }
+                        continue;
+                    }
+                };
+                let case = format!("caller {number} at node {node}, member: {is_member}");
+                let expected = is_member.then(|| identity.to_owned()).ok_or(ClientError::Denied);
+                try_client(&client, node, &case, expected).await;
+            }
+        }
+    }
+    nodes.stop().await;
+}
+
+async fn try_client(client: &Client, node: u64, case: &str, expected: Result<String, ClientError>) {
+    assert_eq!(post(client).await, expected, "{case}");
+    let key = || IdempotencyKey::new(case, b"");
+    let keyed = settled(async || client.execute_once_as::<Club>(key(), &Command::Post).await);
+    assert_eq!(keyed.await, expected, "{case}");
+    assert_eq!(query(client, ReadLevel::Linearizable).await, expected, "{case}");
+    assert_eq!(query(client, ReadLevel::Lease).await, expected, "{case}");
+    if node == WITNESS {
+        return;
+    }
+    assert_eq!(query(client, ReadLevel::Stale).await, expected, "{case}");
+    for topics in [news(), TopicFilter::Prefix(String::new())] {
+        let first = client.watch(vec![topics], Position::default()).next().await;
+        let is_news = first.map(|it| matches!(it, Watched::Event { topic, .. } if topic == "news"));
+        assert_eq!(is_news, expected.clone().map(|_| true), "{case}");
+    }
+    let topics = vec![news(), TopicFilter::Exact("secret".to_owned())];
+    assert_eq!(client.watch(topics, Position::default()).next().await, Err(ClientError::Denied));
+}
+
+async fn try_path(
+    nodes: &Nodes,
+    node: u64,
+    (sender, identity, is_member): (HttpSender<'_>, &str, bool),
+    (request, body, field, open_to): (&str, &str, Option<&str>, OpenTo),
+) {
+    let case = format!("{request} at node {node} by {sender:?}, member: {is_member}");
+    let admits = open_to.admits(identity, is_member);
+    let status = if admits {
+        200
+    } else if identity.is_empty() {
+        401
+    } else {
+        403
+    };
+    let mut answer = nodes.http(node, sender, request, body).await;
+    if request == "GET /news" && (status, answer.status) == (403, 200) {
+        // A witness cannot check a watch before its stream begins, nor can a node without a leader.
+        return assert!(answer.json()["error"].is_string(), "{case}");
+    }
+    assert_eq!(answer.status, status, "{case}");
+    if let Some(field) = field.filter(|_| admits) {
+        assert_eq!(answer.json()[field], identity, "{case}");
+    } else if (open_to, status) == (Members, 403) {
+        assert_eq!(answer.json()["error"], ClientError::Denied.to_string(), "{case}");
+    }
+}
+
+/// `None` after a temporary error.
+async fn is_admitted(nodes: &Nodes, node: u64, folder: &str, call: &Call) -> Option<bool> {
+    let request = ClientRequest { id: 1, timeout_ms: 5000, call: call.clone() };
+    match nodes.raw(node, folder, VERSION).await.send_all(&[request]).await.remove(0).response {
+        Response::Refused(Refused::Busy | Refused::Unavailable(_)) | Response::Unknown { .. } => {
+            None
+        }
+        Response::Refused(Refused::NotAllowed { .. } | Refused::Denied) => Some(false),
+        Response::Done(Outcome::Replied(bytes)) | Response::Answer { answer: bytes, .. } => {
+            Some(!marks::is_denial(&bytes))
+        }
+        _ => Some(true),
+    }
+}

@@ -1,0 +1,6 @@
+//! The rule for access, at every door of real nodes and with each kind of store.
+
+mod club;
+mod doors;
+mod nodes;
+mod rights;
