@@ -54,6 +54,8 @@ pub(super) struct Launch {
     #[cfg(feature = "http")]
     pub(super) authenticate: Option<http::Authenticate>,
     pub(super) config: NodeConfig,
+    #[cfg(feature = "http")]
+    pub(super) route_closures: Vec<http::RouteClosure>,
     /// `None`: the data directory in the folder.
     pub(super) data: Option<PathBuf>,
     /// `None`: the default configuration, if the service has a database.
@@ -80,6 +82,8 @@ impl Launch {
             #[cfg(feature = "http")]
             authenticate: None,
             config,
+            #[cfg(feature = "http")]
+            route_closures: Vec::new(),
             data: None,
             opener: None,
             settings: None,
@@ -263,7 +267,7 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, authenticate, config, .. }: &Launch,
+        Launch { calls, authenticate, config, route_closures, .. }: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
@@ -277,6 +281,7 @@ impl RunningNode {
                 service,
                 routes,
                 authenticate: authenticate.clone(),
+                route_closures: route_closures.clone(),
                 folder: &config.folder,
                 settings,
                 credentials,
