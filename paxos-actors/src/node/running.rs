@@ -50,7 +50,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Launch {
     pub(super) service: AnyService,
     #[cfg(feature = "http")]
-    calls: ServiceCalls,
+    pub(super) calls: ServiceCalls,
+    #[cfg(feature = "http")]
+    pub(super) authenticate: Option<http::Authenticate>,
     pub(super) config: NodeConfig,
     #[cfg(feature = "http")]
     pub(super) route_closures: Vec<http::RouteClosure>,
@@ -77,6 +79,8 @@ impl Launch {
             service: AnyService::newest_of::<S>(),
             #[cfg(feature = "http")]
             calls: ServiceCalls::of::<S>(),
+            #[cfg(feature = "http")]
+            authenticate: None,
             config,
             #[cfg(feature = "http")]
             route_closures: Vec::new(),
@@ -263,7 +267,7 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, config, route_closures, .. }: &Launch,
+        Launch { calls, authenticate, config, route_closures, .. }: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
@@ -276,6 +280,7 @@ impl RunningNode {
                 address,
                 service,
                 routes,
+                authenticate: authenticate.clone(),
                 route_closures: route_closures.clone(),
                 folder: &config.folder,
                 settings,
