@@ -87,7 +87,7 @@ mod runtime;
 pub use database::{DiskStateMachine, OnDisk, ServiceRefusal};
 pub use node::bootstrap::init;
 pub use node::{Node, NodeBuilder, NodeConfig, NodeHandle, NodeOf};
-pub use paxos_core::{Context, Encoding, NodeId, StateMachine, Time};
+pub use paxos_core::{Access, AccessContext, Context, Encoding, NodeId, StateMachine, Time};
 pub use paxos_net::{Client, ClientOf};
 
 /// What a service needs besides [`StateMachine`] and [`Context`].

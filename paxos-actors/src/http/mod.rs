@@ -24,7 +24,8 @@
 //! speaks only TLS, with the certificate of the node, and requires a client certificate of the
 //! cluster or the token in the file `http-token` in the folder of the node. The two probes need
 //! neither. `access.rs` has the rules for browsers. For a proxy, see
-//! [`NodeSettings::http_public_url`].
+//! [`NodeSettings::http_public_url`]. A program can also
+//! [authenticate](crate::NodeBuilder::authenticate) users of its own.
 //!
 //! # Limits
 //!
@@ -44,6 +45,7 @@ mod input;
 mod json;
 mod listener;
 mod live;
+mod login;
 mod methods;
 mod metric_help;
 mod metrics;
@@ -85,6 +87,8 @@ pub use caller::{HttpCaller, ReadParameter};
 pub use caller_of::HttpCallerOf;
 pub use error::HttpError;
 pub use json::{JsonBody, WithSource, answer, answer_from};
+pub(crate) use login::Authenticate;
+pub use login::{HttpLogin, USER_NAME_MAX};
 pub(crate) use route_closure::RouteClosure;
 pub use route_closure::{RouteInput, RouteOutput};
 pub use server_event::ServerEvent;
@@ -94,7 +98,7 @@ pub use versioned::Versioned;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
 use crate::runtime::router::SharedRouter;
-use access::Access;
+use access::HttpAccess;
 use connections::{HttpConnection, HttpConnections};
 use methods::PathMethods;
 use metrics::Metrics;
@@ -157,6 +161,7 @@ pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
     pub(crate) service: ServiceCalls,
     pub(crate) routes: Vec<Routes>,
+    pub(crate) authenticate: Option<Authenticate>,
     pub(crate) route_closures: Vec<RouteClosure>,
     /// The folder of the node.
     pub(crate) folder: &'a Path,
@@ -176,6 +181,7 @@ impl Server {
             address,
             service,
             routes,
+            authenticate,
             route_closures,
             folder,
             settings,
@@ -183,8 +189,8 @@ impl Server {
         } = config;
         let connections = connections_max();
         let failed = |reason: String| StartError::Http { address, reason };
-        let access = Access::new(address, folder, settings).map_err(failed)?;
-        // Probes need no certificate, so `Access` decides, not the handshake.
+        let access = HttpAccess::new(address, folder, settings, authenticate).map_err(failed)?;
+        // Probes need no certificate, so `HttpAccess` decides, not the handshake.
         let certificate = || HttpsCertificate::new(credentials, true);
         let https = (!access.is_local()).then(certificate).transpose();
         let https = https.map_err(|error| failed(error.to_string()))?;
@@ -193,7 +199,7 @@ impl Server {
         let shared = Arc::new(ServerState {
             node: router.me,
             client: client.with_identity(access::ANONYMOUS),
-            certified_clients: Mutex::default(),
+            named_clients: Mutex::default(),
             access,
             metrics: Metrics::new(router.clone(), endpoint),
             router,
@@ -224,7 +230,7 @@ impl Server {
                 .configure(json::configure)
                 .wrap(from_fn(admit))
                 .wrap(data.access.proxy.cors())
-                .configure(routes::add)
+                .configure(|config| routes::add(config, &service))
                 .configure(add)
                 .default_service(web::to(methods::unknown))
         };
@@ -321,10 +327,11 @@ async fn call(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
-    match paths.own_headers(request.request()) {
+    let response = match paths.own_headers(request.request()) {
         Some(own) => headers::call_checked(request, &own, next).await,
         None => next.call(request).await,
-    }
+    };
+    Ok(events::unless_denied(response?).await)
 }
 
 /// A caller without credentials gets no reason, no memory for a body, and no lasting connection.
