@@ -11,7 +11,7 @@ use crate::encoding::marks;
 use crate::service::event_index::{EventIndex, Place};
 use crate::service::events::{Event, FILTER_BYTES_MAX, Position, TopicFilter};
 use crate::service::large_events::LargeEvents;
-use crate::service::limits::{RESULT_MAX, check_event_size};
+use crate::service::limits::{RESULT_MAX, TOPIC_MAX, check_event_size};
 
 /// A search may always skip this many events of other topics before it uses the index.
 const SKIPS_PER_SEARCH: usize = 1024;
@@ -232,8 +232,9 @@ impl EventBuffer {
         let EventBufferOptions { bytes_max, event_bytes_max, .. } = self.options;
         let Event { position, ref topic, ref bytes } = *event;
         if let Err(reason) = check_event_size(event, event_bytes_max) {
-            // The same filters match this part of the topic.
-            let topic = topic[..topic.ceil_char_boundary(FILTER_BYTES_MAX + 1)].to_owned();
+            // The same filters match this part of an oversized topic.
+            let kept = if topic.len() > TOPIC_MAX { FILTER_BYTES_MAX + 1 } else { topic.len() };
+            let topic = topic[..topic.ceil_char_boundary(kept)].to_owned();
             return Event { position, topic, bytes: marks::failure(reason).into() };
         }
         if bytes.len() <= SMALL_MAX {
