@@ -193,10 +193,12 @@ fn the_table_has_every_path_of_the_server() {
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code: String = code.flat_map(str::split_whitespace).collect();
     assert!(!code.contains(".service("), "this test finds only calls of `route`");
-    let routes = code.split(".route(").skip(1).map(|rest| {
-        let (path, method) = rest.split('(').next().unwrap().split_once(',').unwrap();
-        format!("{} {}", method.to_uppercase(), path.trim_matches('"').replace("{number}", "0"))
-    });
+    // The variable `path` is a route of the service.
+    let routes =
+        code.split(".route(").skip(1).filter(|rest| !rest.starts_with("&path,")).map(|rest| {
+            let (path, method) = rest.split('(').next().unwrap().split_once(',').unwrap();
+            format!("{} {}", method.to_uppercase(), path.trim_matches('"').replace("{number}", "0"))
+        });
     let further = ["GET /me", "GET /news", "HEAD /metrics"].map(str::to_owned);
     let table = PATHS.map(|(request, ..)| request.split('?').next().unwrap().to_owned());
     assert_eq!(routes.chain(further).collect::<BTreeSet<_>>(), table.into());
