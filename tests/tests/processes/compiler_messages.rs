@@ -63,9 +63,7 @@ fn each_missing_or_wrong_wrapper_is_named() {
         ("OnDisk<SqlText>", sql),
         ("OnDisk<KvStore<SqlText>>", sql),
     ] {
-        // The compiler adds the path to a name that is not unique.
-        let remedy = right.replace("<Store>", "<disk_kv::Store>");
-        assert_remedy("paxos_app::main::<$>()", wrong, &format!("write `{remedy}`"), right);
+        assert_remedy("paxos_app::main::<$>()", wrong, &format!("write `{right}`"), right);
     }
 }
 

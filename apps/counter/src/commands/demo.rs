@@ -13,7 +13,7 @@ use paxos_app::policy::PolicyOptions;
 use paxos_app::signals::unless_stopped;
 use paxos_app::timeline::grouped;
 use paxos_core::ReadLevel;
-use paxos_net::client::{Client, ClientConfig};
+use paxos_net::client::{ClientConfig, ClientOf};
 
 use counter::CounterService;
 use load::clients::{CountingClients, LoadPlan};
@@ -129,7 +129,7 @@ async fn check_counter(
     for (node, address) in &cluster.children.cluster().nodes {
         let via = Some(address.clone());
         let client =
-            Client::new(ClientConfig { via, timeout: CATCH_UP_TIMEOUT, ..config.clone() })?;
+            ClientOf::new(ClientConfig { via, timeout: CATCH_UP_TIMEOUT, ..config.clone() })?;
         let value = read(&client, COUNTER, ReadLevel::Linearizable).await?.answer;
         let text = grouped(value);
         timeline.print(format_args!("the counter, read through node {}: {text}", node.0))?;
