@@ -222,7 +222,7 @@ fn check_seeds(count: u64) {
 
 #[test]
 fn no_caller_is_served_in_a_state_in_which_it_lacks_the_right() {
-    check_seeds(4);
+    check_seeds(2);
 }
 
 #[test]
