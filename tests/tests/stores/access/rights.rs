@@ -9,13 +9,22 @@ use paxos_core::{Encoding, FrameworkVersion};
 use paxos_net::protocol::{Call, ClientRequest, Refused, Response};
 
 use super::club::{Club, Command};
-use super::nodes::{HttpSender, NODE_TOKEN, Nodes, news, post, settled, until};
+use super::nodes::{HttpAnswer, HttpSender, NODE_TOKEN, Nodes, news, post, settled, until};
 
 const ADA: HttpSender<'_> = HttpSender(None, "Authorization: Bearer of-ada\r\n");
 
 async fn post_once(client: &Client, key: &str) -> Result<String, ClientError> {
     let key = || IdempotencyKey::new(key, b"");
     settled(async || client.execute_once_as::<Club>(key(), &Command::Post).await).await
+}
+
+/// After a slow election, a node ends its streams for up to a second more.
+async fn running_stream(nodes: &Nodes) -> HttpAnswer {
+    until(async || {
+        let mut stream = nodes.http(1, ADA, "GET /news", "").await;
+        (stream.json()["answer"] == "user/ada").then_some(stream)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -47,8 +56,7 @@ async fn a_revocation_ends_running_watches_without_an_event() {
     nodes.set_member("user/ada", true).await;
     let mut watcher = nodes.local(2, "user/ada").watch(vec![news()], Position::default());
     let watched = tokio::spawn(async move { watcher.next().await });
-    let mut stream = nodes.http(1, ADA, "GET /news", "").await;
-    assert_eq!(stream.json()["answer"], "user/ada");
+    let mut stream = running_stream(&nodes).await;
     nodes.set_member("user/ada", false).await;
     assert_eq!(watched.await.unwrap(), Err::<Watched, _>(ClientError::Denied));
     assert_eq!(stream.json()["error"], ClientError::Denied.to_string());
@@ -62,8 +70,7 @@ async fn a_stream_ends_with_the_credentials_of_its_user() {
     let user = || IS_VALID.load(Ordering::Relaxed).then(|| "ada".to_owned());
     let nodes = Nodes::start::<Club>(|node| node.authenticate(move |_| user())).await;
     nodes.set_member("user/ada", true).await;
-    let mut stream = nodes.http(1, ADA, "GET /news", "").await;
-    assert_eq!(stream.json()["answer"], "user/ada");
+    let mut stream = running_stream(&nodes).await;
     IS_VALID.store(false, Ordering::Relaxed);
     assert!(stream.json()["error"].to_string().contains("no valid credentials"));
     nodes.stop().await;
