@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn json_rejects_a_bare_number() {
-        assert!(json(&7).is_err());
+    fn a_bare_number_becomes_the_field_value() {
+        assert_eq!(json(&7).unwrap(), r#"{"v":1,"value":7}"#);
     }
 }
