@@ -22,7 +22,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
 /// vector that grows is slower, and needs up to three times as much memory.
 pub(crate) fn encode_checked<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
     let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
-    size.and_then(|size| postcard::to_extend(value, Vec::with_capacity(size)))
+    size.and_then(|size| postcard::to_io(value, Vec::with_capacity(size)))
         .map_err(EncodingError::about::<T>)
 }
 

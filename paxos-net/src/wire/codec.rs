@@ -58,7 +58,8 @@ impl Codec {
         let expected = "every value that is sent has an encoding";
         match self {
             Codec::Binary => {
-                *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect(expected);
+                // Without optimisation, `to_extend` would copy a large payload byte by byte.
+                postcard::to_io(value, bytes).expect(expected);
             }
             Codec::Json => serde_json::to_writer(bytes, value).expect(expected),
         }
