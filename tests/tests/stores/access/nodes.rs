@@ -81,7 +81,10 @@ impl Nodes {
     pub async fn set_member(&self, identity: &str, is_member: bool) {
         let command = if is_member { Command::Grant } else { Command::Revoke }(identity.to_owned());
         let client = self.local(1, "app");
-        settled(async || client.execute_as::<Club>(&command).await).await.unwrap();
+        // Without one request id, a late copy could undo the next change.
+        let session = settled(async || client.open().await).await.unwrap();
+        let bytes = || Club::ENCODING.encode(&command).unwrap().into();
+        settled(async || client.execute_in(session, 1, bytes()).await).await.unwrap();
         for node in 1..WITNESS {
             let answer = query(&self.local(node, identity), ReadLevel::Linearizable).await;
             assert_eq!(answer.is_ok(), is_member, "{identity} at node {node}: {answer:?}");

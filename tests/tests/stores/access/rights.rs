@@ -55,10 +55,17 @@ async fn a_revocation_ends_running_watches_without_an_event() {
     let nodes = Nodes::start::<Club>(identity).await;
     nodes.set_member("user/ada", true).await;
     let mut watcher = nodes.local(2, "user/ada").watch(vec![news()], Position::default());
-    let watched = tokio::spawn(async move { watcher.next().await });
+    let watched = tokio::spawn(async move {
+        loop {
+            match watcher.next().await {
+                Ok(Watched::Idle { .. }) => {}
+                other => return other,
+            }
+        }
+    });
     let mut stream = running_stream(&nodes).await;
     nodes.set_member("user/ada", false).await;
-    assert_eq!(watched.await.unwrap(), Err::<Watched, _>(ClientError::Denied));
+    assert_eq!(watched.await.unwrap(), Err(ClientError::Denied));
     assert_eq!(stream.json()["error"], ClientError::Denied.to_string());
     until(async || (nodes.http(1, ADA, "GET /news", "").await.status == 403).then_some(())).await;
     nodes.stop().await;
