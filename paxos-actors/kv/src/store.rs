@@ -159,12 +159,8 @@ impl<S: KvService> KvStore<S> {
         context: &QueryContext,
         query: S::Query,
     ) -> Result<Option<S::Answer>, ServiceRefusal> {
-        let allows = S::allows(reader, context.caller(), Access::Query(&query));
-        match ServiceRefusal::logged("allows", allows) {
-            true => S::query(reader, context, query).map(Some),
-            // The time limit may have interrupted the rule.
-            false => context.check_time().map(|()| None),
-        }
+        let allows = context.ask_rule(|caller| S::allows(reader, caller, Access::Query(&query)))?;
+        allows.then(|| S::query(reader, context, query)).transpose()
     }
 }
 

@@ -1,6 +1,7 @@
 //! How a database answers queries beside its commands.
 
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -124,6 +125,23 @@ impl QueryContext {
     /// The caller of the query.
     pub fn caller(&self) -> AccessContext<'_> {
         AccessContext::new(&self.identity, self.version)
+    }
+
+    /// Asks a rule for access about the caller. Its refusal is logged, and counts as a denial. Its
+    /// panic loses its message, which can quote the state.
+    ///
+    /// # Errors
+    /// If the time limit may have interrupted the rule.
+    pub fn ask_rule(
+        &self,
+        rule: impl FnOnce(AccessContext<'_>) -> Result<bool, ServiceRefusal>,
+    ) -> Result<bool, ServiceRefusal> {
+        let allows = catch_unwind(AssertUnwindSafe(|| rule(self.caller())))
+            .unwrap_or_else(|_| resume_unwind(Box::new("see the log of the node")));
+        match ServiceRefusal::logged("allows", allows) {
+            true => Ok(true),
+            false => self.check_time().map(|()| false),
+        }
     }
 
     /// For how long the query has run.

@@ -121,12 +121,12 @@ impl HttpAccess {
     /// Checks the credentials of a request, and stores its user in it.
     fn identify(&self, request: &ServiceRequest) -> Result<(), HttpError> {
         let sender = self.sender(request)?;
-        // The reason of a failed probe is not for users.
-        if let Some(authenticate) = self.authenticate.as_ref().filter(|_| !is_probe(request))
+        if let Some(authenticate) = &self.authenticate
             && let Some(user) = HttpUser::of(authenticate, request.request(), sender.as_deref())?
         {
             request.extensions_mut().insert(user);
-            return Ok(());
+            // A probe still answers then, but without the reason of a failure.
+            return if is_probe(request) { Err(HttpError::unauthorized()) } else { Ok(()) };
         }
         match (sender, &self.authenticate) {
             (Some(_), _) => Ok(()),

@@ -123,8 +123,9 @@ impl HttpCaller {
         events: LocalBoxStream<'static, Result<ServerEvent, HttpError>>,
         if_cut_off: IfCutOff,
     ) -> Result<HttpResponse, HttpError> {
-        let permit = self.server().streams.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| HttpError::busy("too many event streams are open"))?;
+        let user = self.request.extensions().get::<HttpUser>().map(|user| user.identity.clone());
+        let permit = self.server().streams.acquire(user);
+        let permit = permit.ok_or_else(|| HttpError::busy("too many event streams are open"))?;
         let interruption = Box::pin(self.interruption(if_cut_off));
         let events = unfold(Some((events, interruption, permit)), async |open| {
             let (mut events, mut interruption, permit) = open?;

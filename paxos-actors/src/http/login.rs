@@ -1,5 +1,6 @@
 //! Callers that the program of a node authenticates itself.
 
+use std::cell::Cell;
 use std::future::{Ready, ready};
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ pub(crate) type Authenticate = Arc<dyn Fn(&HttpLogin<'_>) -> Option<String> + Se
 pub struct HttpLogin<'a> {
     request: &'a HttpRequest,
     sender: Option<&'a str>,
+    refusal: Cell<Option<HttpError>>,
 }
 
 /// The authenticated caller of a request.
@@ -38,12 +40,22 @@ impl<'a> HttpLogin<'a> {
         scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
     }
 
-    /// The value of a header. `None` if it is no UTF-8, or occurs twice: a proxy may have added its
-    /// value to one from its client.
+    /// The value of a header. If it is no UTF-8 or occurs twice, the request gets status 400: a
+    /// proxy may have added its value to one from its client.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         let mut values = self.request.headers().get_all(name);
-        let first = values.next().filter(|_| values.next().is_none())?;
-        str::from_utf8(first.as_bytes()).ok()
+        let value =
+            str::from_utf8(values.next()?.as_bytes()).ok().filter(|_| values.next().is_none());
+        if value.is_none() {
+            self.refusal.set(Some(HttpError::invalid(format!("{name} needs one value in UTF-8"))));
+        }
+        value
+    }
+
+    /// Gives the request status 401, even if it has a [sender](Self::sender). Returns `None`.
+    pub fn refuse<T>(&self) -> Option<T> {
+        self.refusal.set(self.refusal.take().or(Some(HttpError::unknown_user())));
+        None
     }
 
     /// The identity in the certificate of the connection, or `http` if the request has the token of
@@ -65,7 +77,12 @@ impl HttpUser {
         request: &HttpRequest,
         sender: Option<&str>,
     ) -> Result<Option<Self>, HttpError> {
-        let Some(name) = authenticate(&HttpLogin { request, sender }) else { return Ok(None) };
+        let login = HttpLogin { request, sender, refusal: Cell::default() };
+        let name = authenticate(&login);
+        if let Some(error) = login.refusal.take() {
+            return Err(error);
+        }
+        let Some(name) = name else { return Ok(None) };
         if !(1..=USER_NAME_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(HttpError::forbidden(format!(
                 "the name of a user must have 1 to {USER_NAME_MAX} bytes, and no control characters"

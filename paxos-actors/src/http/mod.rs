@@ -57,6 +57,7 @@ mod routes;
 mod server_event;
 mod state;
 mod status_schema;
+mod stream_quota;
 mod text_keys;
 mod token;
 mod versioned;
@@ -106,6 +107,7 @@ use openapi::Description;
 use page::PageFiles;
 pub(crate) use routes::ServiceCalls;
 use state::{LiveStatus, ServerState};
+use stream_quota::StreamQuota;
 
 /// What a service adds to the HTTP server of its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +147,7 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub const CONNECTIONS_MAX: usize = 8192;
 
 /// Maximum number of event streams. Further ones are refused with 429. Streams never use more than
-/// half of the connections.
+/// half of the connections. One authenticated user may have a quarter of the streams.
 pub const STREAMS_MAX: usize = 4096;
 
 /// The HTTP server of a node.
@@ -204,7 +206,7 @@ impl Server {
             metrics: Metrics::new(router.clone(), endpoint),
             router,
             live: LiveStatus::default(),
-            streams: Arc::new(Semaphore::new(STREAMS_MAX.min(connections / 2))),
+            streams: Arc::new(StreamQuota::new(STREAMS_MAX.min(connections / 2))),
             body_memory: Semaphore::new(BODIES_MAX),
             cut_off: watch::Sender::default(),
             stopping: watch::Sender::default(),

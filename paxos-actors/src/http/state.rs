@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access::{ANONYMOUS, HttpAccess};
 use super::metrics::Metrics;
+use super::stream_quota::StreamQuota;
 use super::{HttpError, ServerEvent};
 use crate::runtime::health;
 use crate::runtime::router::SharedRouter;
@@ -42,8 +43,7 @@ pub(super) struct ServerState {
     pub(super) access: HttpAccess,
     pub(super) metrics: Metrics,
     pub(super) live: LiveStatus,
-    /// One permit for each event stream.
-    pub(super) streams: Arc<Semaphore>,
+    pub(super) streams: Arc<StreamQuota>,
     /// One permit for each byte of large request bodies.
     pub(super) body_memory: Semaphore,
     /// Becomes true when the server stops. Event streams then end.

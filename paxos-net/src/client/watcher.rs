@@ -70,7 +70,8 @@ impl Client {
         Watcher { client, topics, after, fetched: VecDeque::new(), end: after }
     }
 
-    /// Asks one node whether the service allows this watch, without waiting for an event.
+    /// Asks one node whether the service allows this watch, without waiting for an event. A node of
+    /// release 0.2.0 or earlier has no rule, and does wait, up to the timeout.
     ///
     /// # Errors
     /// [`ClientError::Denied`] only if a state with all acknowledged commands denies it. Any other

@@ -7,6 +7,7 @@ mod timed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::encoding::marks;
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
@@ -265,8 +266,11 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
     }
 
     fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection> {
-        panics::catch(|| Replica::query_for(self, identity, now, query))
-            .unwrap_or_else(|panic| Ok(panics::as_answer(&panic)))
+        panics::catch(|| Replica::query_for(self, identity, now, query)).unwrap_or_else(|panic| {
+            // The message can quote the state, and the rule itself may have panicked.
+            let is_denied = self.denies_query(identity, query);
+            Ok(if is_denied { marks::denial().into() } else { panics::as_answer(&panic) })
+        })
     }
 
     fn denies_query(&self, identity: &str, query: &[u8]) -> bool {

@@ -32,6 +32,7 @@ pub enum Command {
 
 /// Version 1 has no rule.
 fn rule(caller: AccessContext<'_>, access: ClubAccess<'_>, is_member: bool) -> bool {
+    assert!(caller.identity != "user/panic", "a secret");
     match access {
         _ if caller.version == 1 => true,
         Access::Command(Command::Grant(_) | Command::Revoke(_)) => caller.identity == "app",

@@ -55,7 +55,7 @@ const CALLERS: [(Way, &str); 16] = [
     (Http(HttpSender(None, "Authorization: Bearer of-admin/admin\r\n")), "user/admin/admin"),
     (Http(HttpSender(None, "Authorization: Bearer of-app\r\n")), "user/app"),
     (Http(HttpSender(Some("admin"), "X-User: ada\r\n")), "user/ada"),
-    (Http(HttpSender(Some("client"), "X-User: eve\r\nX-User: ada\r\n")), "client/client"),
+    (Http(HttpSender(Some("client"), "X-User: unknown\r\n")), ""),
     (Http(HttpSender(None, "X-User: ada\r\n")), ""),
     (Http(HttpSender(None, "Authorization: Bearer unknown\r\n")), ""),
     (Http(HttpSender(None, "")), ""),
@@ -215,6 +215,8 @@ fn assert_has_all_variants<C: Debug + DeserializeOwned>(table: &[(C, OpenTo)]) {
 /// Each caller is the only member for a while. One voter and the witness relay its calls.
 async fn try_the_rule<S: StateMachine>(callers: &[(Way, &str)]) {
     let nodes = Nodes::start::<S>(identity).await;
+    let error = query(&nodes.local(1, "user/panic"), ReadLevel::Linearizable).await.unwrap_err();
+    assert!(!error.to_string().contains("secret"), "{error}");
     for (number, &(way, identity)) in callers.iter().enumerate() {
         for is_member in [true, false] {
             nodes.set_member(identity, is_member).await;
@@ -275,8 +277,13 @@ async fn try_path(
     };
     let mut answer = nodes.http(node, sender, request, body).await;
     if request == "GET /news" && (status, answer.status) == (403, 200) {
-        // A witness cannot check a watch before its stream begins, nor can a node without a leader.
-        return assert!(answer.json()["error"].is_string(), "{case}");
+        if node == WITNESS {
+            // It has no events, and cannot check a watch before its stream begins.
+            return assert!(answer.json()["error"].is_string(), "{case}");
+        }
+        // The node had no leader.
+        let again = async || Some(nodes.http(node, sender, request, body).await);
+        answer = until(async || again().await.filter(|answer| answer.status != 200)).await;
     }
     assert_eq!(answer.status, status, "{case}");
     if let Some(field) = field.filter(|_| admits) {

@@ -199,6 +199,9 @@ pub async fn until<T>(attempt: impl AsyncFn() -> Option<T>) -> T {
 
 /// The token `of-NAME` names a user. So does the header of a proxy with credentials.
 fn user_of(login: &HttpLogin<'_>) -> Option<String> {
+    if login.header("x-user") == Some("unknown") {
+        return login.refuse();
+    }
     let by_token = login.bearer_token().and_then(|token| token.strip_prefix("of-"));
     by_token.or(login.sender().and(login.header("x-user"))).map(str::to_owned)
 }

@@ -91,6 +91,8 @@ async fn a_loopback_port_needs_credentials_and_can_lack_the_generic_routes() {
         nodes.http(1, HttpSender(None, headers), request, "").await.status
     };
     assert_eq!((status("", "GET /me").await, status(NODE_TOKEN, "GET /me").await), (401, 200));
+    let doubled = format!("{NODE_TOKEN}X-User: eve\r\nX-User: ada\r\n");
+    assert_eq!(status(&doubled, "GET /me").await, 400);
     let longest = "a".repeat(USER_NAME_MAX);
     for (name, expected) in
         [(&*longest, 200), (&format!("{longest}a"), 403), ("", 403), ("a\tb", 403)]
