@@ -3,7 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bytes::Bytes;
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
@@ -62,19 +61,17 @@ impl RequestOption {
         common: &Common,
         command: &CounterCommand,
     ) -> anyhow::Result<Result<u64, CounterError>> {
-        let client = common.client()?;
-        client.check_service::<CounterService>()?;
-        let bytes = Bytes::from(postcard::to_stdvec(command)?);
+        let client = common.client()?.typed::<CounterService>()?;
         let result = match self.request_id {
-            None => client.execute(bytes).await,
-            Some(id) => client.execute_in(id.session, id.sequence, bytes).await,
+            None => client.execute(command).await,
+            Some(id) => client.execute_in(id.session, id.sequence, command).await,
         };
         // After other failures, the timeout may have elapsed, so there is no time left to close.
         if matches!(result, Ok(_) | Err(ClientError::ReplyLost(_))) {
             client.close().await;
         }
         match result {
-            Ok(reply) => Ok(postcard::from_bytes(&reply)?),
+            Ok(reply) => Ok(reply),
             Err(ClientError::Unknown { session, sequence, why }) => {
                 let arguments: Vec<_> = std::env::args().collect();
                 Err(unknown(&why, RequestId { session, sequence }, &arguments).into())
