@@ -75,6 +75,19 @@ async fn no_client_or_handle_of_another_service_reaches_the_cluster() {
 }
 
 #[tokio::test]
+async fn only_the_client_of_a_node_in_the_process_takes_another_identity() {
+    let (_cluster, node, client) = start().await;
+    assert!(matches!(client.with_identity("user/ada"), Err(ClientError::Configuration(_))));
+    // Each identity has its own keys.
+    for (identity, sum) in [("user/ada", 1), ("user/bob", 2), ("user/ada", 1)] {
+        let user = node.client().with_identity(identity).unwrap();
+        let add = async || user.execute_once(IdempotencyKey::new("k", b""), &1).await;
+        assert_eq!(answered(add).await, sum);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_cluster_file_without_a_service_gives_typed_nodes_and_clients() {
     let cluster = Cluster::init::<Sum>(1);
     let path = cluster.path("cluster.toml");
@@ -112,7 +125,10 @@ async fn a_stream_continues_after_an_undecodable_event_and_ends_with_its_node() 
     client.execute(&0).await.unwrap();
     client.execute(&1).await.unwrap();
     let mut events = node.client().watch::<std::num::NonZeroU64>(sums(), Position::default());
-    assert!(matches!(next(&mut events).await, Some(Err(WatchError::Failed(_)))));
+    let skipped = next(&mut events).await;
+    let Some(Err(WatchError::Skipped { position, .. })) = skipped else { panic!("{skipped:?}") };
+    assert_eq!(events.after(), position);
+    assert_eq!(next(&mut client.watch::<u64>(sums(), position)).await.unwrap().unwrap().event, 1);
     assert_eq!(next(&mut events).await.unwrap().unwrap().event.get(), 1);
     node.stop().await;
     assert_eq!(next(&mut events).await, Some(Err(ClientError::Closed.into())));

@@ -64,10 +64,17 @@ impl<S: StateMachine> ClientOf<S> {
         ClientOf { client: self.client.with_adaptive_timeout(round_trips), ..self }
     }
 
-    /// See [`Client::with_identity`].
-    #[must_use]
-    pub fn with_identity(&self, identity: &str) -> Self {
-        ClientOf { client: self.client.with_identity(identity), service: PhantomData }
+    /// A client of the same node in this process, with another identity and sessions of its own.
+    ///
+    /// # Errors
+    /// [`ClientError::Configuration`] for a client over the network.
+    pub fn with_identity(&self, identity: &str) -> Result<Self, ClientError> {
+        if self.client.inner.nodes.dialer().local.is_none() {
+            let why = "a client over the network has the identity of its certificate: use another \
+                       certificate, or the client of a node in this process";
+            return Err(ClientError::Configuration(why.to_owned()));
+        }
+        Ok(ClientOf { client: self.client.with_identity(identity), service: PhantomData })
     }
 
     /// Runs a command exactly once, and returns the reply.

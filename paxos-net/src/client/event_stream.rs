@@ -1,7 +1,7 @@
 //! A watch as a stream of decoded events.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use paxos_core::{Position, Slot};
@@ -17,7 +17,17 @@ use super::watcher::{Watched, Watcher};
 /// It changes to another node if its node fails, and keeps trying while no node answers. It holds
 /// at most one page of events. It never ends without an error.
 #[must_use = "a stream fetches no events until it is polled"]
-pub struct EventStream<E>(BoxStream<'static, Result<EventOf<E>, WatchError>>);
+pub struct EventStream<E> {
+    steps: BoxStream<'static, WatchStep<E>>,
+    after: Position,
+}
+
+/// What one call of the watcher has returned.
+struct WatchStep<E> {
+    /// `None` if the topics were quiet.
+    item: Option<Result<EventOf<E>, WatchError>>,
+    after: Position,
+}
 
 /// A decoded event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,20 +51,36 @@ pub enum WatchError {
         /// The slot with which the stream continues.
         next: Slot,
     },
-    /// The stream continues after an event that is too large or cannot be decoded. It ends after
-    /// any other error.
+    /// One event is too large or cannot be decoded. The stream continues after it.
+    #[error("{error}")]
+    Skipped {
+        /// A watch from this position continues with the next event.
+        position: Position,
+        /// The reason.
+        error: ClientError,
+    },
+    /// No retry resolves this error. The stream ends.
     #[error(transparent)]
     Failed(#[from] ClientError),
 }
 
 impl<E: DeserializeOwned + Send + 'static> EventStream<E> {
     pub(super) fn new(watcher: Watcher) -> Self {
-        EventStream(unfold(Some(watcher), next_item).fuse().boxed())
+        EventStream {
+            after: watcher.after(),
+            steps: unfold(Some(watcher), next_step).fuse().boxed(),
+        }
+    }
+
+    /// A watch from this position continues with the next item. While the stream is polled, the
+    /// position also advances on quiet topics, about every 20 s.
+    pub fn after(&self) -> Position {
+        self.after
     }
 
     /// The next item. The future can be dropped at any time without losing events.
     pub async fn next(&mut self) -> Option<Result<EventOf<E>, WatchError>> {
-        self.0.next().await
+        StreamExt::next(self).await
     }
 }
 
@@ -62,7 +88,13 @@ impl<E> Stream for EventStream<E> {
     type Item = Result<EventOf<E>, WatchError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(context)
+        while let Some(WatchStep { item, after }) = ready!(self.steps.poll_next_unpin(context)) {
+            self.after = after;
+            if item.is_some() {
+                return Poll::Ready(item);
+            }
+        }
+        Poll::Ready(None)
     }
 }
 
@@ -71,26 +103,26 @@ impl WatchError {
     pub fn exit_code(&self) -> u8 {
         match self {
             WatchError::Lagged { .. } => 75,
-            WatchError::Failed(error) => error.exit_code(),
+            WatchError::Skipped { error, .. } | WatchError::Failed(error) => error.exit_code(),
         }
     }
 }
 
-/// An item, and the watcher if the stream continues.
-async fn next_item<E: DeserializeOwned>(
+/// A step, and the watcher if the stream continues.
+async fn next_step<E: DeserializeOwned>(
     watcher: Option<Watcher>,
-) -> Option<(Result<EventOf<E>, WatchError>, Option<Watcher>)> {
+) -> Option<(WatchStep<E>, Option<Watcher>)> {
     let mut watcher = watcher?;
-    loop {
-        let before = watcher.after();
-        let item = match watcher.next_as().await {
-            Ok(Watched::Idle { .. }) => continue,
-            Ok(Watched::Event { position, topic, event }) => Ok(EventOf { position, topic, event }),
-            Ok(Watched::Lagged { next }) => Err(WatchError::Lagged { next }),
-            // Only the error of a single event moves the watcher. Any other one would repeat.
-            Err(error) if watcher.after() == before => return Some((Err(error.into()), None)),
-            Err(error) => Err(error.into()),
-        };
-        return Some((item, Some(watcher)));
-    }
+    let watched = watcher.next().await;
+    let (after, continues) = (watcher.after(), watched.is_ok());
+    let item = match watched.map(|watched| watched.decode()) {
+        Ok(Ok(Watched::Idle { .. })) => None,
+        Ok(Ok(Watched::Event { position, topic, event })) => {
+            Some(Ok(EventOf { position, topic, event }))
+        }
+        Ok(Ok(Watched::Lagged { next })) => Some(Err(WatchError::Lagged { next })),
+        Ok(Err(error)) => Some(Err(WatchError::Skipped { position: after, error })),
+        Err(error) => Some(Err(error.into())),
+    };
+    Some((WatchStep { item, after }, continues.then_some(watcher)))
 }

@@ -47,6 +47,9 @@ impl Endpoint {
 impl Client {
     /// A client of the same node with another identity, if the node is in this process. It has
     /// sessions of its own, and is closed together with this client.
+    ///
+    /// **A client over the network keeps the identity of its certificate.**
+    /// [`ClientOf::with_identity`](super::ClientOf::with_identity) returns an error instead.
     pub fn with_identity(&self, identity: &str) -> Client {
         match &self.inner.nodes.dialer().local {
             Some(local) => {

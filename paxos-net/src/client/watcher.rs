@@ -92,6 +92,24 @@ impl Client {
     }
 }
 
+impl Watched {
+    /// Decodes the content of an event.
+    ///
+    /// # Errors
+    /// [`ClientError::Undecodable`] and [`ClientError::ServiceFault`].
+    pub fn decode<E: DeserializeOwned>(self) -> Result<Watched<E>, ClientError> {
+        Ok(match self {
+            Watched::Event { position, topic, event } => {
+                let event = Encoding::decode_known(&event)
+                    .map_err(|error| undecodable("an event", &error))?;
+                Watched::Event { position, topic, event }
+            }
+            Watched::Lagged { next } => Watched::Lagged { next },
+            Watched::Idle { next } => Watched::Idle { next },
+        })
+    }
+}
+
 impl Watcher {
     /// The position from which the watcher continues: that of the last event, or a later one if
     /// there were no further events up to it.
@@ -132,15 +150,7 @@ impl Watcher {
     /// # Errors
     /// Those of [`Watcher::next`], [`ClientError::Undecodable`] and [`ClientError::ServiceFault`].
     pub async fn next_as<E: DeserializeOwned>(&mut self) -> Result<Watched<E>, ClientError> {
-        Ok(match self.next().await? {
-            Watched::Event { position, topic, event } => {
-                let event = Encoding::decode_known(&event)
-                    .map_err(|error| undecodable("an event", &error))?;
-                Watched::Event { position, topic, event }
-            }
-            Watched::Lagged { next } => Watched::Lagged { next },
-            Watched::Idle { next } => Watched::Idle { next },
-        })
+        self.next().await?.decode()
     }
 
     /// One page of events, or `None` if no node answered.
