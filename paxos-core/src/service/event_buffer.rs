@@ -23,6 +23,9 @@ const SKIPS_PER_EVENT: usize = 8;
 /// A content of more bytes is stored in [`LargeEvents`].
 const SMALL_MAX: usize = 64 << 10;
 
+/// Whether a watcher may not see a topic.
+type IsHidden<'a> = &'a dyn Fn(&str) -> bool;
+
 /// Limits of an event buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventBufferOptions {
@@ -143,7 +146,7 @@ pub enum Page {
     /// Some requested events are not in the buffer. The watcher can read the current state
     /// instead, and continue after the slot that it has read.
     Lagged {
-        /// The first slot from which on the buffer has all events.
+        /// The first slot after the gap.
         next: Slot,
     },
 }
@@ -211,20 +214,32 @@ impl EventBuffer {
     /// The next events after a position that match one of the filters, at most `max`. This reads
     /// the events of other topics too; use [`EventBuffer::search`] to serve many watchers.
     pub fn page(&self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
-        self.scan(filters, after, max, |_| true)
+        self.scan(filters, after, max, &|_| false, |_| true)
     }
 
     /// The same result as [`EventBuffer::page`]. If searches skip many events of other topics, the
     /// buffer builds an index, so that thousands of new watchers do not each read all events.
     pub fn search(&mut self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
+        self.search_hiding_large(filters, after, max, &|_| false)
+    }
+
+    /// Like [`EventBuffer::search`], without the large events of hidden topics. They neither fill
+    /// the page nor cause a gap, but count towards `max`. The caller removes the small ones.
+    pub fn search_hiding_large(
+        &mut self,
+        filters: &[TopicFilter],
+        after: Position,
+        max: usize,
+        is_hidden: &dyn Fn(&str) -> bool,
+    ) -> Page {
         let mut skips_left = self.skips_left + SKIPS_PER_SEARCH;
-        let page = self.scan(filters, after, max, |matches| {
+        let page = self.scan(filters, after, max, is_hidden, |matches| {
             skips_left = if matches { skips_left + SKIPS_PER_EVENT } else { skips_left - 1 };
             skips_left > 0
         });
         // A search uses its own skips first.
         self.skips_left = self.skips_left.min(skips_left);
-        if skips_left > 0 { page } else { self.look_up(filters, after, max) }
+        if skips_left > 0 { page } else { self.look_up(filters, after, max, is_hidden) }
     }
 
     /// Stores a large content apart, and replaces one that is too large by the reason.
@@ -251,6 +266,7 @@ impl EventBuffer {
         filters: &[TopicFilter],
         after: Position,
         max: usize,
+        is_hidden: IsHidden<'_>,
         mut continues: impl FnMut(bool) -> bool,
     ) -> Page {
         let matching = self
@@ -259,11 +275,17 @@ impl EventBuffer {
             .map(|(_, event)| filters.iter().any(|it| it.matches(event.topic)).then_some(event))
             .take_while(|event| continues(event.is_some()))
             .flatten();
-        self.page_of(matching, after, max)
+        self.page_of(matching, after, max, is_hidden)
     }
 
     /// Updates the index, and reads only the events that match.
-    fn look_up(&mut self, filters: &[TopicFilter], after: Position, max: usize) -> Page {
+    fn look_up(
+        &mut self,
+        filters: &[TopicFilter],
+        after: Position,
+        max: usize,
+        is_hidden: IsHidden<'_>,
+    ) -> Page {
         let empty = Indexed { events: EventIndex::default(), next: self.begin, expires: self.next };
         let mut index = self.index.take().unwrap_or(empty);
         for (place, event) in self.events_from(index.next) {
@@ -273,7 +295,7 @@ impl EventBuffer {
         // The event after a full page determines its end.
         let places = index.events.find(filters, after, max.max(1).saturating_add(1));
         self.index = Some(index);
-        self.page_of(places.into_iter().map(|place| self.event_at(place)), after, max)
+        self.page_of(places.into_iter().map(|place| self.event_at(place)), after, max, is_hidden)
     }
 
     fn events_from(&self, slot: Slot) -> impl Iterator<Item = (Place, StoredEvent<'_>)> {
@@ -295,22 +317,27 @@ impl EventBuffer {
         matching: impl Iterator<Item = StoredEvent<'a>>,
         after: Position,
         max: usize,
+        is_hidden: IsHidden<'_>,
     ) -> Page {
         if self.begin > Slot::FIRST && after < Position::start_of(self.begin) {
             return Page::Lagged { next: self.begin };
         }
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for event in matching {
+        for (count, event) in matching.enumerate() {
             let StoredEvent { position, topic, bytes: content } = event;
             // No other matching event comes before this one.
             let end = Position { index: position.index.saturating_sub(1), ..position };
+            if count >= max.max(1) {
+                return Page::Events { events: found, end };
+            }
             let large = match self.large.content(position) {
+                Ok(Some(_)) | Err(_) if is_hidden(topic) => continue,
                 Ok(large) => large,
                 Err(next) if found.is_empty() => return Page::Lagged { next },
                 Err(_) => return Page::Events { events: found, end },
             };
             bytes += size_of_event(topic, content) + large.map_or(0, Bytes::len);
-            if found.len() >= max.max(1) || (!found.is_empty() && bytes > self.options.page_bytes) {
+            if !found.is_empty() && bytes > self.options.page_bytes {
                 return Page::Events { events: found, end };
             }
             let bytes = large.cloned().unwrap_or_else(|| Bytes::copy_from_slice(content));
@@ -428,7 +455,8 @@ mod tests {
         assert_eq!(found(page_from(&buffer, "a", 1)).0, [(1, 1), (2, 1), (3, 1), (4, 1)]);
         let (before_gap, end) = found(page_from(&buffer, "", 1));
         assert_eq!(before_gap, [(1, 1)]);
-        assert!(buffer.page(&all(), end, 9) == Page::Lagged { next: Slot(3) });
+        assert!(buffer.page(&all(), end, 9) == Page::Lagged { next: Slot(2) });
+        assert_eq!(found(page_from(&buffer, "", 2)).0, [(2, 1)], "it lies between two gaps");
         let Page::Events { events, .. } = page_from(&buffer, "b", 3) else { panic!() };
         assert!(events.len() == 1 && events[0].bytes == largest);
 
@@ -502,9 +530,9 @@ mod tests {
     fn the_index_is_dropped_with_the_last_of_its_first_events() {
         let mut buffer = buffer_of(4 * 64);
         add_busy_slots(&mut buffer, 4);
-        buffer.look_up(&all(), Position::default(), 1);
+        buffer.look_up(&all(), Position::default(), 1, &|_| false);
         add_busy_slots(&mut buffer, 3);
-        buffer.look_up(&all(), Position::start_of(buffer.begin()), 1);
+        buffer.look_up(&all(), Position::start_of(buffer.begin()), 1, &|_| false);
         assert!(buffer.index.is_some());
         add_busy_slots(&mut buffer, 1);
         assert!(buffer.index.is_none());
@@ -534,7 +562,7 @@ mod tests {
                 }
                 let after = Position { slot: Slot((slot + 1).saturating_sub(behind)), index };
                 let scanned = buffer.page(&filters, after, max);
-                prop_assert_eq!(buffer.look_up(&filters, after, max), scanned);
+                prop_assert_eq!(buffer.look_up(&filters, after, max, &|_| false), scanned);
             }
         }
 

@@ -39,12 +39,12 @@ impl LargeEvents {
         }
     }
 
-    /// The content of an event; `None` if it is small. If it was dropped, the error is the first
-    /// slot from which on no content is missing.
+    /// The content of an event; `None` if it is small. If it was dropped, the error is the slot
+    /// with which its watchers continue.
     pub(super) fn content(&self, position: Position) -> Result<Option<&Bytes>, Slot> {
-        match self.dropped.last() {
-            Some(last) if self.dropped.contains(&position) => Err(last.slot.next()),
-            _ => Ok(self.contents.get(&position)),
+        if self.dropped.contains(&position) {
+            return Err(position.slot.next());
         }
+        Ok(self.contents.get(&position))
     }
 }

@@ -12,6 +12,8 @@ pub const RESULT_MAX: usize = 32 << 20;
 /// The maximum size of a topic in bytes.
 pub const TOPIC_MAX: usize = 512 << 10;
 
+const EXCEEDS: &str = "bytes exceeds the limit of";
+
 /// The [`marks::failure`] that replaces a reply of `size` bytes.
 pub fn oversized_reply(size: usize, limit: usize) -> Vec<u8> {
     marks::failure(excess("reply", size, limit))
@@ -29,6 +31,11 @@ pub fn check_event_size(event: &Event, limit: usize) -> Result<(), String> {
     }
 }
 
+/// Whether the bytes are the [`marks::failure`] that replaces an oversized reply or event.
+pub fn is_oversized(bytes: &[u8]) -> bool {
+    marks::failure_in(bytes).is_some_and(|why| why.starts_with("its ") && why.contains(EXCEEDS))
+}
+
 fn excess(what: &str, size: usize, limit: usize) -> String {
-    format!("its {what} of {size} bytes exceeds the limit of {limit} bytes")
+    format!("its {what} of {size} {EXCEEDS} {limit} bytes")
 }

@@ -239,9 +239,13 @@ impl Watches {
             return (!self.is_ahead(request)).then_some(empty);
         }
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(self.options.page_events);
-        let mut page = self.recent.search(&request.topics, request.after, max);
+        let has_prefix = request.topics.iter().any(|it| matches!(it, TopicFilter::Prefix(_)));
+        let is_hidden =
+            |topic: &str| has_prefix && !allows_topic(&request.caller, &mut topic.to_owned(), rule);
+        let mut page =
+            self.recent.search_hiding_large(&request.topics, request.after, max, &is_hidden);
         if let Page::Events { events, end } = &mut page {
-            if request.topics.iter().any(|topics| matches!(topics, TopicFilter::Prefix(_))) {
+            if has_prefix {
                 events.retain_mut(|event| allows_topic(&request.caller, &mut event.topic, rule));
             }
             // After a full page of denied events, the client asks again. That limits one step.
@@ -407,6 +411,25 @@ mod tests {
         watches.add(Slot(3), &[event(3, "secret")]);
         let page = Page::Events { events: vec![event(2, "a")], end: Position::start_of(Slot(4)) };
         assert_eq!(pages(watches.ready(rule)), [(1, page)]);
+    }
+
+    #[test]
+    fn large_events_of_a_denied_topic_cause_no_gap() {
+        let mut watches =
+            Watches::new(WatchOptions::default(), EventBufferOptions::default(), Slot(1));
+        let large = Bytes::from(vec![0; 30_000_000]);
+        for slot in 1..=3 {
+            watches.add(Slot(slot), &[Event { bytes: large.clone(), ..event(slot, "secret") }]);
+        }
+        watches.add(Slot(4), &[event(4, "a")]);
+        let mut first_page = |rule: WatchRule<'_>| {
+            let topics = vec![TopicFilter::Prefix(String::new())];
+            let request = WatchRequest { topics, ..request(1, Position::default()) };
+            pages(Vec::from_iter(watches.watch(request, rule)))
+        };
+        let page = Page::Events { events: vec![event(4, "a")], end: Position::start_of(Slot(5)) };
+        assert!(first_page(&|_, topics| topics.text() != "secret") == [(1, page)]);
+        assert!(first_page(ALL) == [(1, Page::Lagged { next: Slot(2) })]);
     }
 
     #[test]
