@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::wire::codec::Codec;
-use crate::wire::large_frames::LargeFrames;
+use crate::wire::large_frames::{LargeFrames, LargeTotal};
 use crate::wire::receipts::ReadBytes;
 
 /// The first byte of a stream between nodes names its lane.
@@ -292,7 +292,7 @@ pub(crate) struct Outbox {
 pub(crate) struct OutboxTotal {
     limit: usize,
     bytes: AtomicUsize,
-    large_bytes: Arc<Mutex<usize>>,
+    large: Arc<Mutex<LargeTotal>>,
     /// Notified when the limit is exceeded.
     pub(crate) exceeded: Notify,
 }
@@ -300,8 +300,8 @@ pub(crate) struct OutboxTotal {
 impl OutboxTotal {
     /// A total with a limit in bytes.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
-        let (bytes, large_bytes) = Default::default();
-        Arc::new(OutboxTotal { limit, bytes, large_bytes, exceeded: Notify::new() })
+        let (bytes, large) = Default::default();
+        Arc::new(OutboxTotal { limit, bytes, large, exceeded: Notify::new() })
     }
 
     /// Whether the limit is exceeded.
@@ -329,7 +329,7 @@ impl Outbox {
     pub(crate) fn within(limit: usize, total: &Arc<OutboxTotal>) -> Self {
         let waiting = Mutex::new(Vec::new());
         let bytes = AtomicUsize::new(0);
-        let large = Mutex::new(LargeFrames::new(total.large_bytes.clone()));
+        let large = Mutex::new(LargeFrames::new(total.large.clone()));
         Outbox { waiting, large, wake: Notify::new(), limit, bytes, total: total.clone() }
     }
 
@@ -403,6 +403,11 @@ impl Outbox {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether the small frames take at most half of the limit.
+    pub(crate) fn is_half_empty(&self) -> bool {
+        self.size() <= self.limit / 2
+    }
+
     /// Drops all frames, also those that were being written. [`Outbox::drain_into`] must not run.
     pub(crate) fn clear(&self) {
         let mut waiting = self.waiting.lock();
@@ -429,7 +434,8 @@ impl Outbox {
     }
 
     /// Writes queued frames until the stream fails. Returns `Ok` if the other side reads nothing
-    /// for `patience` although frames wait. Only one task may call it at a time.
+    /// for `patience` although frames wait, or if its large frames block other streams after that
+    /// time. Only one task may call it at a time.
     pub(crate) async fn drain_into(
         &self,
         stream: &mut SendStream,
@@ -443,6 +449,9 @@ impl Outbox {
                     return Ok(());
                 };
                 self.remove(written?.bytes);
+                if !bytes[0].is_empty() && self.large.lock().blocks_others(patience) {
+                    return Ok(());
+                }
             }
             let Some(mut rest) = large else { continue };
             while !rest.is_empty() {
@@ -451,6 +460,9 @@ impl Outbox {
                     return Ok(());
                 };
                 rest.advance(written?);
+                if !rest.is_empty() && self.large.lock().blocks_others(patience) {
+                    return Ok(());
+                }
             }
             self.large.lock().remove_oldest();
         }

@@ -155,12 +155,24 @@ fn page(content: Vec<u8>) -> Response {
 async fn a_client_receives_results_up_to_the_limit_of_its_release() {
     let lagged = Response::Watched(Page::Lagged { next: Slot(6) });
     let (fits, large, largest) = (vec![0; 1_200_000], vec![0; 2 << 20], vec![0; RESULT_MAX]);
+    let oversized = || page(oversized_reply(RESULT_MAX + 1, RESULT_MAX));
+    let event = |index, bytes: Vec<u8>| Event {
+        position: Position { slot: Slot(5), index },
+        topic: "a".to_owned(),
+        bytes: bytes.into(),
+    };
+    let events = vec![event(1, vec![7]), event(2, oversized_reply(2, 1)), event(3, vec![8])];
+    let mixed = Response::Watched(Page::Events { events, end: Position::start_of(Slot(9)) });
     let cases = [
         (13, replied(large.clone()), replied("")),
         (13, page(marks::failure("too large")), page(Vec::new())),
         (14, replied(fits.clone()), replied(fits.clone())),
         (14, page(fits.clone()), page(fits)),
         (14, replied(large.clone()), replied(oversized_reply(2 << 20, 1 << 20))),
+        (13, oversized(), lagged.clone()),
+        (14, oversized(), lagged.clone()),
+        (14, mixed, page(vec![7])),
+        (VERSION, oversized(), oversized()),
         (14, page(large.clone()), lagged),
         (VERSION, page(large.clone()), page(large)),
         (VERSION, replied(marks::replayed(&largest)), replied(largest)),
@@ -188,6 +200,24 @@ async fn large_results_without_room_are_postponed_and_small_ones_overtake_the_ot
     for expected in [unknown, Response::Refused(Refused::Busy), replied("small")] {
         assert!(client.read::<ClientResponse>().await.response == expected, "{expected:?}");
     }
+}
+
+#[tokio::test]
+async fn a_result_of_one_mebibyte_arrives_without_room_for_large_ones() {
+    let mut client = Program::client(Codec::Binary, VERSION).await;
+    client.read::<ClientWelcome>().await;
+    client.stub.set_behavior(Behavior::Hold);
+    let request = ClientRequest { id: 7, timeout_ms: 0, call: Call::Status };
+    client.write(&Codec::Binary.encode(&request)).await;
+    let (caller, id) = client.stub.first_held().await;
+    for size in [RESULT_MAX, 15 << 20, 1 << 20] {
+        caller.replies.send(vec![ClientResponse {
+            id,
+            leader: None,
+            response: replied(vec![0; size]),
+        }]);
+    }
+    assert!(client.read::<ClientResponse>().await.response == replied(vec![0; 1 << 20]));
 }
 
 fn relay_of(id: u64, response: Response) -> Relay {

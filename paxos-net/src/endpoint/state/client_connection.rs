@@ -131,11 +131,15 @@ impl ClientConnection {
         }
     }
 
-    /// Queues a large response. If that fails, replaces it by a substitute and returns false.
+    /// Queues a large response. Returns false if it, or its substitute, needs the ordinary queue.
     fn queue_large(&self, response: &mut ClientResponse, frame_max: usize) -> bool {
         let size = response.result_size();
         *response = match self.outbox.push_large(self.codec, response, size, frame_max) {
             Ok(_) => return true,
+            // Other clients cannot block a result that fits into an ordinary frame.
+            Err(NotQueued::Full) if size <= CLIENT_FRAME_MAX && self.outbox.is_half_empty() => {
+                return false;
+            }
             Err(NotQueued::Full) => response.postponed(),
             Err(NotQueued::TooLarge) => response.too_large(),
         };

@@ -2,7 +2,7 @@
 
 use paxos_core::encoding::marks;
 use paxos_core::service::batch::COMMAND_MAX;
-use paxos_core::service::limits::oversized_reply;
+use paxos_core::service::limits::{is_oversized, oversized_reply};
 use paxos_core::{Outcome, Page, Rejection};
 
 use super::{ClientResponse, Refused, Response, Unavailable};
@@ -84,6 +84,18 @@ impl ClientResponse {
     /// Replaces what a client of release 0.2.0 or earlier cannot decode. Of the refusals that it
     /// knows, only that of a transfer is final and has a text.
     pub(crate) fn restrict_to_v2(&mut self) {
+        // These clients expect a gap in the place of an oversized event.
+        if let Response::Watched(page) = &mut self.response
+            && let Page::Events { events, end } = page
+            && let Some(oversized) = events.iter().position(|event| is_oversized(&event.bytes))
+        {
+            let next = events[oversized].position.slot.next();
+            events.truncate(oversized);
+            match events.last() {
+                Some(last) => *end = last.position,
+                None => *page = Page::Lagged { next },
+            }
+        }
         if let Response::Refused(Refused::UnsafeChange { why }) = &self.response {
             let why = format!("the membership change is refused: {why}");
             self.response = Response::Refused(Refused::TransferFailed { why });
