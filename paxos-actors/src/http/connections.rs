@@ -101,6 +101,13 @@ impl HttpConnection {
         Some(BusyConnection(self.clone()))
     }
 
+    /// Ends the connection, also during an answer.
+    pub(super) fn close(&self) {
+        if let Some(state) = self.all.table.lock().open.get(&self.number) {
+            state.evicted.notify_one();
+        }
+    }
+
     /// Whether the connection should end after its answer.
     pub(super) fn is_in_crowd(&self) -> bool {
         self.all.is_crowded(&self.all.table.lock())
@@ -141,7 +148,7 @@ impl ConnectionTable {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::future::pending;
 
     use tokio::sync::oneshot;
@@ -149,7 +156,9 @@ mod tests {
 
     use super::*;
 
-    async fn connect(all: &Arc<HttpConnections>) -> (HttpConnection, JoinHandle<()>) {
+    pub(in crate::http) async fn connect(
+        all: &Arc<HttpConnections>,
+    ) -> (HttpConnection, JoinHandle<()>) {
         let (opened, connection) = oneshot::channel();
         let task = actix_rt::spawn(all.clone().serve(|connection| {
             opened.send(connection).ok();

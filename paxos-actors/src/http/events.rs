@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use actix_web::dev::ServiceResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use actix_web::web::Bytes;
 use actix_web::{HttpMessage, HttpResponse};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
-use futures_util::stream::{LocalBoxStream, try_unfold, unfold};
+use futures_util::stream::{LocalBoxStream, iter, try_unfold, unfold};
 use paxos_core::{Position, Slot, TopicFilter};
 use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use serde::Serialize;
@@ -21,11 +20,16 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::access::CertifiedClient;
+use super::connections::HttpConnection;
 use super::login::HttpUser;
+use super::result_memory::{ResultChunks, SMALL_MAX};
 use super::{HttpCaller, HttpError, ServerEvent, Versioned};
 
 /// A stream of a user checks its credentials at this interval.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// As JSON, a list of bytes takes up to this many times its size.
+const JSON_GROWTH: usize = 4;
 
 /// The watch behind the stream of a request. The handler cannot wait for its check.
 struct UncheckedWatch(Client, Vec<TopicFilter>);
@@ -86,9 +90,22 @@ impl HttpCaller {
         let after = self.last_event_id::<EventId>()?;
         self.request.extensions_mut().insert(UncheckedWatch(client.clone(), vec![topic.clone()]));
         let watcher = after.map(|id| client.watch(vec![topic.clone()], id.0));
+        let memory = self.server().results.clone();
         let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
             if let Some(watcher) = watcher {
-                let watched = match watcher.next_as().await {
+                let encoded = loop {
+                    let before = watcher.after();
+                    match watcher.next().await? {
+                        // The node keeps one copy for all streams, so this one fetches it again.
+                        Watched::Event { event, .. }
+                            if event.len() > SMALL_MAX / JSON_GROWTH
+                                && !memory.has_room_for_event() => {}
+                        watched => break watched,
+                    }
+                    *watcher = client.watch(vec![topic.clone()], before);
+                    memory.room_for_event().await;
+                };
+                let watched = match encoded.decode() {
                     // No node can deliver this event, so a client must be able to pass it.
                     Err(fault @ ClientError::ServiceFault(_)) => {
                         return Ok(ServerEvent::error_at(EventId(watcher.after()), &fault.into()));
@@ -127,6 +144,15 @@ impl HttpCaller {
         let permit = self.server().streams.acquire(user);
         let permit = permit.ok_or_else(|| HttpError::busy("too many event streams are open"))?;
         let interruption = Box::pin(self.interruption(if_cut_off));
+        let memory = self.server().results.clone();
+        let reader =
+            self.request.conn_data::<HttpConnection>().expect("the listener adds it").clone();
+        let events = events
+            .map(move |event| {
+                let event = event?;
+                Ok::<_, HttpError>((event.is_last(), memory.admit(event.0.into(), &reader)?))
+            })
+            .boxed_local();
         let events = unfold(Some((events, interruption, permit)), async |open| {
             let (mut events, mut interruption, permit) = open?;
             let next = tokio::select! {
@@ -135,9 +161,10 @@ impl HttpCaller {
                 next = events.next() => next?,
             };
             Some(match next {
-                Ok(event) if event.is_last() => (event, None),
-                Ok(event) => (event, Some((events, interruption, permit))),
-                Err(error) => (ServerEvent::error(&error), None),
+                Ok((is_last, chunks)) => {
+                    (chunks, (!is_last).then_some((events, interruption, permit)))
+                }
+                Err(error) => (ResultChunks::uncounted(ServerEvent::error(&error).0.into()), None),
             })
         });
         Ok(HttpResponse::Ok()
@@ -145,7 +172,7 @@ impl HttpCaller {
             .insert_header((CACHE_CONTROL, "no-store"))
             // Without this, nginx holds events back until its buffer is full.
             .insert_header(("X-Accel-Buffering", "no"))
-            .streaming(events.map(|event| Ok::<_, HttpError>(Bytes::from(event.0)))))
+            .streaming(events.flat_map(iter).map(Ok::<_, HttpError>)))
     }
 
     /// Waits until a stream of this caller must end, and returns the reason.

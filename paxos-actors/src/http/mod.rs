@@ -52,6 +52,7 @@ mod metrics;
 mod openapi;
 mod page;
 mod proxy;
+mod result_memory;
 mod route_closure;
 mod routes;
 mod server_event;
@@ -105,6 +106,7 @@ use methods::PathMethods;
 use metrics::Metrics;
 use openapi::Description;
 use page::PageFiles;
+use result_memory::{RESULTS_MAX, ResultMemory};
 pub(crate) use routes::ServiceCalls;
 use state::{LiveStatus, ServerState};
 use stream_quota::StreamQuota;
@@ -207,6 +209,7 @@ impl Server {
             router,
             live: LiveStatus::default(),
             streams: Arc::new(StreamQuota::new(STREAMS_MAX.min(connections / 2))),
+            results: ResultMemory::new(RESULTS_MAX),
             body_memory: Semaphore::new(BODIES_MAX),
             cut_off: watch::Sender::default(),
             stopping: watch::Sender::default(),
@@ -313,6 +316,7 @@ async fn admit(
         }
         Err(error) => body::refuse(request, error),
     };
+    response = server.results.admit_answer(response, &connection);
     if connection.is_in_crowd() {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }

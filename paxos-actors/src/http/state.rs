@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access::{ANONYMOUS, HttpAccess};
 use super::metrics::Metrics;
+use super::result_memory::ResultMemory;
 use super::stream_quota::StreamQuota;
 use super::{HttpError, ServerEvent};
 use crate::runtime::health;
@@ -46,6 +47,7 @@ pub(super) struct ServerState {
     pub(super) streams: Arc<StreamQuota>,
     /// One permit for each byte of large request bodies.
     pub(super) body_memory: Semaphore,
+    pub(super) results: Arc<ResultMemory>,
     /// Becomes true when the server stops. Event streams then end.
     pub(super) stopping: watch::Sender<bool>,
     /// Why the node is cut off, if it is.

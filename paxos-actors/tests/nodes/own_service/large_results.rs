@@ -1,6 +1,7 @@
 //! Replies, answers and events have one limit: over QUIC, over HTTP and inside the process, at the
 //! leader and at a follower.
 
+use std::io::Read;
 use std::net::SocketAddr;
 
 use actix_web::HttpResponse;
@@ -13,8 +14,9 @@ use paxos_core::IdempotencyKey;
 use paxos_core::service::limits::RESULT_MAX;
 use paxos_net::frame::PEER_FRAME_MAX;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-use super::fixtures::web::{answer, first_event};
+use super::fixtures::web::{answer, first_event, send};
 use super::fixtures::{Cluster, assert_says};
 use crate::support::until;
 
@@ -49,6 +51,7 @@ impl StateMachine for Texts {
 
 const ROUTES: Routes = Routes {
     add: |config| {
+        config.route("/zeros", get().to(async || vec![0u8; 256 << 20]));
         config.route("/ids", get().to(follow));
         config.route("/run/{size}", post().to(run)).route("/read/{size}", get().to(read));
     },
@@ -160,5 +163,22 @@ async fn a_result_that_is_too_large_gives_the_same_error_at_every_door() {
         assert_eq!(event["error"], skipped.reason());
         assert_eq!(first_event(server, &format!("Last-Event-ID: {id}\r\n")).await.1["value"], 1);
     }
+    cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn large_results_over_http_continue_when_a_slow_reader_has_left() {
+    let mut cluster = Cluster::init::<Texts>(1);
+    let (server, size) = (cluster.serve::<Texts>(1, ROUTES).await, 600_000);
+    reply(&cluster.embedded(1), size).await.unwrap();
+    let mut slow = send(server, "GET /zeros", "");
+    let slow = spawn_blocking(move || slow.read_exact(&mut [0]).map(|()| slow)).await.unwrap();
+    let event = actix_rt::spawn(first_event(server, "Last-Event-ID: 0.0\r\n"));
+    let read = format!("GET /read/{size}");
+    assert_says(answer(429, server, &read, "").await, &["large results are unread"]);
+    answer(200, server, "GET /read/5", "").await;
+    drop(slow.unwrap());
+    assert_eq!(event.await.unwrap().1["value"], size);
+    assert!(answer(200, server, &read, "").await.len() > size);
     cluster.stop_all().await;
 }
