@@ -226,9 +226,9 @@ fn no_caller_is_served_in_a_state_in_which_it_lacks_the_right() {
 }
 
 #[test]
-#[ignore = "a longer run of the test above"]
-fn rights_hold_in_100_seeds() {
-    check_seeds(100);
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn rights_hold_in_10_seeds() {
+    check_seeds(10);
 }
 
 #[test]
