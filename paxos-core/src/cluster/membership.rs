@@ -1,10 +1,11 @@
 //! The members of a cluster, and the slots in which each membership is in effect.
 
+mod encoding;
 pub mod hosted_roles;
 mod rejoins;
 mod shortfall;
 
-pub(crate) use rejoins::Rejoins;
+use rejoins::Rejoins;
 pub use shortfall::Shortfall;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -435,27 +436,23 @@ impl Membership {
 
 /// The newest membership and the one before it, each with its first slot. Older ones are never
 /// needed, because a membership changes only after it has taken effect. Cloning is cheap.
-///
-/// The serialized form is frozen, and lacks the [lives](Self::life_at) of the members. The snapshot
-/// of a replica stores them in a part of their own.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Vec<(Slot, Membership)>")]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Configurations(Arc<Chain>);
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
-#[serde(transparent)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 struct Chain {
     memberships: Vec<(Slot, Membership)>,
-    #[serde(skip)]
     rejoins: Rejoins,
 }
+
+const NO_MEMBERSHIP: &str = "there is no membership";
 
 impl TryFrom<Vec<(Slot, Membership)>> for Configurations {
     type Error = &'static str;
 
     fn try_from(memberships: Vec<(Slot, Membership)>) -> Result<Self, Self::Error> {
         match memberships.is_empty() {
-            true => Err("there is no membership"),
+            true => Err(NO_MEMBERSHIP),
             false => Ok(Configurations::new(memberships, Rejoins::new())),
         }
     }

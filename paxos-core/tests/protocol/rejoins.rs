@@ -4,7 +4,7 @@ use paxos_core::membership::ChangeError;
 use paxos_core::{
     Ballot, Configurations, ElectionMessage, ExtendedEntry, FrameworkVersion, Heartbeat, Learner,
     LearnerMessage, Life, Message, NodeId, Origin, PeerRun, Proposal, Reconfigure, Record,
-    Recovered, Replica, RunAncestry, Slot, Synced, Time, Value,
+    Recovered, Replica, Role, RunAncestry, Slot, Synced, Time, Value,
 };
 
 use crate::sum::Sum;
@@ -89,4 +89,26 @@ fn a_new_life_is_not_taken_for_an_old_disk() {
         recovered.absorb(Record::Peer { node: THREE, run });
     }
     assert_eq!(recovered.peers[&THREE], new);
+}
+
+#[test]
+fn serialized_memberships_keep_their_lives_and_are_a_plain_list_without_them() {
+    let known = genesis().changed(Slot(4), &rejoin(&genesis(), THREE)).unwrap();
+    let json = serde_json::to_value(&known).unwrap();
+    assert_eq!(serde_json::from_value::<Configurations>(json).unwrap(), known);
+    let plain = vec![genesis().newest().clone()];
+    assert_eq!(postcard::to_stdvec(&genesis()), postcard::to_stdvec(&plain));
+}
+
+#[test]
+fn a_learner_fetches_no_slots_that_only_a_former_life_has_reported() {
+    let known = genesis().changed(Slot::FIRST, &rejoin(&genesis(), THREE)).unwrap();
+    let plans_fetch = |life: Life| {
+        let mut learner = Learner::new(NodeId(1), known.clone());
+        let incarnation = life.initial_incarnation() + 1;
+        let heartbeat = Heartbeat { incarnation, next: Slot(9), ..Heartbeat::default() };
+        receive(&mut learner, 1, 3, Message::Election(ElectionMessage::Heartbeat(heartbeat)));
+        learner.next_deadline().is_some()
+    };
+    assert_eq!([Life::FIRST, second()].map(plans_fetch), [false, true]);
 }

@@ -1,7 +1,6 @@
 //! Rejoins: membership changes that replace a member by its next [`Life`].
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +12,10 @@ use crate::base::life::Life;
 const PREFIX: &str = "rejoin/";
 
 /// The last rejoin of each member that has had one.
-pub(crate) type Rejoins = BTreeMap<NodeId, LastRejoin>;
+pub(super) type Rejoins = BTreeMap<NodeId, LastRejoin>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct LastRejoin {
+pub(super) struct LastRejoin {
     /// The first slot in which `new` counts instead of `former`.
     from: Slot,
     former: Life,
@@ -41,7 +40,7 @@ impl Configurations {
     /// The life of a node that is the member in `slot`. One of these memberships must govern it.
     pub fn life_at(&self, node: NodeId, slot: Slot) -> Life {
         let life = |last: &LastRejoin| if slot < last.from { last.former } else { last.new };
-        self.rejoins().get(&node).map_or(Life::FIRST, life)
+        self.0.rejoins.get(&node).map_or(Life::FIRST, life)
     }
 
     /// The life of a node in the newest membership.
@@ -51,17 +50,8 @@ impl Configurations {
 
     /// The nodes with a life that begins in a slot after `after`, each with that slot.
     pub(crate) fn lives_after(&self, after: Slot) -> impl Iterator<Item = (NodeId, Slot)> {
-        let all = self.rejoins().iter().map(|(node, last)| (*node, last.from));
+        let all = self.0.rejoins.iter().map(|(node, last)| (*node, last.from));
         all.filter(move |(_, from)| *from > after)
-    }
-
-    pub(crate) fn rejoins(&self) -> &Rejoins {
-        &self.0.rejoins
-    }
-
-    /// Adds the rejoins of a snapshot to its decoded memberships.
-    pub(crate) fn restore_rejoins(&mut self, rejoins: Rejoins) {
-        Arc::make_mut(&mut self.0).rejoins = rejoins;
     }
 
     /// The rejoins after a change that takes effect in slot `from`.
@@ -71,7 +61,7 @@ impl Configurations {
         from: Slot,
     ) -> Result<Rejoins, ChangeError> {
         let present = &self.newest().1;
-        let mut rejoins = self.rejoins().clone();
+        let mut rejoins = self.0.rejoins.clone();
         rejoins.retain(|node, _| present.members.contains_key(node));
         if let Some(node) = Reconfigure::rejoining_node(&change.by) {
             let is_valid = change.membership == *present && present.members.contains_key(&node);

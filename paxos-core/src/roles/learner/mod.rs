@@ -434,12 +434,12 @@ impl Role for Learner {
                     self.mark_if_chosen(slot, out);
                 }
             }
-            Input::Message(from, Message::Election(ElectionMessage::Heartbeat(heartbeat))) => {
+            Input::Message(from, Message::Election(ElectionMessage::Heartbeat(heartbeat)))
+                if Life::of(heartbeat.incarnation) >= self.configurations.newest_life(from) =>
+            {
                 self.update_peer(from, heartbeat.next);
                 let known = self.snapshot_ends.entry(from).or_default();
-                let is_former =
-                    Life::of(heartbeat.incarnation) < self.configurations.newest_life(from);
-                if heartbeat.snapshot_end > *known && !is_former {
+                if heartbeat.snapshot_end > *known {
                     *known = heartbeat.snapshot_end;
                     self.on_snapshots_changed(out);
                 }

@@ -84,7 +84,7 @@ pub(super) struct Snapshot<'a> {
     /// They follow the layout. Version 2 leaves out a table that is unused.
     #[serde(skip)]
     pub(super) keys: Cow<'a, KeyTable>,
-    /// From version 3 on, this and `recent` follow the keys. Then come the rejoins, if any.
+    /// From version 3 on, this and `recent` follow the keys.
     #[serde(skip)]
     pub(super) lineage: Option<Cow<'a, Lineage>>,
     #[serde(skip)]
@@ -119,10 +119,7 @@ impl<'a> Snapshot<'a> {
             FrameworkVersion::V2 => encode(&VersionEnvelope::new(version, (parts, &self.keys))),
             _ => {
                 let parts = (parts, &self.keys, &self.lineage, &self.recent);
-                match self.configurations.rejoins() {
-                    none if none.is_empty() => encode(&VersionEnvelope::new(version, parts)),
-                    rejoins => encode(&VersionEnvelope::new(version, (parts, rejoins))),
-                }
+                encode(&VersionEnvelope::new(version, parts))
             }
         };
         bytes.into()
@@ -144,16 +141,13 @@ impl<'a> Snapshot<'a> {
             return Ok(snapshot);
         }
         let ((extension, layout), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-        let mut snapshot = Snapshot { framework: version, extension, layout, ..snapshot };
+        let snapshot = Snapshot { framework: version, extension, layout, ..snapshot };
         if version == FrameworkVersion::V2 {
             let keys =
                 if rest.is_empty() { Ok(Cow::default()) } else { postcard::from_bytes(rest) };
             return Ok(Snapshot { keys: keys.map_err(invalid)?, ..snapshot });
         }
-        let ((keys, lineage, recent), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
-        if !rest.is_empty() {
-            snapshot.configurations.restore_rejoins(postcard::from_bytes(rest).map_err(invalid)?);
-        }
+        let (keys, lineage, recent) = postcard::from_bytes(rest).map_err(invalid)?;
         Ok(Snapshot { keys, lineage, recent, ..snapshot })
     }
 }
