@@ -87,8 +87,9 @@ pub use {
     transport::{CongestionControl, dial, https, tls},
     wire::codec::{self, Codec, Protocol},
     wire::{
-        CommandRate, ExtendedCall, ExtendedResponse, HealthFinding, HeartbeatPage, NetworkDetails,
-        NodeDetails, ReceivedHeartbeat, Severity, Symptom, Versions, frame, protocol,
+        CatchUpProgress, CatchUpStep, CommandRate, ExtendedCall, ExtendedResponse, HealthFinding,
+        HeartbeatPage, NetworkDetails, NodeDetails, ReceivedHeartbeat, Severity, Symptom, Versions,
+        frame, protocol,
     },
 };
 

@@ -77,6 +77,20 @@ struct FindingSchema {
     /// Null for the whole cluster.
     node: Option<u64>,
     text: String,
+    /// Only for a node that is behind.
+    progress: Option<CatchUpSchema>,
+}
+
+#[derive(ToSchema)]
+#[schema(as = CatchUpProgress)]
+struct CatchUpSchema {
+    /// `export`, `copy`, `import` or `log`.
+    step: String,
+    bytes: Option<u64>,
+    bytes_done: Option<u64>,
+    slots_left: Option<u64>,
+    /// The estimate for this step.
+    seconds_left: Option<u64>,
 }
 
 /// The votes that a node reaches.

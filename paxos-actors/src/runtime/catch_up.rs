@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use paxos_core::{Manifest, Slot, Time};
+use paxos_net::{CatchUpProgress, CatchUpStep as Step};
 
 /// A transfer without a chunk for this long is not shown.
 const TRANSFER_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -15,7 +16,7 @@ const MEASURED_MIN: Duration = Duration::from_secs(2);
 
 /// The step that a replica has last worked on.
 #[derive(Debug, Default)]
-pub(crate) struct CatchUpProgress {
+pub(crate) struct CatchUpMeter {
     step: Step,
     /// The bytes of the snapshot.
     total: u64,
@@ -24,16 +25,7 @@ pub(crate) struct CatchUpProgress {
     samples: Option<[(Time, u64); 3]>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Step {
-    Export,
-    Copy,
-    Import,
-    #[default]
-    Log,
-}
-
-impl CatchUpProgress {
+impl CatchUpMeter {
     /// A peer has sent the chunk at this offset, or has asked this node to wait.
     pub(crate) fn on_chunk(&mut self, now: Time, snapshot: &Manifest, offset: u64) {
         let step = if snapshot.is_unexported() { Step::Export } else { Step::Copy };
@@ -55,26 +47,43 @@ impl CatchUpProgress {
         }
     }
 
-    /// The step and the time left, for an operator.
-    pub(crate) fn describe(&self) -> Option<String> {
+    pub(crate) fn progress(&self) -> Option<CatchUpProgress> {
         let [(since, before), _, (now, left)] = self.samples?;
-        let (done, total) = (self.total.saturating_sub(left) as f64 / 1e6, self.total as f64 / 1e6);
-        let step = match self.step {
-            Step::Export => return Some("it waits for the export of a peer".to_owned()),
-            Step::Copy => format!("it has copied {done:.1} of {total:.1} MB of a snapshot"),
-            Step::Import => format!("it has imported {done:.1} of {total:.1} MB of a snapshot"),
-            Step::Log if left == 1 => "it has 1 slot to apply".to_owned(),
-            Step::Log => format!("it has {left} slots to apply"),
-        };
-        let measured = now.since(since);
-        Some(match before.saturating_sub(left) {
-            _ if measured < MEASURED_MIN => step,
-            0 => format!("{step} and does not gain on the leader"),
-            gained => {
-                let seconds = measured.as_secs_f64() * left as f64 / gained as f64;
-                format!("{step}, about {} s left", seconds.ceil())
+        let mut progress = CatchUpProgress::default();
+        progress.step = self.step;
+        progress.bytes = matches!(self.step, Step::Copy | Step::Import).then_some(self.total);
+        progress.bytes_done = progress.bytes.map(|total| total.saturating_sub(left));
+        progress.slots_left = (self.step == Step::Log).then_some(left);
+        if self.has_rate() && left < before {
+            let seconds = now.since(since).as_secs_f64() * left as f64 / (before - left) as f64;
+            progress.seconds_left = Some(seconds.ceil() as u64);
+        }
+        Some(progress)
+    }
+
+    /// The progress in words.
+    pub(crate) fn describe(&self) -> Option<String> {
+        let progress = self.progress()?;
+        let [done, total] =
+            [progress.bytes_done, progress.bytes].map(|it| it.unwrap_or(0) as f64 / 1e6);
+        let step = match (progress.step, progress.slots_left) {
+            (Step::Copy, _) => format!("it has copied {done:.1} of {total:.1} MB of a snapshot"),
+            (Step::Import, _) => {
+                format!("it has imported {done:.1} of {total:.1} MB of a snapshot")
             }
+            (_, Some(1)) => "it has 1 slot to apply".to_owned(),
+            (_, Some(left)) => format!("it has {left} slots to apply"),
+            (_, None) => return Some("it waits for the export of a peer".to_owned()),
+        };
+        Some(match progress.seconds_left {
+            Some(seconds) => format!("{step}, about {seconds} s left"),
+            None if self.has_rate() => format!("{step} and does not gain on the leader"),
+            None => step,
         })
+    }
+
+    fn has_rate(&self) -> bool {
+        self.samples.is_some_and(|[(since, _), _, (now, _)]| now.since(since) >= MEASURED_MIN)
     }
 
     fn note(&mut self, now: Time, step: Step, total: u64, left: u64) {
@@ -99,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_time_left_allows_for_new_slots() {
-        let mut progress = CatchUpProgress::default();
+        let mut progress = CatchUpMeter::default();
         progress.on_heartbeat(at(0), Slot(1000), Slot(0));
         progress.on_heartbeat(at(5), Slot(1400), Slot(600));
         assert_eq!(progress.describe().unwrap(), "it has 800 slots to apply, about 20 s left");
@@ -109,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_heartbeat_does_not_hide_an_import() {
-        let mut progress = CatchUpProgress::default();
+        let mut progress = CatchUpMeter::default();
         progress.on_import(at(0), 0, 4_000_000);
         progress.on_import(at(10), 1_000_000, 4_000_000);
         progress.on_heartbeat(at(60), Slot(9), Slot(1));

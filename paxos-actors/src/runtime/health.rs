@@ -28,10 +28,10 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
-    let found =
-        [fork, stall(router), space(router), lag(router), no_leader(router), rejoin(router)];
+    let found = [fork, stall(router), space(router), no_leader(router), rejoin(router)];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
+    details.findings.extend(lag(router));
     details.findings.extend(router.load.snapshot_damage.finding().map(finding));
     details
 }
@@ -64,15 +64,18 @@ fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
     Some((symptom, format!("{text}: free some space")))
 }
 
-fn lag(router: &Router) -> Option<(Symptom, String)> {
+fn lag(router: &Router) -> Option<HealthFinding> {
     let applied = router.upkeep.status().replica?.next;
     let (now, known) = (router.clock.now(), router.load.lag.lock());
-    let lag = known.at(now, applied);
+    let lag = Some(known.at(now, applied)).filter(|lag| *lag >= Lag::NOTABLE)?;
     let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
-    let step = router.load.catch_up.lock().describe().map_or(String::new(), |it| format!("; {it}"));
-    let text = || format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
-    (lag >= Lag::NOTABLE).then(|| (symptom, text()))
+    let meter = router.load.catch_up.lock();
+    let step = meter.describe().map_or(String::new(), |it| format!("; {it}"));
+    let text = format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
+    let mut finding = HealthFinding::new(symptom, Some(router.me), text);
+    finding.progress = meter.progress();
+    Some(finding)
 }
 
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {

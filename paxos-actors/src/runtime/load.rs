@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::log::DiskSpace;
 use crate::runtime::backups::KnownBackups;
-use crate::runtime::catch_up::CatchUpProgress;
+use crate::runtime::catch_up::CatchUpMeter;
 use crate::runtime::lag::Lag;
 use crate::runtime::snapshot_damage::SnapshotDamage;
 use crate::runtime::throughput::Throughput;
@@ -36,7 +36,7 @@ pub struct Load {
     /// The same for the oldest sync of any file, such as a snapshot or the database.
     pub(crate) sync_stall: Mutex<Duration>,
     pub(crate) lag: Mutex<Lag>,
-    pub(crate) catch_up: Mutex<CatchUpProgress>,
+    pub(crate) catch_up: Mutex<CatchUpMeter>,
     /// Bytes that wait for the state machine.
     pub applying: AtomicUsize,
     /// The gateway's ticket for the queries that the state machine started to answer last.

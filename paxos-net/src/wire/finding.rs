@@ -20,6 +20,45 @@ pub struct HealthFinding {
     pub node: Option<NodeId>,
     /// The problem and its remedy, without control characters.
     pub text: String,
+    /// How far a node that is behind has caught up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<CatchUpProgress>,
+}
+
+/// How far a node is with the present step of catching up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CatchUpProgress {
+    /// The present step.
+    pub step: CatchUpStep,
+    /// The size of the snapshot, during its copy and its import.
+    pub bytes: Option<u64>,
+    /// How many of these bytes the step has handled.
+    pub bytes_done: Option<u64>,
+    /// The chosen slots that the node has not applied, in the step [`CatchUpStep::Log`].
+    pub slots_left: Option<u64>,
+    /// The estimate for this step; `None` at its start, and while the node does not gain.
+    pub seconds_left: Option<u64>,
+}
+
+/// The steps of catching up, in their order. A short absence needs only the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CatchUpStep {
+    /// A peer exports its database.
+    Export,
+    /// The node copies a snapshot or an export.
+    Copy,
+    /// The node creates a database from the export.
+    Import,
+    /// The node fetches and applies slots.
+    #[default]
+    Log,
+    /// A step of a later release.
+    #[serde(other)]
+    Other,
 }
 
 /// What follows from a finding. Each level includes those before it.
@@ -94,7 +133,8 @@ pub enum Symptom {
 impl HealthFinding {
     /// A finding with the usual severity of its symptom.
     pub fn new(symptom: Symptom, node: Option<NodeId>, text: impl fmt::Display) -> Self {
-        HealthFinding { symptom, severity: symptom.severity(), node, text: printable(text) }
+        let text = printable(text);
+        HealthFinding { symptom, severity: symptom.severity(), node, text, progress: None }
     }
 
     /// Puts the most severe findings first.

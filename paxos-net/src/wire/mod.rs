@@ -15,4 +15,4 @@ pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,
 };
-pub use finding::{HealthFinding, Severity, Symptom};
+pub use finding::{CatchUpProgress, CatchUpStep, HealthFinding, Severity, Symptom};

@@ -88,8 +88,12 @@ fn d9_one_export_is_enough_despite_trims_and_restarts_during_its_copy() {
         }
         cluster.start(LAGGING).unwrap();
         write_until(&mut cluster, || seen().chunks >= 35).await;
-        let findings = format!("{:?}", cluster.admin().unwrap().health().await.findings);
-        assert!(findings.contains("it has copied") && findings.contains("s left"), "{findings}");
+        let findings = cluster.admin().unwrap().health().await.findings;
+        let behind = findings.iter().find(|it| it.text.contains("it has copied")).unwrap();
+        let progress = serde_json::to_value(behind.progress).unwrap();
+        assert_eq!(progress["step"], "copy");
+        assert!(progress["bytes_done"].as_u64().unwrap() < progress["bytes"].as_u64().unwrap());
+        assert!(behind.text.contains(&format!("{} s left", progress["seconds_left"])), "{behind}");
 
         for node in NODES {
             cluster.stop(node).await;
