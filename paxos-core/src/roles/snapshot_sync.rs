@@ -42,6 +42,10 @@ const SENDER_PATIENCE: Duration = Duration::from_secs(30);
 /// The same for a state in memory, which is smaller and needs no new export.
 const SENDER_PATIENCE_IN_MEMORY: Duration = Duration::from_secs(2);
 
+/// After an import, and after values from the disk of a peer, no export is requested for this long.
+/// The learner asks its peers in turn, and only one of them may have the log.
+const LOG_PATIENCE: Duration = Duration::from_secs(3);
+
 /// Limits and timeouts of snapshot transfers. On slow links, [`Measurements`] raise `retry` and
 /// `chunk_bytes`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -111,6 +115,8 @@ pub struct SnapshotSync {
     /// The peers that do not have the rest of `partial`, and since when that is known.
     #[serde(default)]
     declined: BTreeMap<NodeId, Time>,
+    #[serde(default)]
+    awaits_log_until: Time,
     dropped: u64,
 }
 
@@ -156,6 +162,7 @@ impl SnapshotSync {
             exports_on_demand: false,
             exports: Vec::new(),
             declined: BTreeMap::new(),
+            awaits_log_until: Time(0),
             dropped,
         }
     }
@@ -188,7 +195,10 @@ impl SnapshotSync {
     /// A peer has trimmed the slots that the learner requested, and offers a snapshot. If a part of
     /// a snapshot is stored here that the peer may still have, only the rest is requested.
     fn on_missing_slots(&mut self, now: Time, peer: NodeId, offered: Slot) {
-        if peer == self.me || !self.needs(offered) || self.fetching.is_some() {
+        if peer == self.me {
+            return self.await_log(now);
+        }
+        if now < self.awaits_log_until || !self.needs(offered) || self.fetching.is_some() {
             return;
         }
         // A snapshot on request is newer than those of all other peers, until their next one.
@@ -220,6 +230,14 @@ impl SnapshotSync {
             is_requested: false,
         };
         self.fetching = Some(fetching);
+    }
+
+    /// A peer is likely to have the missing values. An export would take longer than they do.
+    fn await_log(&mut self, now: Time) {
+        if self.exports_on_demand {
+            self.awaits_log_until = now.after(LOG_PATIENCE);
+            self.fetching.take_if(|fetching| fetching.snapshot.is_none());
+        }
     }
 
     /// The driver has found a part of a snapshot from before the restart. It is gone if a chunk was
@@ -353,7 +371,7 @@ impl SnapshotSync {
         fetching.request_at = (!whole).then(|| fetching.requested_at.after(chunk).max(now));
     }
 
-    fn on_snapshots_stored(&mut self, stored: Vec<Manifest>, out: &mut Vec<Effect>) {
+    fn on_snapshots_stored(&mut self, now: Time, stored: Vec<Manifest>, out: &mut Vec<Effect>) {
         if recency(&stored) < recency(&self.stored) {
             return;
         }
@@ -362,6 +380,9 @@ impl SnapshotSync {
             return;
         };
         let (oldest, end, checksum) = (oldest.end, newest.end, newest.crc32c);
+        if self.fetching.as_ref().is_some_and(|fetching| fetching.end <= end) {
+            self.await_log(now);
+        }
         self.drop_below(end);
         let durable = LocalMessage::SnapshotsDurable { end, oldest, checksum };
         out.push(Effect::local(self.me, durable));
@@ -428,7 +449,7 @@ impl Role for SnapshotSync {
                     self.on_chunk_written(now, end, offset)
                 }
                 LocalMessage::SnapshotsStored { snapshots } => {
-                    self.on_snapshots_stored(snapshots, out)
+                    self.on_snapshots_stored(now, snapshots, out)
                 }
                 // The log may have caught up in the meantime.
                 LocalMessage::Advanced { next, .. } => {

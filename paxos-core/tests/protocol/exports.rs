@@ -118,3 +118,17 @@ fn a_peer_with_an_older_snapshot_does_not_restart_an_interrupted_fetch() {
         }
     }
 }
+
+#[test]
+fn no_export_is_requested_while_another_peer_may_have_the_log() {
+    let missing = |peer, end| LocalMessage::MissingSlots { peer: NodeId(peer), end: Slot(end) };
+    let imported = LocalMessage::SnapshotsStored { snapshots: vec![EXPORT] };
+    let has_got_values = missing(3, 90);
+    for event in [imported, has_got_values] {
+        let mut receiver = node(3, Vec::new());
+        local(&mut receiver, 0, missing(1, EXPORT.end.0));
+        local(&mut receiver, 0, event);
+        let requests = [2, 3].map(|second| local(&mut receiver, second, missing(2, 90)));
+        assert_eq!(requests.map(|effects| requested_offset(&effects)), [None, Some(0)]);
+    }
+}
