@@ -72,6 +72,7 @@ impl ChosenReader {
             } else if cursor.next < cursor.trimmed {
                 // This node has skipped the slot with a snapshot, or had no space for its value.
                 if values.is_empty() {
+                    tracing::info!(slot = %cursor.next, "the retained segments lack a slot");
                     self.log.give_up_below(cursor.trimmed);
                 }
                 break;

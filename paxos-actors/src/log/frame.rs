@@ -123,7 +123,7 @@ pub(super) fn parse(
 
 /// The size of the frame that begins these bytes, according to its unchecked header.
 pub(super) fn size(bytes: &[u8]) -> Option<usize> {
-    bytes.first_chunk().map(|head| HEADER + u32_at(head, 0) as usize)
+    bytes.first_chunk().map(|head| HEADER + (u32_at(head, 0) as usize).min(2 * BODY_MAX))
 }
 
 /// Like [`parse`], for the bytes of a segment from `offset` on.

@@ -12,6 +12,10 @@ use super::segment::{self, Extent};
 /// A hold ends after this time without a request or progress of its reader.
 const HOLD_TIME: Duration = Duration::from_secs(60);
 
+/// On a disk without spare space, a peer that catches up still gets this many bytes, or an eighth
+/// of the free space. Otherwise a full store could not replace a node under load.
+const TRANSFER_BYTES_MIN: u64 = 128 << 20;
+
 /// Further clients get no hold. The membership limits the peers.
 const CLIENTS_MAX: usize = 16;
 
@@ -31,7 +35,8 @@ pub enum LogReaderId {
 /// for the disk. [`Log::release`](super::Log::release) acts on the changes.
 ///
 /// Without a hold, half the size of the state is retained: beyond that, a snapshot is the shorter
-/// way. Retained segments never take more than half of the space that the state does not need.
+/// way. Retained segments take at most half of the space that the state does not need, or up to
+/// 128 MiB for a peer.
 ///
 /// Invariant: no start and no promise depends on a retained segment.
 #[derive(Clone, Debug, Default)]
@@ -94,6 +99,10 @@ impl RetainedLog {
         let others = holds.keys().filter(is_client).filter(|other| **other != reader);
         if !is_client(&&reader) || others.count() < CLIENTS_MAX {
             let hold = holds.entry(reader).or_default();
+            if first < hold.first {
+                // The reader has lost data, so its former backlog says nothing about its speed.
+                *hold = Hold::default();
+            }
             (hold.first, hold.age) = (first, Duration::ZERO);
         }
     }
@@ -184,7 +193,11 @@ impl RetainedLog {
             None => held.fold(index.first_within(index.state_bytes / 2), Slot::min),
         };
         let space = free_bytes.map_or(0, |free| free.saturating_add(index.backlog(Slot(0))));
-        let fitting = index.first_within(space.saturating_sub(index.needed_bytes) / 2);
+        let mut room = space.saturating_sub(index.needed_bytes) / 2;
+        if index.holds.keys().any(|reader| matches!(reader, LogReaderId::Peer(_))) {
+            room = room.max(TRANSFER_BYTES_MIN.min(space / 8));
+        }
+        let fitting = index.first_within(room);
         index.first = index.first.max(wanted.max(fitting).min(trimmed));
     }
 
@@ -296,12 +309,39 @@ impl Index {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_hold_gets_half_of_the_space_that_the_state_does_not_need() {
+    const PEER: LogReaderId = LogReaderId::Peer(NodeId(2));
+
+    fn eleven_segments() -> RetainedLog {
         let log = RetainedLog::default();
         for number in 1..=11 {
             log.on_written(number, Extent { highest: Slot(number.into()), bytes: 100 });
         }
+        log
+    }
+
+    #[test]
+    fn without_spare_space_a_peer_gets_an_eighth_of_the_free_space() {
+        let log = eleven_segments();
+        log.hold(PEER, Slot::FIRST);
+        log.set_state(0, 5000);
+        log.review(Slot(11), 11, Some(3000));
+        assert_eq!(log.first(), Slot(7));
+    }
+
+    #[test]
+    fn a_peer_that_has_lost_its_disk_does_not_count_as_slow() {
+        let log = eleven_segments();
+        log.hold(LogReaderId::Client(1), Slot::FIRST);
+        for first in [11, 1] {
+            log.hold(PEER, Slot(first));
+            log.review(Slot(11), 11, Some(u64::MAX));
+        }
+        assert!(log.0.lock().holds.contains_key(&PEER));
+    }
+
+    #[test]
+    fn a_hold_gets_half_of_the_space_that_the_state_does_not_need() {
+        let log = eleven_segments();
         log.hold(LogReaderId::Client(1), Slot::FIRST);
         log.set_state(0, 5000);
         let firsts = [6200, 5000, 4000].map(|free| {
@@ -315,7 +355,7 @@ mod tests {
     fn clients_cannot_take_the_hold_of_a_peer() {
         let log = RetainedLog::default();
         (0..100).for_each(|client| log.hold(LogReaderId::Client(client), Slot::FIRST));
-        log.hold(LogReaderId::Peer(NodeId(2)), Slot::FIRST);
+        log.hold(PEER, Slot::FIRST);
         assert_eq!(log.0.lock().holds.len(), CLIENTS_MAX + 1);
     }
 }

@@ -206,7 +206,7 @@ impl DatabaseFolder {
         }
     }
 
-    /// The retained log must never be the reason why [`DatabaseFolder::space`] is short.
+    /// Keeps the retained log out of the room that [`DatabaseFolder::space`] requires.
     pub(crate) fn report_size(&self, retained: &RetainedLog, needed: u64) {
         let reserve = self.free_space().map_or(0, |space| space.reserve);
         retained.set_state(self.bytes(), needed + reserve);
