@@ -6,7 +6,6 @@
 //! The systems run in turn, in several rounds, because other programs may use the machine too. So
 //! compare the ratios, not the figures themselves.
 
-mod copy;
 mod counter;
 mod etcd;
 mod http;
@@ -69,8 +68,6 @@ enum Command {
     Failover,
     /// Fill etcd with keys, and print its figures as JSON, for `tests/peers/stores`
     Store { keys: u64, fill_bytes: usize, get_seconds: u64 },
-    /// Print the bytes per second at which bare QUIC copies a file
-    Copy { file: PathBuf },
 }
 
 const SMALL: Operation = Operation::Command { bytes: 64 };
@@ -128,10 +125,6 @@ fn main() -> anyhow::Result<()> {
                 (name, serde_json::json!({"per_second": it.per_second, "p99_ms": it.p99_ms}))
             });
             println!("{}", serde_json::Value::from_iter(figures));
-            Ok(())
-        }
-        Some(Command::Copy { file }) => {
-            println!("{:.0}", runtime.block_on(copy::measure(file))?);
             Ok(())
         }
         None => {
