@@ -60,13 +60,15 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
+          # Without this, two nodes share a machine while Kubernetes has only two.
+          minDomains: 3
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {app: counter}
       initContainers:
         # Unpacks the empty data directory at the first start. Afterwards the operator deletes that
-        # secret, so a node that has lost its volume refuses to start instead of voting again.
+        # secret, so a node that has lost its volume rejoins instead of voting as if it were new.
         - name: first-data
           image: paxos-counter
           command:
@@ -95,16 +97,23 @@ spec:
       containers:
         - name: node
           image: paxos-counter
+          args: [serve, --rejoin]
           env:
             - name: PAXOS_NODE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
             - {name: PAXOS_NODE_FOLDER, value: "/etc/paxos/node-$(PAXOS_NODE)"}
-            - {name: PAXOS_HTTP, value: "0.0.0.0:8400"}
+            # [::] includes IPv4.
+            - {name: PAXOS_BIND, value: "[::]:7400"}
+            - {name: PAXOS_HTTP, value: "[::]:8400"}
             - {name: PAXOS_LOG_FORMAT, value: json}
           ports:
             - {name: quic, containerPort: 7400, protocol: UDP}
             - {name: https, containerPort: 8400}
+          # New connections arrive until every machine has removed the pod from the Service.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 10}
           # A node with a large state needs long to read it.
           startupProbe:
             httpGet: {path: /livez, port: https, scheme: HTTPS}

@@ -17,9 +17,10 @@ KUBECTL = 'kubectl() { mkdir -p secrets; cp -r "$6" "secrets/$4"; }\n'
 
 
 def pod_template():
-    documents = list(yaml.safe_load_all((PACKAGING / "kubernetes.yaml").read_text()))
-    for document in documents:
-        kubernetes_validate.validate(document, "1.31", strict=True)
+    for manifest in PACKAGING.glob("kubernetes*.yaml"):
+        for document in yaml.safe_load_all(manifest.read_text()):
+            kubernetes_validate.validate(document, "1.31", strict=True)
+    documents = yaml.safe_load_all((PACKAGING / "kubernetes.yaml").read_text())
     return next(it for it in documents if it["kind"] == "StatefulSet")["spec"]["template"]["spec"]
 
 
@@ -54,21 +55,29 @@ def check_pods(hosts):
     [init], [node] = pod["initContainers"], pod["containers"]
     user = str(pod["securityContext"]["runAsUser"])
     page = (REPOSITORY / "docs/operate/kubernetes.md").read_text()
-    [steps] = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
-    hosts[0].run(KUBECTL + steps)
+    create, store, *_ = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
+    hosts[0].run(KUBECTL + create + store)
     names = "".join(f"10.0.0.{n} counter-{n}.counter counter-https\n" for n in (1, 2, 3))
 
     def start(number):
         return (f"{environment(init, number)} {shlex.join(init['command'])}\n"
-                f"exec {environment(node, number)} counter serve")
+                f"exec {environment(node, number)} counter")
+
+    def spawn(number):
+        arguments = shlex.join([*node["args"], "--until-stdin-closes"])
+        line = hosts[number - 1].command(f"{start(number)} {arguments}", user)
+        return subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
+                                stderr=subprocess.DEVNULL)
+
+    def stop(process):
+        process.stdin.close()
+        require(process.wait() == 0, "a node did not stop in order")
 
     processes = []
     for number, host in enumerate(hosts, 1):
         host.as_root(f"printf '{names}' >>/etc/hosts")
         mount_volumes(host, pod, hosts[0].home / "secrets")
-        line = host.command(start(number) + " --until-stdin-closes", user)
-        processes.append(subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-                                          stderr=subprocess.DEVNULL))
+        processes.append(spawn(number))
     ports = {port["name"]: port["containerPort"] for port in node["ports"]}
     for number in (1, 2, 3):
         for kind in ("startup", "liveness", "readiness"):
@@ -81,10 +90,13 @@ def check_pods(hosts):
     answer = hosts[0].run("cd K/client; curl -sS --cacert ca.pem --cert cert.pem --key key.pem "
                           "https://counter-https:8400/v1/counters/pods", USER)
     require('"value":1' in answer, answer)
-    for process in processes:
-        process.stdin.close()
-        require(process.wait() == 0, "a node did not stop in order")
 
+    stop(processes.pop())
     hosts[2].as_root("rm -r /var/lib/paxos/data /first-data/*")
-    refusal = hosts[2].run(start(3), user, code=78)
+    refusal = hosts[2].run(f"{start(3)} serve", user, code=78)
     require("/var/lib/paxos/data" in refusal, refusal)
+    processes.append(spawn(3))
+    check = "counter status --check --cluster K/cluster.toml &>/dev/null && echo yes || true"
+    until("node 3 has rejoined", lambda: hosts[0].run(check) == "yes", interval=0.2)
+    for process in processes:
+        stop(process)

@@ -1,0 +1,63 @@
+# A continuous backup of the counter. docs/operate/kubernetes.md creates the secret.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: counter-backup
+spec:
+  serviceName: counter-backup
+  selector:
+    matchLabels: {app: counter-backup}
+  template:
+    metadata:
+      labels: {app: counter-backup}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app: counter}
+      containers:
+        - name: backup
+          image: paxos-counter
+          # A folder of its own, because the volume can contain lost+found.
+          args: [backup, --follow, /backup/F]
+          env:
+            - {name: PAXOS_LOG_FORMAT, value: json}
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: backup, mountPath: /backup}
+            - {name: files, mountPath: /etc/paxos, readOnly: true}
+      volumes:
+        - name: files
+          secret:
+            secretName: counter-admin
+            defaultMode: 288 # 0440
+            # Commands use client/ by default, so they need no --identity.
+            items:
+              - {key: cluster.toml, path: cluster.toml}
+              - {key: cert.pem, path: client/cert.pem}
+              - {key: key.pem, path: client/key.pem}
+              - {key: ca.pem, path: client/ca.pem}
+  volumeClaimTemplates:
+    - metadata:
+        name: backup
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}

@@ -1,0 +1,140 @@
+"""Follows docs/operate/kubernetes.md. `run` starts this as the first process of the sandbox."""
+
+import json
+import os
+import re
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from images import FIRST, SECOND, build_images
+from load import read_counter, under_load
+from machines import resource, start_control_plane, start_machine, succeeds, wait
+from nodes import Failed, info, require
+from sandbox import shell
+
+PAGE = Path(__file__).resolve().parents[2] / "docs/operate/kubernetes.md"
+(INIT, STORE_SECRETS, START, START_ADMIN, ADMINISTER, ROLL_OUT, DRAIN, UNCORDON, REPLACE_VOLUME,
+ START_BACKUP, COPY_BACKUP, RESTORE, DELETE) = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(),
+                                                          re.M | re.S)
+COUNTER = "kubectl exec deployment/counter-admin -- counter"
+
+
+def pods():
+    return resource("pods -l app=counter").get("items", [])
+
+
+def ready_pods():
+    return [pod for pod in pods() if "deletionTimestamp" not in pod["metadata"]
+            and any(it["ready"] for it in pod["status"].get("containerStatuses", []))]
+
+
+def leader():
+    return json.loads(shell(f"{COUNTER} status -o json"))["leader"]
+
+
+def wait_for_health():
+    wait("three pods are ready", lambda: len(ready_pods()) == 3)
+    wait("status --check passes", lambda: succeeds(f"{COUNTER} status --check"))
+    for pod in resource("pods")["items"]:
+        for container in pod["status"].get("containerStatuses", []):
+            require(container["restartCount"] == 0, f"a container has crashed: {container}")
+
+
+def wait_for_backup(mark):
+    listing = "kubectl exec counter-backup-0 -- counter backup --commands /backup/F"
+    wait("the backup has a new command",
+         lambda: succeeds(f"{COUNTER} incr {mark} && {listing} | grep {mark}"))
+
+
+def start_cluster():
+    archives = build_images("bin/counter")
+    start_control_plane()
+    for number in (1, 2):
+        start_machine(number, archives)
+    started = ThreadPoolExecutor().submit(shell, INIT + STORE_SECRETS + START, IMAGE=FIRST)
+    wait("two pods are ready", lambda: started.done() and started.result() or ready_pods()[1:])
+    require(sum("nodeName" in pod["spec"] for pod in pods()) == 2, "two pods share a machine")
+    start_machine(3, archives)
+    started.result()
+    require(all(":" in pod["status"]["podIP"] for pod in pods()), "a pod has no IPv6 address")
+    shell(START_ADMIN, IMAGE=FIRST)
+    wait_for_health()
+    shell(f"{COUNTER} incr load")
+
+
+def administer():
+    shell(START_BACKUP, IMAGE=FIRST)
+    former = leader()
+    shell(ADMINISTER)
+    require(leader() != former, "the leader has not changed")
+    shell("counter restore backup.tar --nodes 127.0.0.1:7400 --dir single")
+    wait_for_backup("first-copy")
+    shell(COPY_BACKUP)
+    # The backup has to continue on a volume that Kubernetes mounts again.
+    shell("kubectl delete pod counter-backup-0")
+
+
+def delete_the_volume_of_the_leader():
+    node = leader()
+    claim = f"persistentvolumeclaim data-counter-{node}"
+    former = resource(claim)["spec"]["volumeName"]
+    shell(REPLACE_VOLUME, N=str(node))
+    wait_for_health()
+    require(resource(claim)["spec"]["volumeName"] != former, "the pod has its old volume")
+
+
+def roll_out_an_image():
+    shell(ROLL_OUT, IMAGE=SECOND)
+    wait_for_health()
+    images = {pod["status"]["containerStatuses"][0]["image"] for pod in pods()}
+    require(images == {SECOND}, f"the pods run {images}")
+
+
+def evict_the_leader():
+    node = leader()
+    machine = resource(f"pod counter-{node}")["spec"]["nodeName"]
+    shell(DRAIN, MACHINE=machine)
+    other = f"counter-{node % 3 + 1}"
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": other}}
+    answer = shell(f"kubectl create --raw /api/v1/namespaces/default/pods/{other}/eviction "
+                   f"-f - <<<'{json.dumps(eviction)}' 2>&1 || true")
+    require("disruption budget" in answer, f"a second eviction was not refused: {answer}")
+    shell(UNCORDON, MACHINE=machine)
+    wait_for_health()
+
+
+def restore():
+    value = read_counter()
+    wait_for_backup("last-copy")
+    shell(COPY_BACKUP + RESTORE + DELETE + STORE_SECRETS + START + START_ADMIN, IMAGE=SECOND)
+    wait_for_health()
+    restored = read_counter()
+    require(restored == value, f"the restored counter is {restored} instead of {value}")
+    return f"a new cluster has all {value} increments"
+
+
+def report(text):
+    info(f"{time.strftime('%T')} {text}")
+
+
+def main():
+    if os.getpid() != 1:
+        sys.exit("use tests/kubernetes/run")
+    try:
+        start_cluster()
+        report("three pods run; the third has waited for a machine of its own")
+        for step in (administer, delete_the_volume_of_the_leader, roll_out_an_image,
+                     evict_the_leader):
+            report(f"{step.__name__.replace('_', ' ')}: {under_load(step)}")
+        report(f"restore: {restore()}")
+    except Failed as failed:
+        report(failed)
+        succeeds("kubectl describe pods >logs/pods; cp -r machine-*/var/log/pods/* logs")
+        # An ordinary exit would wait for a thread that follows the manual.
+        os._exit(1)
+
+
+if __name__ == "__main__":
+    main()
