@@ -21,9 +21,6 @@ use tokio::task::{JoinSet, LocalSet};
 /// This many clients share a connection.
 const CLIENTS_PER_CONNECTION: u64 = 64;
 
-/// Puts choose among this many keys, so that a long run adds at most 1.2 GB to a node.
-const PUT_KEYS: u64 = 1 << 22;
-
 static IS_STOPPED: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
@@ -41,6 +38,9 @@ struct LoadOptions {
     clients: u64,
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
+    /// Puts choose among this many keys, which limits the growth of the store
+    #[arg(long, default_value_t = 1 << 22, value_parser = clap::value_parser!(u64).range(1..))]
+    keys: u64,
     /// Fill an empty store with this many values, under ascending keys among the random ones
     #[arg(long)]
     fill: Option<u64>,
@@ -107,7 +107,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn call_often(client: Client, load: Rc<SharedLoad>, number: u64) {
-    let LoadOptions { run, fill, rate, gets, .. } = load.options;
+    let LoadOptions { run, keys, fill, rate, gets, .. } = load.options;
     let mut random = Random::new(run.rotate_left(32) ^ number);
     while !IS_STOPPED.load(Ordering::Relaxed) {
         let index = load.calls.replace(load.calls.get() + 1);
@@ -115,7 +115,7 @@ async fn call_often(client: Client, load: Rc<SharedLoad>, number: u64) {
             (Some(fill), _) if index >= fill => break,
             (Some(fill), _) => u64::MAX / fill * index,
             (None, Some(filled)) => u64::MAX / filled * random.below(filled),
-            (None, None) => u64::MAX / PUT_KEYS * random.below(PUT_KEYS) + 1,
+            (None, None) => u64::MAX / keys * random.below(keys) + 1,
         };
         let due = rate.map(|rate| load.began + Duration::from_secs_f64(index as f64 / rate as f64));
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
