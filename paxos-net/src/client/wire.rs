@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{
-    ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId, Slot, VersionEnvelope,
-};
+use paxos_core::{ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId, Slot};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
@@ -109,7 +107,7 @@ enum Delivery {
 #[derive(Default)]
 struct Waiting {
     calls: BTreeMap<u64, WaitingCall>,
-    extended: BTreeMap<u64, oneshot::Sender<ExtendedFrame>>,
+    extended: BTreeMap<u64, oneshot::Sender<Option<ExtendedResponse>>>,
     /// The node has sent no packets for some time.
     silent: bool,
     closed: Option<String>,
@@ -375,8 +373,8 @@ impl Wire {
         calls.open()?.extended.insert(id, response);
         let _pending = PendingCall { calls: calls.clone(), id };
         quic.send(ExtendedFrame::wrap(id, &call))?;
-        let frame = receiver.await.map_err(|_| calls.lost())?;
-        frame.content().ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
+        let response = receiver.await.map_err(|_| calls.lost())?;
+        response.ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
     }
 }
 
@@ -447,12 +445,10 @@ impl QuicConnection {
                 for frame in frames {
                     match self.codec.decode::<ClientResponse>(&frame) {
                         Ok(response) => self.calls.complete(response),
-                        Err(error) => {
-                            match self.codec.decode::<VersionEnvelope<ExtendedFrame>>(&frame) {
-                                Ok(envelope) => self.calls.complete_extended(envelope.body),
-                                Err(_) => return error.to_string(),
-                            }
-                        }
+                        Err(error) => match ExtendedFrame::response(self.codec, &frame) {
+                            Some((id, response)) => self.calls.complete_extended(id, response),
+                            None => return error.to_string(),
+                        },
                     }
                 }
             }
@@ -579,9 +575,9 @@ impl Calls {
         }
     }
 
-    fn complete_extended(&self, frame: ExtendedFrame) {
-        if let Some(call) = self.waiting.lock().extended.remove(&frame.id) {
-            call.send(frame).ok();
+    fn complete_extended(&self, id: u64, response: Option<ExtendedResponse>) {
+        if let Some(call) = self.waiting.lock().extended.remove(&id) {
+            call.send(response).ok();
         }
     }
 

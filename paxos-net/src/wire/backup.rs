@@ -7,6 +7,9 @@ use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Slot, Value, payload};
 use serde::{Deserialize, Serialize};
 
+/// About the bytes that the encoding adds to a value.
+const VALUE_HEADER: usize = 32;
+
 /// Asks for chosen values. The node then keeps its log from `first` on for a while.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,14 +24,20 @@ pub struct LogPageRequest {
 }
 
 /// Values of consecutive slots.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPage {
     /// One value after the other. The last one may be cut, because a value can exceed a frame.
     #[serde(with = "payload")]
     pub(crate) bytes: Bytes,
     /// The first slot that the node does not know to be chosen.
     pub(crate) end: Slot,
+}
+
+/// A page on a connection. Other extended responses are JSON, which would add a third to its size.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LogPageFrame {
+    pub(crate) id: u64,
+    pub(crate) page: LogPage,
 }
 
 /// The condition of a continuous backup. Nodes keep the log for it, and show it in their metrics.
@@ -53,7 +62,8 @@ impl LogPage {
     /// The answer to a request. `end` is the first slot that is not known to be chosen.
     pub fn new(request: &LogPageRequest, values: &[Value], end: Slot) -> Self {
         let append = |bytes, value| postcard::to_extend(value, bytes).expect("a value encodes");
-        let all = Bytes::from(values.iter().fold(Vec::new(), append));
+        let room = values.iter().map(|value| value.size() + VALUE_HEADER).sum();
+        let all = Bytes::from(values.iter().fold(Vec::with_capacity(room), append));
         let mut bytes = all.slice(request.offset.min(all.len())..);
         bytes.truncate(COMMAND_MAX);
         LogPage { bytes, end }

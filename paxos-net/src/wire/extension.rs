@@ -2,6 +2,7 @@
 //!
 //! [`Call`](crate::protocol::Call) and its responses are frozen. These types grow instead. They are
 //! JSON with either codec, so an answer can gain a field with `#[serde(default)]` at any time.
+//! Only a [`LogPage`] uses the codec of the connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +15,8 @@ use paxos_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::backup::{BackupProgress, LogPage, LogPageRequest};
+use crate::wire::backup::{BackupProgress, LogPage, LogPageFrame, LogPageRequest};
+use crate::wire::codec::Codec;
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::Refused;
 
@@ -275,5 +277,34 @@ impl ExtendedFrame {
     /// `None` if this program does not know the content.
     pub(crate) fn content<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_str(&self.json).ok()
+    }
+
+    /// The id and the content of a response; `None` if the bytes are no extended response.
+    pub(crate) fn response(codec: Codec, bytes: &[u8]) -> Option<(u64, Option<ExtendedResponse>)> {
+        if let Ok(VersionEnvelope { body: LogPageFrame { id, page }, .. }) = codec.decode(bytes) {
+            return Some((id, Some(ExtendedResponse::Log(Some(page)))));
+        }
+        let frame = codec.decode::<VersionEnvelope<Self>>(bytes).ok()?.body;
+        Some((frame.id, frame.content()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn pages_and_other_responses_are_never_confused(id: u64, end: u64, text: String) {
+            let page = LogPage { bytes: text.clone().into(), end: Slot(end) };
+            let of_page = ExtendedResponse::Log(Some(page.clone()));
+            let frame = VersionEnvelope::new(FrameworkVersion::V3, LogPageFrame { id, page });
+            let other = ExtendedResponse::Refused(Refused::NotAllowed { identity: text });
+            for codec in [Codec::Binary, Codec::Json] {
+                let sent = [codec.encode(&frame), codec.encode(&ExtendedFrame::wrap(id, &other))];
+                let received = sent.map(|bytes| ExtendedFrame::response(codec, &bytes));
+                assert_eq!(received, [&of_page, &other].map(|it| Some((id, Some(it.clone())))));
+            }
+        }
     }
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use paxos_core::{FrameworkVersion, NodeId, Slot};
+use paxos_core::{FrameworkVersion, NodeId, Slot, VersionEnvelope};
 use tokio::sync::Notify;
 
 use crate::endpoint::state::counts::Counts;
 use crate::endpoint::state::service::Replies;
+use crate::wire::backup::LogPageFrame;
 use crate::wire::codec::Codec;
 use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox};
@@ -118,8 +119,14 @@ impl ClientConnection {
 
     /// Like [`Self::respond`], for an extended call.
     pub(crate) fn respond_extended(&self, id: u64, response: &ExtendedResponse) {
-        let response = ExtendedFrame::wrap(id, response);
-        if self.outbox.push(self.codec, &[response], CLIENT_FRAME_MAX).is_err() {
+        let queued = if let ExtendedResponse::Log(Some(page)) = response {
+            let frame = LogPageFrame { id, page: page.clone() };
+            let frame = VersionEnvelope::new(FrameworkVersion::V3, frame);
+            self.outbox.push(self.codec, &[frame], CLIENT_FRAME_MAX)
+        } else {
+            self.outbox.push(self.codec, &[ExtendedFrame::wrap(id, response)], CLIENT_FRAME_MAX)
+        };
+        if queued.is_err() {
             self.overflow.notify_one();
         }
     }
