@@ -30,7 +30,7 @@ use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::signals::Signals;
 
-/// The pause after a node has sent all that it has. Each read costs a sync of the folder.
+/// The pause after a node has sent all that it has. A sync precedes each pause.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After a failed base or a gap, the next base waits this long, or four times as long as it took.
@@ -147,8 +147,8 @@ impl Follower<'_> {
             let (next, last) = (self.writer.next, self.writer.last.as_ref());
             let (values, has_more) =
                 self.source.read(next, last, self.monitor.confirmed.get()).await?;
-            self.writer.append(values)?;
-            self.monitor.stored.send_replace(self.writer.next);
+            self.writer.append(values, has_more)?;
+            self.monitor.stored.send_replace(self.writer.synced());
             self.advance_base()?;
             if !has_more {
                 sleep(POLL_INTERVAL).await;
@@ -207,7 +207,7 @@ impl Follower<'_> {
     }
 
     fn report(&self, event: &str, end: Slot) -> std::io::Result<()> {
-        self.monitor.stored.send_replace(self.writer.next);
+        self.monitor.stored.send_replace(self.writer.synced());
         self.monitor.gaps.set(self.writer.folder.gaps().len() as u64);
         let (folder, slot) = (self.writer.folder.path.display(), end.0.saturating_sub(1));
         let text = format!("{folder}: {event} after slot {slot}");

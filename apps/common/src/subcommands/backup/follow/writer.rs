@@ -17,6 +17,10 @@ use crate::subcommands::backup::slot_file::{FileFlaw, SlotFile, SlotFileHead};
 const FILE_BYTES: u64 = 16 << 20;
 const FILE_AGE: Duration = Duration::from_secs(60);
 
+/// While further values wait at the node, the open file is synced only this often. Otherwise the
+/// time of a sync would limit the rate.
+const SYNC_INTERVAL: Duration = Duration::from_millis(200);
+
 pub(super) struct FolderWriter {
     pub(super) folder: BackupFolder,
     /// The first slot that is not written, and the value before it if that is known.
@@ -30,6 +34,9 @@ struct OpenFile {
     file: File,
     first: Slot,
     began: Instant,
+    /// The first slot that is not durable, and the time of the last sync.
+    synced: Slot,
+    synced_at: Instant,
 }
 
 impl FolderWriter {
@@ -58,13 +65,15 @@ impl FolderWriter {
         Ok(FolderWriter { folder, next, last, scratch: scratch.to_owned(), open })
     }
 
-    /// Appends the values of the next slots, durably. Call it regularly, also without values.
-    pub(super) fn append(&mut self, mut values: Vec<Value>) -> io::Result<()> {
+    /// Appends the values of the next slots. Call it regularly, also without values.
+    pub(super) fn append(&mut self, mut values: Vec<Value>, has_more: bool) -> io::Result<()> {
         if !values.is_empty() {
             self.open.file.write_all(&SlotFile::encode(self.next, &values))?;
-            self.open.file.sync_data()?;
             self.next = self.next.plus(values.len() as u64);
             self.last = values.pop();
+        }
+        if !has_more || self.open.synced_at.elapsed() >= SYNC_INTERVAL {
+            self.open.sync(self.next)?;
         }
         // A file that was deleted still takes writes.
         let (own, path) = (self.open.file.metadata()?, self.folder.log_path(self.open.first));
@@ -75,6 +84,11 @@ impl FolderWriter {
         if is_due { self.finish_file() } else { Ok(()) }
     }
 
+    /// The first slot that is not durable.
+    pub(super) fn synced(&self) -> Slot {
+        self.open.synced
+    }
+
     /// Finishes the open file, unless it is empty.
     pub(super) fn finish_file(&mut self) -> io::Result<()> {
         if self.next > self.open.first { self.begin_file(self.next) } else { Ok(()) }
@@ -83,6 +97,8 @@ impl FolderWriter {
     /// Adds a base from a synced file. If it is ahead of the log, the log continues after a gap.
     /// Then removes what neither the time `keep` nor the two newest bases need.
     pub(super) fn add_base(&mut self, file: &Path, end: Slot, keep: Duration) -> io::Result<()> {
+        // A copy without the open file must have the log up to this base.
+        self.finish_file()?;
         rename(file, &self.folder.base_path(end))?;
         self.folder.bases.insert(end);
         let mut older = self.folder.bases.iter().copied().rev().skip(1);
@@ -111,6 +127,7 @@ impl FolderWriter {
     fn begin_file(&mut self, first: Slot) -> io::Result<()> {
         let (old, path) = (self.open.first, self.folder.log_path(self.open.first));
         if self.next > old {
+            self.open.sync(self.next)?;
             self.folder.logs.insert(old, Some(self.next));
             rename(&path, &self.folder.log_path(old))?;
         } else if first > old {
@@ -137,7 +154,16 @@ impl OpenFile {
             [SlotFileHead { cluster, first, bases }.encode(), SlotFile::encode(first, values)];
         folder.logs.insert(first, None);
         let file = create(scratch, &folder.log_path(first), &bytes.concat())?;
-        Ok(OpenFile { file, first, began: Instant::now() })
+        let (began, synced) = (Instant::now(), first.plus(values.len() as u64));
+        Ok(OpenFile { file, first, began, synced, synced_at: began })
+    }
+
+    fn sync(&mut self, next: Slot) -> io::Result<()> {
+        if self.synced < next {
+            self.file.sync_data()?;
+            (self.synced, self.synced_at) = (next, Instant::now());
+        }
+        Ok(())
     }
 }
 
