@@ -2,7 +2,7 @@ use super::*;
 use crate::RestoreError;
 use crate::base::ids::IdempotencyKey;
 use crate::base::ids::NodeId;
-use crate::cluster::membership::{ChangeError, Membership};
+use crate::cluster::membership::{ChangeError, MemberRole, Membership};
 use crate::service::batch::{Entry, Operation};
 use crate::service::keyed_replies::KEY_LIFETIME;
 
@@ -258,7 +258,8 @@ fn a_snapshot_needs_a_valid_previous_one_and_every_value_after_it() {
 proptest::proptest! {
     #[test]
     fn a_cursor_has_the_date_and_the_hash_of_a_replica(steps: Vec<(u8, u8, u16)>) {
-        let mut replica = new();
+        let genesis = genesis().newest().1.clone().with_alpha(2).unwrap();
+        let mut replica = Replica::<Sum>::new(Configurations::genesis(genesis));
         let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).unwrap();
         for (kind, round, time) in steps {
             let date = Duration::from_micros(time.into());
@@ -269,7 +270,20 @@ proptest::proptest! {
             };
             let by = Ballot { round: (round % 3).into(), ..Ballot::ZERO };
             let batch = Value::Commands(Batch { stamp: Time(time.into()), by, bytes });
-            let value = if kind % 8 == 2 { Value::Noop } else { batch };
+            let (base, newest) = replica.configurations().newest().clone();
+            let change = |membership, by| {
+                let origin = Origin { node: NodeId(1), incarnation: 1, number: 0 };
+                Value::Reconfigure(Box::new(Reconfigure { base, membership, origin, by }))
+            };
+            let role = [MemberRole::Voter, MemberRole::Learner][usize::from(round % 2)];
+            let value = match kind % 8 {
+                2 => Value::Noop,
+                3 => change(newest.with_role(NodeId(3), role).unwrap_or(newest), "admin/a".into()),
+                4 if replica.framework_version() >= FrameworkVersion::V3 => {
+                    change(newest, Reconfigure::by_rejoin_of(NodeId(2)))
+                }
+                _ => batch,
+            };
             replica.apply(replica.next(), &value).unwrap();
             cursor.advance(&value);
             assert_eq!(cursor.date(), replica.date());

@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use paxos_actors::log::{
     DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
 };
-use paxos_actors::{ClusterFile, InitError, InitOptions, PublicUrl, init_from};
+use paxos_actors::{ClusterFile, InitError, InitOptions, LoggedCommand, PublicUrl, init_from};
+use paxos_core::service::replica::LogCursor;
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
     Membership, Message, NodeId, Record, Recovered, Replica, RunAncestry, Slot, StateMachine, Time,
@@ -30,6 +31,7 @@ use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, PEER_FRAME_MAX};
 use paxos_net::protocol::{
     ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
 };
+use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
 use paxos_net::{Authority, ClientConfig, Credentials, Identity};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +50,8 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 13] = [
+pub const TARGETS: [(&str, Target); 14] = [
+    ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
@@ -64,6 +67,24 @@ pub const TARGETS: [(&str, Target); 13] = [
     ("state", state),
 ];
 
+/// A frame in the log of a continuous backup. Its commands can be listed, and a cursor has the date
+/// and the hash of a replica after each value.
+pub fn backup_log(input: &[u8]) -> bool {
+    let Some(values) = paxos_app::backup::decode_slot_frame(input) else { return false };
+    let mut replica = Replica::<Counters>::new(Configurations::genesis(membership::<Counters>()));
+    let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).expect("it is a snapshot");
+    for value in &values {
+        drop(LoggedCommand::all_in::<Counters>(value));
+        cursor.advance(value);
+        if replica.apply(replica.next(), value).is_err() {
+            return false;
+        }
+        assert_eq!(cursor.date(), replica.date());
+        assert_eq!(cursor.values_hash(), replica.log_digest().values());
+    }
+    true
+}
+
 /// The exports of the ready stores. Rows that were decoded keep their values.
 pub fn exports(input: &[u8]) -> bool {
     let rows = paxos_sqlite::recode_rows(input).inspect(|rows| {
@@ -76,6 +97,7 @@ pub fn exports(input: &[u8]) -> bool {
 pub fn client_frames(input: &[u8]) -> bool {
     read_frames::<ClientRequest>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientResponse>(input, CLIENT_FRAME_MAX)
+        | read_frames::<(LogPageRequest, LogPage, BackupProgress)>(input, CLIENT_FRAME_MAX)
 }
 
 /// Frames between nodes.

@@ -23,6 +23,7 @@ use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Forwarded, Hello, HelloAnswer,
     Relay, Response, VERSION,
 };
+use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
 use serde::Serialize;
 
 use super::{CLUSTER, NODE, SEGMENT, SNAPSHOT, apply, membership, new_log, open_log};
@@ -53,6 +54,7 @@ const HEARTBEAT_TRACES: [&str; 9] = [
 /// If there is no target with this name.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     match target {
+        "backup_log" => vec![backup_log()],
         "client_frames" => client_frames(),
         "cluster_file" => vec![cluster_file()],
         "commands" => [select_services(batches()), extended_entries()].concat(),
@@ -95,13 +97,27 @@ fn frames<T: Serialize>(value: &T) -> [Vec<u8>; 2] {
     })
 }
 
+fn backup_log() -> Vec<u8> {
+    let batch = |bytes| Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes });
+    let (membership, by) = (membership::<Counters>(), Reconfigure::by_rejoin_of(NODE));
+    let values = vec![
+        batch(ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode()),
+        Value::Reconfigure(Box::new(Reconfigure { base: Slot(1), membership, origin: ORIGIN, by })),
+        Value::Noop,
+        batch(Bytes::copy_from_slice(&batches()[0])),
+    ];
+    Codec::Binary.encode(&(Slot::FIRST, values))
+}
+
 fn client_frames() -> Vec<Vec<u8>> {
     let request = |call| frames(&ClientRequest { id: 1, timeout_ms: 5000, call });
     let response = |response| frames(&ClientResponse { id: 1, leader: Some(NODE), response });
     let (query, session) = (Bytes::from_static(b"query"), SessionId(4));
     let run = Operation::Run { session, sequence: 2, command: query.clone() };
     let membership = Box::new(membership::<Counters>());
+    let page = LogPage::new(&LogPageRequest::default(), &[Value::Noop], Slot(2));
     [
+        frames(&(LogPageRequest::default(), page, BackupProgress::default())),
         request(Call::Operate(run)),
         request(Call::Query { query, level: ReadLevel::Linearizable, next: Slot(0) }),
         request(Call::Reconfigure { base: Slot(1), membership }),

@@ -1,6 +1,7 @@
 //! The files in the folder of `backup --follow`: bases, and the log between and after them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::ops::Range;
@@ -42,6 +43,7 @@ pub(super) struct BackupFolder {
     pub(super) logs: BTreeMap<Slot, Option<Slot>>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
 enum FileName {
     Base { end: Slot },
     Log { first: Slot, end: Option<Slot> },
@@ -96,14 +98,12 @@ impl BackupFolder {
     }
 
     pub(super) fn base_path(&self, end: Slot) -> PathBuf {
-        self.path.join(format!("base-{:020}.snap", end.0.saturating_sub(1)))
+        self.path.join(FileName::Base { end }.to_string())
     }
 
     pub(super) fn log_path(&self, first: Slot) -> PathBuf {
-        self.path.join(match self.logs.get(&first) {
-            Some(Some(end)) => format!("log-{:020}-{:020}.slots", first.0, end.0 - 1),
-            _ => format!("log-{:020}.open", first.0),
-        })
+        let end = self.logs.get(&first).copied().flatten();
+        self.path.join(FileName::Log { first, end }.to_string())
     }
 
     /// Checks a base. Returns the position after it, and its state without an export.
@@ -166,36 +166,76 @@ impl BackupFolder {
 
     pub(super) fn gap_text(&self, gap: Range<Slot>) -> String {
         let (first, last) = (gap.start.0, gap.end.0 - 1);
-        let path = self.path.join(format!("log-{first:020}-{last:020}.slots"));
+        let path =
+            self.path.join(FileName::Log { first: gap.start, end: Some(gap.end) }.to_string());
         format!("slots {first} to {last} are missing: there is no file such as {}", path.display())
     }
 
     /// A running backup may have finished the open file since the listing.
     fn open_log(&self, first: Slot) -> io::Result<File> {
         File::open(self.log_path(first)).or_else(|error| {
-            let prefix = format!("log-{:020}-", first.0);
-            let mut entries = fs::read_dir(&self.path)?.flatten();
-            let finished = entries.find(|it| it.file_name().to_string_lossy().starts_with(&prefix));
-            File::open(finished.ok_or(error)?.path())
+            let is_finished = |name: &FileName| {
+                matches!(name, FileName::Log { first: found, end: Some(_) } if *found == first)
+            };
+            let finished = list(&self.path)?.into_iter().find(is_finished);
+            File::open(self.path.join(finished.ok_or(error)?.to_string()))
         })
     }
 }
 
 impl FileName {
     fn parse(name: &str) -> Option<Self> {
-        let slot = |digits: &str| digits.parse().ok().filter(|_| digits.len() == 20).map(Slot);
-        Some(match *name.split(['-', '.']).collect::<Vec<_>>() {
+        let slot = |digits: &str| digits.parse().ok().map(Slot);
+        let parsed = match *name.split(['-', '.']).collect::<Vec<_>>() {
             ["base", last, "snap"] => Self::Base { end: slot(last)?.next() },
             ["log", first, "open"] => Self::Log { first: slot(first)?, end: None },
-            ["log", first, last, "slots"] => {
+            ["log", first, last, "slots"] if first <= last => {
                 Self::Log { first: slot(first)?, end: Some(slot(last)?.next()) }
             }
             _ => return None,
-        })
+        };
+        (parsed.to_string() == name).then_some(parsed)
+    }
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = |end: Slot| end.0.saturating_sub(1);
+        match *self {
+            Self::Base { end } => write!(f, "base-{:020}.snap", last(end)),
+            Self::Log { first, end: None } => write!(f, "log-{:020}.open", first.0),
+            Self::Log { first, end: Some(end) } => {
+                write!(f, "log-{:020}-{:020}.slots", first.0, last(end))
+            }
+        }
     }
 }
 
 fn list(folder: &Path) -> io::Result<Vec<FileName>> {
     let parse = |entry: fs::DirEntry| FileName::parse(entry.file_name().to_str()?);
     fs::read_dir(folder)?.filter_map(|entry| entry.map(parse).transpose()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn only_the_exact_name_of_a_file_is_read(
+            first in 1..1u64 << 53,
+            slots in 1..1u64 << 20,
+            suffix in ".+",
+        ) {
+            let (first, end) = (Slot(first), Slot(first + slots));
+            let log = |end| FileName::Log { first, end };
+            assert_eq!(FileName::parse(&log(Some(first)).to_string()), None);
+            for name in [FileName::Base { end }, log(None), log(Some(end))] {
+                let text = name.to_string();
+                assert_eq!(FileName::parse(&text), Some(name));
+                assert_eq!(FileName::parse(&text.replace("-0", "-+")), None);
+                assert_eq!(FileName::parse(&format!("{text}{suffix}")), None);
+            }
+        }
+    }
 }

@@ -33,6 +33,8 @@ use crate::cli::progress::Progress;
 use crate::subcommands::snapshot::decode_state;
 
 #[doc(hidden)]
+pub use self::slot_file::decode_slot_frame;
+#[doc(hidden)]
 pub use crate::compat::in_backup::*;
 
 /// The arguments of `backup`.

@@ -67,3 +67,22 @@ impl fmt::Display for DatedSlot {
 fn as_text<S: Serializer>(date: &Option<Timestamp>, serializer: S) -> Result<S::Ok, S::Error> {
     date.map(|date| format!("{date:.6}")).serialize(serializer)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_printed_slot_or_date_selects_its_own_slot(slot: u64, micros in 0..1i64 << 52) {
+            let at = DatedSlot { slot, date: Timestamp::from_microsecond(micros).ok() };
+            let json = serde_json::json!(at);
+            let date = json["date"].as_str().unwrap();
+            assert_eq!(at.to_string(), format!("slot {slot} ({date})"));
+            for text in [date, slot.to_string().as_str()] {
+                assert!(at.compare(text.parse().unwrap()).is_eq(), "{text}");
+            }
+            assert!(date.trim_end_matches('Z').parse::<LogMoment>().is_err());
+        }
+    }
+}

@@ -77,10 +77,30 @@ impl SlotFile {
     }
 }
 
+/// For the fuzzer: the values of a file that has this body in its second frame. The input is also
+/// read as a whole file, but random bytes do not pass its checksums.
+#[doc(hidden)]
+pub fn decode_slot_frame(body: &[u8]) -> Option<Vec<Value>> {
+    let (cluster, first) = (ClusterId(1), Slot::FIRST);
+    let head = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
+    let frame = with_header([&[0; FRAME_HEADER][..], body].concat());
+    let [.., file] = [body, &frame[..], &[&head[..], &frame[..]].concat()[..]]
+        .map(|bytes| SlotFile::decode(cluster, first, bytes));
+    file.flaw.is_none().then_some(file.values)
+}
+
 fn frame(body: &impl Serialize) -> Vec<u8> {
-    let body = postcard::to_stdvec(body).expect("plain data always encodes");
-    let start = [body.len() as u32, crc32c::crc32c(&body)].map(u32::to_le_bytes).concat();
-    [&start[..], &crc32c::crc32c(&start).to_le_bytes(), &body].concat()
+    let frame = postcard::to_extend(body, vec![0; FRAME_HEADER]);
+    with_header(frame.expect("plain data always encodes"))
+}
+
+/// Fills the header at the start of a frame.
+fn with_header(mut frame: Vec<u8>) -> Vec<u8> {
+    let (header, body) = frame.split_at_mut(FRAME_HEADER);
+    let start = [body.len() as u32, crc32c::crc32c(body)].map(u32::to_le_bytes).concat();
+    header[..8].copy_from_slice(&start);
+    header[8..].copy_from_slice(&crc32c::crc32c(&start).to_le_bytes());
+    frame
 }
 
 fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
@@ -99,7 +119,39 @@ fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
 
 #[cfg(test)]
 mod tests {
+    use paxos_core::{Ballot, Batch, Time};
+    use proptest::collection::vec;
+    use proptest::prelude::{any, proptest};
+    use proptest::sample::Index;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn a_cut_or_changed_file_gives_exactly_the_frames_before_that_place(
+            frames in vec(vec(any::<Vec<u8>>(), 0..4), 0..6),
+            place in any::<Index>(),
+            bits in 1..=u8::MAX,
+        ) {
+            let (cluster, first, by) = (ClusterId(7), Slot(5), Ballot::ZERO);
+            let mut bytes = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
+            let (mut all, mut ends) = (Vec::new(), Vec::new());
+            for batches in frames {
+                let batch = |it: Vec<u8>| Batch { stamp: Time(1), by, bytes: it.into() };
+                let values: Vec<_> = batches.into_iter().map(batch).map(Value::Commands).collect();
+                bytes.extend(SlotFile::encode(first.plus(all.len() as u64), &values));
+                all.extend(values);
+                ends.resize(all.len(), bytes.len());
+            }
+            let values = |bytes: &[u8]| SlotFile::decode(cluster, first, bytes).values;
+            assert_eq!(values(&bytes), all);
+            let place = place.index(bytes.len());
+            all.truncate(ends.partition_point(|end| *end <= place));
+            assert_eq!(values(&bytes[..place]), all);
+            bytes[place] ^= bits;
+            assert_eq!(values(&bytes), all);
+        }
+    }
 
     #[test]
     fn damage_never_looks_like_a_cut() {
