@@ -78,8 +78,13 @@ impl LocalFiles {
             ));
             return problems;
         }
-        match self.data_dir.as_ref().map_or_else(|| config.inspect(), |it| config.inspect_in(it)) {
-            Ok(_) | Err(StartError::Lock(LockError::Held { .. })) => {}
+        let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
+        let read = config.inspect_in(&data).and_then(|mut log| {
+            while log.next_segment()?.is_some() {}
+            Ok(())
+        });
+        match read {
+            Ok(()) | Err(StartError::Lock(LockError::Held { .. })) => {}
             Err(StartError::Open(error @ OpenError::MissingData { .. }))
                 if self.data_dir.is_none() =>
             {

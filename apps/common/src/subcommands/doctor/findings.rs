@@ -55,6 +55,10 @@ impl Problem {
     pub(super) fn new(check: Check, node: Option<NodeId>, text: impl fmt::Display) -> Self {
         Problem { check, node: node.map(|node| node.0), text: printable(text) }
     }
+
+    pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
+        (self.check, self.node) == (Check::Data, Some(node.0))
+    }
 }
 
 impl From<&HealthFinding> for Problem {

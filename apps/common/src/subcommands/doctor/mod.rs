@@ -106,6 +106,7 @@ impl DoctorCommand {
         problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
+        let of_files = self.problems_of_files(cluster, by_node, output);
         for (node, answer) in by_node {
             if let Err(error) = &answer.report
                 && health.refusals(*node).is_empty()
@@ -113,13 +114,25 @@ impl DoctorCommand {
                 let member = membership.as_ref().and_then(|it| it.members.get(node));
                 let known = [cluster.address(*node), member.map(|it| it.address.as_str())];
                 let answers_at = by_node.values().find_map(|other| other.address_of(*node));
-                problems.push(network::explain(*node, known, answers_at, error, *round_trip));
+                let can_start = !of_files.iter().any(|it| it.is_about_data_of(*node));
+                let why = network::explain(*node, known, answers_at, error, *round_trip, can_start);
+                problems.push(why);
             }
         }
-        // A node that answers has accepted its files.
-        let answers = |node: &NodeId| by_node.get(node).is_some_and(|it| it.report.is_ok());
+        problems.extend(of_files);
+        problems
+    }
+
+    fn problems_of_files(
+        &self,
+        cluster: &ClusterFile,
+        answers: &BTreeMap<NodeId, Answer>,
+        output: &Output,
+    ) -> Vec<Problem> {
+        let mut problems = Vec::new();
         for node in self.files.nodes(cluster, output) {
-            if !answers(&node) {
+            // A node that answers has accepted its files.
+            if answers.get(&node).is_none_or(|it| it.report.is_err()) {
                 problems.extend(self.files.problems(&self.common.cluster_path(), node, output));
             }
             problems.extend(self.files.damaged_snapshot(&self.common.cluster_path(), node));

@@ -50,6 +50,7 @@ pub(super) fn explain(
     answers_at: Option<&str>,
     error: &ClientError,
     round_trip: Option<Duration>,
+    can_start: bool,
 ) -> Problem {
     let check = match error {
         ClientError::Certificate(_) => Check::Certificate,
@@ -70,9 +71,10 @@ pub(super) fn explain(
     let text = match host {
         Host::SmallMtu => DialError::SmallMtu(target).to_string(),
         // The node may listen on only one address of its name.
-        Host::PortClosed if answers_at.is_none_or(|it| it == target) => {
-            DialError::Closed { address: target }.to_string()
-        }
+        Host::PortClosed if answers_at.is_none_or(|it| it == target) => match can_start {
+            true => DialError::Closed { address: target }.to_string(),
+            false => format!("no program listens on UDP port {target}: see its data below"),
+        },
         _ if current.is_none() => format!(
             "it has moved to {target}: change its address in the cluster file, and run `members \
              move {} {target}`",
