@@ -34,6 +34,9 @@ pub struct SalvagedState {
     pub last_known: Slot,
     /// One line for each file that is damaged or missing.
     pub damage: Vec<String>,
+    /// The folder of the database, if the state comes from there. No checksum of the framework
+    /// covers its files.
+    pub database: Option<PathBuf>,
 }
 
 impl StoppedNode {
@@ -95,38 +98,62 @@ impl StoppedNode {
         let intact = ends()
             .filter(|it| *it <= end)
             .rfind(|end| self.check_snapshot(*end).map_err(|why| damage.push(why)).is_ok());
-        let mut replay = self.newest_state(intact, end, scratch)?;
-        self.apply_log(&mut replay, &log, end)?;
+        let known = ends().fold(highest.next(), Slot::max);
+        let of_snapshot = || self.replay_from(intact, &log, end, scratch);
+        // A snapshot and the log have checksums, so the database counts only if it is newer.
+        let (replay, database) = match self.open_database(scratch) {
+            Some(Ok(mut live)) if live.next_slot() <= end => {
+                let first = intact.unwrap_or(Slot::FIRST);
+                let may_reach = first >= live.next_slot()
+                    || log.accepted.contains_key(&first)
+                    || !log.chosen(first).is_empty();
+                match may_reach.then(of_snapshot).transpose()? {
+                    Some(checked) if checked.next_slot() >= live.next_slot() => (checked, None),
+                    _ => self.apply_log(&mut live, &log, end).map(|()| (live, self.database()))?,
+                }
+            }
+            Some(Err(error)) => match of_snapshot() {
+                Ok(checked) if damage.is_empty() && checked.next_slot() >= known.min(end) => {
+                    damage.push(format!("the database cannot be opened, and is not used: {error}"));
+                    (checked, None)
+                }
+                _ => return Err(self.with_advice(error)),
+            },
+            _ => (of_snapshot()?, None),
+        };
         if replay.next_slot() == Slot::FIRST {
             damage.push("it has neither a usable state nor the first slot of the log".to_owned());
             return Err(failed(damage.join("; ")));
         }
-        let known = ends().fold(highest.next(), Slot::max);
         let last_known = Slot(known.max(replay.next_slot()).0 - 1);
-        let snapshot = replay.save(scratch).map_err(|error| self.with_advice(error))?;
-        Ok(SalvagedState { snapshot, last_known, damage })
+        let advise = |error| if database.is_some() { self.with_advice(error) } else { error };
+        let snapshot = replay.save(scratch).map_err(advise)?;
+        Ok(SalvagedState { snapshot, last_known, damage, database })
     }
 
-    fn newest_state(
+    fn open_database(&self, scratch: &Path) -> Option<Result<LogReplay, LogReplayError>> {
+        let (cluster, folder) = (self.identity.cluster, self.database()?);
+        Some(LogReplay::of_database(&self.service, cluster, self.genesis(), Some(&folder), scratch))
+    }
+
+    /// Applies the log to the snapshot with this end, or else to an empty state.
+    fn replay_from(
         &self,
         snapshot: Option<Slot>,
+        log: &Recovered,
         end: Slot,
         scratch: &Path,
     ) -> Result<LogReplay, LogReplayError> {
         let (service, cluster) = (&self.service, self.identity.cluster);
-        let genesis = || Configurations::genesis(self.identity.genesis.clone());
-        if let Some(database) = self.database() {
-            let replay =
-                LogReplay::of_database(service, cluster, genesis(), Some(&database), scratch)
-                    .map_err(|error| self.with_advice(error))?;
-            if (snapshot.unwrap_or(Slot::FIRST)..=end).contains(&replay.next_slot()) {
-                return Ok(replay);
-            }
-        }
-        match snapshot {
+        let mut replay = match snapshot {
             Some(end) => LogReplay::of_snapshot(service, cluster, &self.snapshot(end), scratch),
-            None => LogReplay::of_database(service, cluster, genesis(), None, scratch),
-        }
+            None => LogReplay::of_database(service, cluster, self.genesis(), None, scratch),
+        }?;
+        self.apply_log(&mut replay, log, end).map(|()| replay)
+    }
+
+    fn genesis(&self) -> Configurations {
+        Configurations::genesis(self.identity.genesis.clone())
     }
 
     fn apply_log(

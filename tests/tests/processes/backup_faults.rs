@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use paxos_app::ports::free_addresses;
-use paxos_tests::processes::cluster::path_text;
+use paxos_tests::processes::cluster::{copy, path_text};
+use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, CommandOutput, Process, run, until};
 use rustix::process::Signal;
@@ -58,6 +59,16 @@ pub fn inserted(cluster: &Cluster, app: &str) -> String {
     cluster.run_as_admin(&line).assert_ok().to_owned()
 }
 
+/// Returns the data directory of a node that has all slots.
+fn stop_all(cluster: &mut Cluster) -> PathBuf {
+    cluster.await_caught_up();
+    let node = cluster.take(1);
+    node.signal(Signal::TERM);
+    node.wait();
+    cluster.kill_all();
+    cluster.node_folder(1).join("data")
+}
+
 fn damage_snapshot(cluster: &Cluster, node: u64, offset: usize) {
     damage(
         files(&cluster.node_folder(node).join("data/snapshots"), "snap").last().unwrap(),
@@ -76,11 +87,17 @@ fn a_second_backup_is_refused_and_a_killed_one_can_be_repeated() {
     until("the first run has begun", || backup.join(".unfinished-backup").exists().then_some(()));
     cluster.run(&line).assert_error(75, &["another backup is writing to"]);
     first.kill();
-    restore_hits(&backup, &[]).0.assert_error(64, &["is not a backup"]);
+    restore_hits(&backup, &[]).0.assert_error(64, &["is not a backup", "was interrupted"]);
     (1..=3).for_each(|node| cluster.node(node).signal(Signal::CONT));
     cluster.run(&line).assert_ok();
     assert_eq!(fs::read_dir(&backup).unwrap().count(), 2);
     assert_eq!(restore_hits(&backup, &[]).1, Some(7));
+
+    let verify = ["backup", "--verify", path_text(&backup)];
+    assert!(run(verify).assert_ok().contains("can be restored from slot"));
+    restore_hits(&backup, &["--until", "1"]).0.assert_error(64, &["--until needs"]);
+    damage(&backup.join("state.snap"), 60);
+    run(verify).assert_error(74, &["state.snap is damaged"]);
 }
 
 #[test]
@@ -146,14 +163,22 @@ fn a_sole_node_is_restored_up_to_the_damage_in_its_log() {
     {
         run(line.split(' ').chain(options)).assert_ok();
     }
-    restore_hits(&data, &[]).0.assert_error(78, &["another process is using"]);
+    restore_hits(&data, &[]).0.assert_error(78, &["another process is using", "`backup`"]);
     node.kill();
+
+    let states = (1..).map_while(|slot| restore_hits(&data, &["--until", &format!("{slot}")]).1);
+    let mut states = Vec::from_iter(states);
+    states.dedup();
+    assert_eq!(states, [0, 1, 2, 3]);
+    restore_hits(&data, &["--until", "9999"]).0.assert_error(64, &["reaches only slot"]);
 
     let segment = files(&data, "seg").pop().unwrap();
     let bytes = fs::read(&segment).unwrap();
     let offset = |name: &[u8]| bytes.windows(name.len()).position(|it| it == name).unwrap();
     damage(&segment, offset(b"early"));
     run(serve).assert_error(74, &[path_text(&segment), "is damaged", "`restore`"]);
+    let advice = run(["doctor", "--cluster", path_text(&file), "--timeout", "1s"]).stdout;
+    assert!(advice.contains("is damaged") && !advice.contains("start the node"), "{advice}");
     assert_eq!(restore_hits(data.parent().unwrap(), &[]).1, Some(3));
 
     damage(&segment, offset(b"later"));
@@ -168,6 +193,52 @@ fn a_sole_node_is_restored_up_to_the_damage_in_its_log() {
     let (output, hits) = restore_hits(&data, &[]);
     output.assert_error(0, &["999.snap cannot be read"]);
     assert_eq!(hits, Some(2));
+
+    let identity = data.join("identity.json");
+    damage(&identity, 5);
+    restore_hits(&data, &[]).0.assert_error(74, &["identity.json is damaged", "another node"]);
+    fs::remove_file(identity).unwrap();
+    restore_hits(&data, &[]).0.assert_error(78, &["no identity.json", "another node"]);
+}
+
+#[test]
+fn changed_bytes_in_sqlite_are_avoided_or_else_a_warning_names_the_risk() {
+    let mut old = Cluster::started_app("sql");
+    old.run_as_admin(&["exec", "CREATE TABLE notes AS SELECT 'precious' AS text"]).assert_ok();
+    old.run_as_admin(&["snapshot", "now"]).assert_ok();
+    insert(&old, "sql", "logged");
+    let data = stop_all(&mut old);
+    let restore = || {
+        let (new, address) = (tempfile::tempdir().unwrap(), free_addresses(1).unwrap().remove(0));
+        let line =
+            ["restore", path_text(&data), "--nodes", &address, "--dir", path_text(new.path())];
+        let output = run_app("sql", line);
+        output.assert_ok();
+        let state = fs::read(&files(&new.path().join("node-1/data/snapshots"), "snap")[0]).unwrap();
+        let state = String::from_utf8_lossy(&state);
+        (state.contains("precious") && state.contains("logged"), output.stderr)
+    };
+    let (database, intact) = (data.join("database"), old.folder().join("intact"));
+    copy(&database, &intact);
+    let mut changes = 0;
+    for path in fs::read_dir(&database).unwrap().map(|entry| entry.unwrap().path()) {
+        let bytes = fs::read(&path).unwrap_or_default();
+        for (offset, _) in bytes.windows(8).enumerate().filter(|(_, it)| *it == b"precious") {
+            damage(&path, offset);
+            changes += 1;
+        }
+    }
+    let (is_right, warnings) = restore();
+    assert!(changes > 0 && is_right && !warnings.contains("checksums"), "{changes}: {warnings}");
+
+    copy(&intact, &database);
+    fs::remove_dir_all(data.join("snapshots")).unwrap();
+    let segment = files(&data, "seg").pop().unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    let offsets = bytes.windows(8).enumerate().filter(|(_, it)| *it == b"precious");
+    offsets.for_each(|(offset, _)| damage(&segment, offset));
+    let (is_right, warnings) = restore();
+    assert!(is_right && warnings.contains("without checksums"), "{warnings}");
 }
 
 #[test]
@@ -177,12 +248,7 @@ fn a_database_is_restored_from_its_folder_or_else_from_its_export() {
         insert(&old, app, "committed");
         old.run_as_admin(&["snapshot", "now"]).assert_ok();
         insert(&old, app, "logged");
-        old.await_caught_up();
-        let node = old.take(1);
-        node.signal(Signal::TERM);
-        node.wait();
-        old.kill_all();
-        let data = old.node_folder(1).join("data");
+        let data = stop_all(&mut old);
         fs::remove_dir_all(data.join(if has_folder { "snapshots" } else { "database" })).unwrap();
         if (app, has_folder) == ("disk_kv", true) {
             // The state after a crash at the end of a conversion.
@@ -205,18 +271,21 @@ fn a_second_restore_is_refused_and_a_killed_one_can_be_repeated() {
     cluster.kill_all();
     let nodes = free_addresses(5).unwrap().join(",");
     let line = ["restore", path_text(&backup), "--nodes", &nodes, "--dir", path_text(&new)];
-    until("a restore is stopped halfway", || {
-        fs::remove_dir_all(&new).ok();
-        let mut first = Process::start(counter_command(line));
-        while !new.join(".unfinished-cluster/ca").exists() {
-            (!first.has_exited()).then(std::thread::yield_now)?;
-        }
-        first.signal(Signal::STOP);
-        let second = run(line);
-        first.kill();
-        (second.code == Some(75) && !new.join("cluster.toml").exists()).then_some(())
-    });
-    run(line).assert_ok();
-    assert_eq!(hits_in(&new), 7);
-    assert!(!new.join(".unfinished-cluster").exists() && files(&new, "lock").is_empty());
+    for signal in [Signal::KILL, Signal::TERM] {
+        until("a restore is stopped halfway", || {
+            fs::remove_dir_all(&new).ok();
+            let mut first = Process::start(counter_command(line));
+            while !new.join(".unfinished-cluster/ca").exists() {
+                (!first.has_exited()).then(std::thread::yield_now)?;
+            }
+            first.signal(Signal::STOP);
+            let second = run(line);
+            [signal, Signal::CONT].into_iter().for_each(|signal| first.signal(signal));
+            first.wait();
+            (second.code == Some(75) && !new.join("cluster.toml").exists()).then_some(())
+        });
+        run(line).assert_ok();
+        assert_eq!(hits_in(&new), 7);
+        assert!(!new.join(".unfinished-cluster").exists() && files(&new, "lock").is_empty());
+    }
 }

@@ -323,7 +323,16 @@ fn read_archive(name: &Path, from: impl Read, near: &Path) -> Result<CheckedBack
 
 fn no_backup(path: &Path, error: &io::Error) -> Fault {
     let exit = if error.kind() == ErrorKind::NotFound { Exit::Usage } else { Exit::Disk };
-    Fault::new(exit, format!("{} is not a backup: {error}", path.display()))
+    let is_begun = [STATE, ".unfinished-backup"].iter().any(|name| path.join(name).exists());
+    let why = match exit {
+        Exit::Usage if is_begun => format!(
+            "it has no {MANIFEST}, so `backup` or a copy of the folder was interrupted or is still \
+             running. Repeat that, or use another backup"
+        ),
+        Exit::Usage if path.is_dir() => format!("it has no {MANIFEST}"),
+        _ => error.to_string(),
+    };
+    Fault::new(exit, format!("{} is not a backup: {why}", path.display()))
 }
 
 pub(super) fn damaged(path: &Path, why: impl Display) -> Fault {

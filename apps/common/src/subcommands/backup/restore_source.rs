@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use paxos_actors::StartError;
+use paxos_actors::log::{LockError, OpenError};
 use paxos_actors::node::StoppedNode;
 use paxos_core::{Slot, StateMachine};
 
@@ -38,12 +40,12 @@ pub(super) fn read_state<S: StateMachine>(
         }
     };
     if let Some(data) = data {
-        return salvage(&StoppedNode::open::<S>(&data)?, path, last, scratch, &warn);
+        return salvage(&open_node::<S>(&data)?, path, last, scratch, &warn);
     }
     if path.extension().is_some_and(|it| it == "snap")
         && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
     {
-        let cluster = StoppedNode::open::<S>(&data)?.identity().cluster;
+        let cluster = open_node::<S>(&data)?.identity().cluster;
         let backup = CheckedBackup::of_snapshot(cluster, path)?;
         warn("later commands may be missing: name the data directory to apply its log too");
         return Ok(backup);
@@ -51,6 +53,28 @@ pub(super) fn read_state<S: StateMachine>(
     let backup = BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?;
     backup.manifest.warning().inspect(|text| warn(text));
     Ok(backup)
+}
+
+/// The errors of a start advise on how the node can serve again, which does not help a restore.
+fn open_node<S: StateMachine>(data: &Path) -> anyhow::Result<StoppedNode> {
+    const ADVICE: &str = "`restore` needs it: use the directory of another node, or a backup";
+    StoppedNode::open::<S>(data).map_err(|error| {
+        let text = match &error {
+            StartError::Lock(LockError::Held { .. }) => format!(
+                "another process is using {}: stop its node, or copy the state of the running \
+                 node with `backup`",
+                data.display()
+            ),
+            StartError::Open(OpenError::DamagedIdentity { path, reason }) => {
+                format!("{} is damaged: {reason}. {ADVICE}", path.display())
+            }
+            StartError::Open(OpenError::NoIdentity { .. } | OpenError::MissingData { .. }) => {
+                format!("{} has no identity.json. {ADVICE}", data.display())
+            }
+            _ => return error.into(),
+        };
+        Fault::new(Exit::of_code(error.exit_code()), text).into()
+    })
 }
 
 fn salvage(
@@ -64,6 +88,14 @@ fn salvage(
         Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
     })?;
     salvaged.damage.iter().for_each(|text| warn(text));
+    if let Some(database) = &salvaged.database {
+        warn(&format!(
+            "the state comes from {}, which is newer than the last export with its log. Changed \
+             bytes go unnoticed in a database without checksums, such as SQLite. After a fault of \
+             the disk, prefer a backup, or move that folder away to get the older state",
+            database.display()
+        ));
+    }
     let backup = CheckedBackup::of_snapshot(node.identity().cluster, &salvaged.snapshot)?;
     let (slot, known) = (backup.manifest.slot, salvaged.last_known.0);
     match last {

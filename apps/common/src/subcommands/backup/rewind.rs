@@ -63,7 +63,11 @@ fn newest_base<S: StateMachine>(
             Err(unusable) => error = Some(unusable),
         }
     }
-    let text = format!("{} has no base before that moment: {SEE_RANGE}", folder.path.display());
+    let path = folder.path.display();
+    let text = match folder.bases.is_empty() {
+        true => format!("{path} has no base yet: `backup --follow` has not finished its first one"),
+        false => format!("{path} has no base before that moment: {SEE_RANGE}"),
+    };
     Err(error.unwrap_or(Fault::usage(text)).into())
 }
 
