@@ -110,6 +110,34 @@ fn a_hundred_random_slots_are_restored_despite_crashes_of_the_backup_and_the_lea
 }
 
 #[test]
+fn the_log_leads_to_the_next_base_across_a_rejoin_and_a_removal() {
+    let mut cluster = Cluster::started();
+    let follower = follow(&cluster, &[]);
+    cluster.incr("hits", 1);
+    cluster.kill(1);
+    let node = cluster.node_folder(1);
+    fs::remove_dir_all(node.join("data")).unwrap();
+    fs::write(node.join(paxos_actors::NodeSettings::FILE), "rejoin = true").unwrap();
+    cluster.start(1);
+    until("the rejoin is complete", || cluster.run(&["status", "--check"]).ok());
+    cluster.run_as_admin(&["members", "remove", "2", "--force"]).assert_ok();
+    cluster.incr("hits", 1);
+    stop(&cluster, follower);
+    let folder = folder(&cluster);
+    assert_eq!(
+        Cluster::started_with_http("counter", &["restore", path_text(&folder)]).incr("hits", 1),
+        3
+    );
+
+    let mut follower = follow(&cluster, &["--base-every", "0s"]);
+    follower.wait_for_line("base after");
+    stop(&cluster, follower);
+    let (output, ranges) = verify(&folder);
+    output.assert_ok();
+    assert_eq!(ranges.as_array().unwrap().len(), 1);
+}
+
+#[test]
 fn a_wrong_command_is_found_and_left_out_of_a_database() {
     for app in ["disk_kv", "sql"] {
         let mut old = Cluster::started_app(app);
