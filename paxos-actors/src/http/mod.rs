@@ -55,6 +55,7 @@ mod state;
 mod status_schema;
 mod token;
 mod versioned;
+mod waiting;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -93,6 +94,7 @@ use openapi::Description;
 use page::PageFiles;
 pub(crate) use routes::ServiceCalls;
 use state::{LiveStatus, ServerState};
+pub(crate) use waiting::WaitingServer;
 
 /// What a service adds to the HTTP server of its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -135,6 +137,9 @@ pub const CONNECTIONS_MAX: usize = 8192;
 /// half of the connections.
 pub const STREAMS_MAX: usize = 4096;
 
+/// What a caller without credentials gets instead of the reason.
+const PROBE_FAILED: &str = "the probe has failed";
+
 /// The HTTP server of a node.
 pub(crate) struct Server {
     address: SocketAddr,
@@ -147,11 +152,28 @@ pub(crate) struct Server {
 pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
     pub(crate) service: ServiceCalls,
-    pub(crate) routes: Vec<Routes>,
+    pub(crate) routes: &'a [Routes],
     /// The folder of the node.
     pub(crate) folder: &'a Path,
     pub(crate) settings: &'a NodeSettings,
     pub(crate) credentials: &'a Credentials,
+}
+
+impl ServerConfig<'_> {
+    /// The rules of the server, and its certificate if it uses TLS.
+    fn access(&self) -> Result<(Access, Option<Arc<HttpsCertificate>>), StartError> {
+        crate::config::listen_address::check_http(self.address)?;
+        let access = Access::new(self.address, self.folder, self.settings);
+        let access = access.map_err(|error| self.failed(error))?;
+        // Probes need no certificate, so `Access` decides, not the handshake.
+        let certificate = || HttpsCertificate::new(self.credentials, true);
+        let https = (!access.is_local()).then(certificate).transpose();
+        Ok((access, https.map_err(|error| self.failed(error))?))
+    }
+
+    fn failed(&self, error: impl ToString) -> StartError {
+        StartError::Http { address: self.address, reason: error.to_string() }
+    }
 }
 
 impl Server {
@@ -162,14 +184,10 @@ impl Server {
         client: &Client,
         endpoint: LocalNode,
     ) -> Result<Self, StartError> {
-        let ServerConfig { address, service, routes, folder, settings, credentials } = config;
+        let ServerConfig { address, service, settings, .. } = config;
+        let routes = config.routes.to_vec();
         let connections = connections_max();
-        let failed = |reason: String| StartError::Http { address, reason };
-        let access = Access::new(address, folder, settings).map_err(failed)?;
-        // Probes need no certificate, so `Access` decides, not the handshake.
-        let certificate = || HttpsCertificate::new(credentials, true);
-        let https = (!access.is_local()).then(certificate).transpose();
-        let https = https.map_err(|error| failed(error.to_string()))?;
+        let (access, https) = config.access()?;
         let page = PageFiles::new(service.name(), router.me.0, access.page_token(), &routes);
         let client = client.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let shared = Arc::new(ServerState {
@@ -208,10 +226,10 @@ impl Server {
                 .configure(add)
                 .default_service(web::to(methods::unknown))
         };
-        let bound = listener::bind(address).map_err(|error| failed(error.to_string()))?;
+        let bound = listener::bind(address).map_err(|error| config.failed(error))?;
         let address = bound.local_addr().unwrap_or(address);
         let server = listener::serve(bound, https.clone(), HttpConnections::new(connections), app);
-        let server = server.map_err(|error| failed(error.to_string()))?;
+        let server = server.map_err(|error| config.failed(error))?;
         let handle = server.handle();
         actix_rt::spawn(server);
         actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
@@ -315,7 +333,7 @@ async fn answer_anonymous_probe(
     let unread = request.take_payload();
     let mut response = next.call(request).await?;
     if !response.status().is_success() {
-        response = response.error_response(HttpError::unavailable("the probe has failed"));
+        response = response.error_response(HttpError::unavailable(PROBE_FAILED));
     }
     Ok(body::close_after(response, unread))
 }

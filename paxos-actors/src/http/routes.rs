@@ -31,9 +31,13 @@ struct Answer<A> {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Health {
+pub(super) struct Health {
     /// `ok`
     status: &'static str,
+}
+
+impl Health {
+    pub(super) const OK: Health = Health { status: "ok" };
 }
 
 /// The description of the paths that every service has.
@@ -147,12 +151,12 @@ async fn metrics(server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
 #[utoipa::path(get, path = "/livez", tag = "node", responses((status = 200, body = Health)))]
 async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     server.probe(Severity::Stuck).await?;
-    Ok(Json(Versioned::of(Health { status: "ok" })))
+    Ok(Json(Versioned::of(Health::OK)))
 }
 
 /// Answers 200 unless this node cannot serve.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     server.probe(Severity::Unready).await?;
-    Ok(Json(Versioned::of(Health { status: "ok" })))
+    Ok(Json(Versioned::of(Health::OK)))
 }

@@ -80,12 +80,12 @@ impl LostDirectory {
         Ok(written.map_err(failed).map_err(OpenError::Disk)?)
     }
 
-    /// Moves all files of the node into a new folder.
+    /// Moves all files of the node into a new folder, and returns it if there were any.
     ///
     /// Invariant: the identity moves first, so no node starts on the rest after a crash.
-    pub(super) fn move_aside(&mut self) -> Result<(), StartError> {
+    pub(super) fn move_aside(&mut self) -> Result<Option<PathBuf>, StartError> {
         if self.remains.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let mut folders = (1..=DAMAGED_MAX).map(|it| self.path.join(format!("{DAMAGED}{it}")));
         let Some(folder) = folders.find(|folder| !folder.exists()) else {
@@ -98,7 +98,7 @@ impl LostDirectory {
         tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
         self.remains.clear();
         self.life = None;
-        Ok(())
+        Ok(Some(folder))
     }
 
     /// Creates the log of a new life, and unlocks the directory.
@@ -115,8 +115,10 @@ impl LostDirectory {
             let from = self.path.join(name);
             fs::rename(&from, folder.join(name))
                 .map_err(|source| DiskError::new(DiskOperation::Rename, &from, source))?;
-            aside.sync_dir()?;
-            Directory::new(&self.path).sync_dir()?;
+            if name == IDENTITY || Some(name) == self.remains.last() {
+                aside.sync_dir()?;
+                Directory::new(&self.path).sync_dir()?;
+            }
         }
         Ok(())
     }

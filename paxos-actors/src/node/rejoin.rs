@@ -1,6 +1,7 @@
 //! Starts a node that may have lost its data. Until its cluster has given it a new life, it is only
-//! a client: it has no port and no role.
+//! a client: it has no role, and no port for its peers.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -31,19 +32,25 @@ pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
     start: fn(Launch) -> F,
 ) -> Result<T, StartError> {
     let mut reported = String::new();
+    let mut moved_to = None;
     let mut delay = DELAY_MIN;
     loop {
         let loss = match start(launch.clone()).await {
             Err(error) if error.is_lost_data() && launch.may_rejoin()? => error,
             result => return result,
         };
-        match attempt(&launch, &loss).await {
+        match attempt(&launch, &loss, &mut moved_to).await {
             Ok(()) => {
                 tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
                 return start(launch).await;
             }
             Err(Setback::Fatal(error)) => return Err(error),
-            Err(Setback::Wait(why)) => {
+            Err(Setback::Wait(mut why)) => {
+                if let Some(folder) = &moved_to {
+                    why = format!("{why}; its damaged data is now in {}", folder.display());
+                }
+                #[cfg(feature = "http")]
+                launch.serve_wait(format!("waiting to rejoin: {why}"))?;
                 if why != reported {
                     tracing::warn!(target: LOG_TARGET, %loss, "waiting to rejoin: {why}");
                 }
@@ -82,10 +89,14 @@ impl From<ClientError> for Setback {
     }
 }
 
-fn attempt<'a>(launch: &'a Launch, loss: &'a StartError) -> BoxFuture<'a, Result<(), Setback>> {
+fn attempt<'a>(
+    launch: &'a Launch,
+    loss: &'a StartError,
+    moved_to: &'a mut Option<PathBuf>,
+) -> BoxFuture<'a, Result<(), Setback>> {
     Box::pin(async move {
         let client = client_of(&launch.config)?;
-        let result = request_life(launch, loss, &client).await;
+        let result = request_life(launch, loss, &client, moved_to).await;
         client.close().await;
         result
     })
@@ -106,7 +117,12 @@ fn client_of(config: &NodeConfig) -> Result<Client, StartError> {
     Ok(client.with_adaptive_timeout(TIMEOUT_ROUND_TRIPS))
 }
 
-async fn request_life(launch: &Launch, loss: &StartError, client: &Client) -> Result<(), Setback> {
+async fn request_life(
+    launch: &Launch,
+    loss: &StartError,
+    client: &Client,
+    moved_to: &mut Option<PathBuf>,
+) -> Result<(), Setback> {
     let (cluster, node) = (launch.config.cluster.cluster, launch.config.node);
     let mut directory = LostDirectory::open(launch.data_directory(), cluster, node)?;
     let plan = client.plan_rejoin(node).await?;
@@ -119,7 +135,7 @@ async fn request_life(launch: &Launch, loss: &StartError, client: &Client) -> Re
     }
     directory.check_space()?;
     // After a request without an answer, these files would look like those of a former life.
-    directory.move_aside()?;
+    *moved_to = directory.move_aside()?.or(moved_to.take());
     let life = client.rejoin(&plan).await?;
     Ok(directory.format(&identity, life)?)
 }

@@ -64,6 +64,9 @@ pub(super) struct Launch {
     /// Whether the node may rejoin, whatever its settings say.
     pub(super) rejoin: bool,
     pub(super) on_rejoin_wait: Option<WaitReport>,
+    /// It has the HTTP port until the node starts.
+    #[cfg(feature = "http")]
+    waiting_server: Arc<Mutex<Option<http::WaitingServer>>>,
 }
 
 type WaitReport = Arc<dyn Fn(&str) + Send + Sync>;
@@ -84,6 +87,8 @@ impl Launch {
             observer: None,
             rejoin: false,
             on_rejoin_wait: None,
+            #[cfg(feature = "http")]
+            waiting_server: Arc::default(),
         }
     }
 
@@ -123,6 +128,31 @@ impl Launch {
         });
         let environment = Environment::of_folders(&config.folder, &self.data_directory())?;
         Ok(Environment { network: config.network, observer, election, ..environment })
+    }
+}
+
+#[cfg(feature = "http")]
+impl Launch {
+    /// Answers HTTP requests with this reason until the node starts.
+    pub(super) fn serve_wait(&self, reason: String) -> Result<(), StartError> {
+        let settings = self.load_settings()?;
+        let credentials = Credentials::load(&self.config.folder)?;
+        let Some(config) = self.server_config(&settings, &credentials) else { return Ok(()) };
+        match &mut *self.waiting_server.lock() {
+            Some(server) => server.update(&credentials, reason),
+            none => *none = Some(http::WaitingServer::start(&config, reason)?),
+        }
+        Ok(())
+    }
+
+    fn server_config<'a>(
+        &'a self,
+        settings: &'a NodeSettings,
+        credentials: &'a Credentials,
+    ) -> Option<http::ServerConfig<'a>> {
+        let NodeConfig { routes, folder, .. } = &self.config;
+        let (address, service) = (self.config.http?, self.calls);
+        Some(http::ServerConfig { address, service, routes, folder, settings, credentials })
     }
 }
 
@@ -259,28 +289,20 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, config, .. }: &Launch,
+        launch: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
-        let Some(address) = config.http else { return Ok(None) };
-        crate::config::listen_address::check_http(address)?;
+        let Some(server) = launch.server_config(settings, credentials) else { return Ok(None) };
         let Graph { actors, listener, description, .. } = &mut self.graph;
-        let (service, routes) = (*calls, config.routes.clone());
+        drop(launch.waiting_server.lock().take());
         let server = http::Server::start(
-            http::ServerConfig {
-                address,
-                service,
-                routes,
-                folder: &config.folder,
-                settings,
-                credentials,
-            },
+            server,
             actors.router.clone(),
             &listener.client,
             listener.endpoint.local_node(""),
         )?;
-        let host = config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
+        let host = launch.config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
         let url = server.url(host);
         description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.

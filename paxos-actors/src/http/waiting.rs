@@ -1,0 +1,112 @@
+//! The server of a node that cannot start yet. A restart would not help, so `/livez` passes. All
+//! other requests fail with the reason.
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use actix_rt::System;
+use actix_web::body::BoxBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::Method;
+use actix_web::middleware::{Next, from_fn};
+use actix_web::{App, HttpMessage, web};
+use parking_lot::Mutex;
+use paxos_net::Credentials;
+use paxos_net::https::HttpsCertificate;
+use tokio::sync::oneshot;
+
+use super::access::{self, Access};
+use super::connections::HttpConnections;
+use super::routes::Health;
+use super::{HttpError, PROBE_FAILED, ServerConfig, answer, body, connections_max, listener};
+use crate::config::start_error::StartError;
+
+/// Dropping it frees its port.
+pub(crate) struct WaitingServer {
+    state: Arc<WaitingState>,
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+struct WaitingState {
+    access: Access,
+    https: Option<Arc<HttpsCertificate>>,
+    reason: Mutex<String>,
+}
+
+impl WaitingServer {
+    /// Starts it on a new thread, because the caller may have no actix `System`.
+    pub(crate) fn start(config: &ServerConfig<'_>, reason: String) -> Result<Self, StartError> {
+        let (access, https) = config.access()?;
+        let bound = listener::bind(config.address).map_err(|error| config.failed(error))?;
+        let state = Arc::new(WaitingState { access, https, reason: Mutex::new(reason) });
+        let (stop, stopped) = oneshot::channel();
+        let shared = state.clone();
+        let thread = thread::Builder::new().name("http-waiting".to_owned()).spawn(move || {
+            if let Err(error) = System::new().block_on(serve(bound, shared, stopped)) {
+                tracing::warn!(%error, "the node serves no HTTP while it waits");
+            }
+        });
+        let thread = thread.map_err(StartError::lacks("thread"))?;
+        Ok(WaitingServer { state, running: Some((stop, thread)) })
+    }
+
+    /// Also follows the token and the certificates, because a wait has no time limit.
+    pub(crate) fn update(&self, credentials: &Credentials, reason: String) {
+        *self.state.reason.lock() = reason;
+        self.state.access.token.reload();
+        if let Some(Err(error)) = self.state.https.as_ref().map(|it| it.replace(credentials)) {
+            tracing::error!(%error, "the new certificate files cannot be used");
+        }
+    }
+}
+
+impl Drop for WaitingServer {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            thread.join().ok();
+        }
+    }
+}
+
+async fn serve(
+    bound: TcpListener,
+    state: Arc<WaitingState>,
+    stopped: oneshot::Receiver<()>,
+) -> io::Result<()> {
+    let (https, state) = (state.https.clone(), web::Data::from(state));
+    let app = move || {
+        App::new().app_data(state.clone()).wrap(from_fn(respond)).wrap(state.access.proxy.cors())
+    };
+    let server = listener::serve(bound, https, HttpConnections::new(connections_max()), app)?;
+    let handle = server.handle();
+    actix_rt::spawn(async move {
+        stopped.await.ok();
+        handle.stop(false).await;
+    });
+    server.await
+}
+
+async fn respond(
+    state: web::Data<WaitingState>,
+    mut request: ServiceRequest,
+    _: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    state.access.proxy.strip_path(&mut request);
+    if request.method() == Method::HEAD {
+        request.head_mut().method = Method::GET;
+    }
+    let is_probe = access::is_probe(&request);
+    if is_probe && request.path() == "/livez" {
+        let unread = request.take_payload();
+        return Ok(body::close_after(request.into_response(answer(Health::OK)), unread));
+    }
+    let error = match state.access.check(&request) {
+        Ok(()) => HttpError::unavailable(state.reason.lock().clone()),
+        Err(_) if is_probe => HttpError::unavailable(PROBE_FAILED),
+        Err(error) => error,
+    };
+    Ok(body::refuse(request, error))
+}
