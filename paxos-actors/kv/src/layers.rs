@@ -138,10 +138,18 @@ impl Iterator for TreeEntries<'_> {
     }
 }
 
-/// Keeps the kind of an error of the system.
+/// Keeps the kind of an error of the system. Damage gets the kind `InvalidData`.
 pub(crate) fn failed(error: impl Into<fjall::Error>) -> io::Error {
     match error.into() {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error,
+        error @ fjall::Error::Storage(
+            fjall::LsmError::ChecksumMismatch { .. }
+            | fjall::LsmError::Decompress(_)
+            | fjall::LsmError::InvalidHeader(_)
+            | fjall::LsmError::InvalidTag(_)
+            | fjall::LsmError::InvalidTrailer
+            | fjall::LsmError::Unrecoverable,
+        ) => io::Error::new(io::ErrorKind::InvalidData, error),
         error => io::Error::other(error),
     }
 }

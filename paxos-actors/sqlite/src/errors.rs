@@ -59,9 +59,10 @@ pub(crate) fn violation(reason: &str) -> Error {
 
 /// The index of the write-ahead log has an error of its own if it cannot grow.
 fn kind_of(error: &rusqlite::ffi::Error) -> io::ErrorKind {
-    match error.code == ErrorCode::DiskFull || error.extended_code.get() == SQLITE_IOERR_SHMSIZE {
-        true => io::ErrorKind::StorageFull,
-        false => io::ErrorKind::Other,
+    match (error.code, error.extended_code.get()) {
+        (ErrorCode::DiskFull, _) | (_, SQLITE_IOERR_SHMSIZE) => io::ErrorKind::StorageFull,
+        (ErrorCode::NotADatabase, _) | (_, SQLITE_CORRUPT) => io::ErrorKind::InvalidData,
+        _ => io::ErrorKind::Other,
     }
 }
 

@@ -153,6 +153,9 @@ impl StartError {
     /// Whether data of the node is certainly missing or damaged. An error of the system, a foreign
     /// directory or a wrong program is no such proof.
     pub(crate) fn is_lost_data(&self) -> bool {
+        if let StartError::Database(DatabaseError::Io { source, .. }) = self {
+            return source.kind() == std::io::ErrorKind::InvalidData;
+        }
         matches!(
             self,
             StartError::Open(
