@@ -45,6 +45,12 @@ fn a_repeat_gets_the_present_state_and_is_marked() {
 #[test]
 fn a_repeat_gets_the_present_state_before_the_cluster_marks_it() {
     let cluster = Cluster::with_http(LOCK, &["init"]);
+    hold_before_switch(&cluster);
+    assert_repeats_are_current(cluster, false);
+}
+
+/// Keeps a new cluster at the first version of the framework.
+pub fn hold_before_switch(cluster: &Cluster) {
     for node in 1..=3 {
         // Unlike `init`, `log::format` writes the data format of release 056cc99.
         let config = NodeConfig::load(&cluster.file(), NodeId(node), None).unwrap();
@@ -54,7 +60,6 @@ fn a_repeat_gets_the_present_state_before_the_cluster_marks_it() {
         log::format(&mut Directory::create(data).unwrap(), &identity).unwrap();
         fs::write(config.folder.join("settings.toml"), "hold_upgrade = true").unwrap();
     }
-    assert_repeats_are_current(cluster, false);
 }
 
 fn assert_repeats_are_current(mut cluster: Cluster, is_marked: bool) {

@@ -1,18 +1,29 @@
 //! Nodes that lose their disks, and return without an operator.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 
 use paxos_actors::NodeSettings;
+use paxos_app::ports::free_addresses;
 use paxos_tests::processes::cluster::{copy, path_text};
 use paxos_tests::processes::output::run_app;
 use paxos_tests::processes::process::counter_command;
 use paxos_tests::processes::{Cluster, Load, Process, RoleLayout, until};
 use rustix::process::Signal;
-use serde_json::{Value, json};
+
+use crate::http_client::{status_of, text_of};
+use crate::lock_answers::hold_before_switch;
+
+/// The number of clients that send commands while nodes lose their disks.
+const CLIENTS: u64 = 3;
+
+const APPEND: [&str; 2] = ["command", r#"{"Append": {"key": "k", "value": "NUMBER "}}"#];
+const GET: [&str; 2] = ["query", r#"{"Get": {"key": "k"}}"#];
 
 pub fn data(cluster: &Cluster, node: u64) -> PathBuf {
     cluster.node_folder(node).join("data")
@@ -31,8 +42,11 @@ pub fn damage_log(cluster: &Cluster, node: u64) {
 }
 
 fn started(app: &'static str, layout: RoleLayout) -> Cluster {
-    let cluster = Cluster::started_app_with_layout(app, layout);
-    for node in layout.nodes() {
+    with_rejoins(Cluster::started_app_with_layout(app, layout))
+}
+
+fn with_rejoins(cluster: Cluster) -> Cluster {
+    for node in cluster.layout().nodes() {
         fs::write(cluster.node_folder(node).join(NodeSettings::FILE), "rejoin = true").unwrap();
     }
     cluster
@@ -57,42 +71,81 @@ fn wipe_in_turn(cluster: &mut Cluster, nodes: &[u64], await_progress: impl Fn())
     await_progress();
 }
 
-/// Repeats a command while all three nodes lose their disks. Returns its outputs.
+/// Clients repeat a command while all three nodes lose their disks. `NUMBER` in it counts from 1.
+/// Returns the outputs.
 fn outputs_during_losses(app: &str, cluster: &mut Cluster, line: &[&str]) -> Vec<String> {
     let file = cluster.file();
     let line = [&[line[0], "--cluster", path_text(&file), "--timeout", "60s"], &line[1..]].concat();
+    let next = AtomicU64::new(1);
+    let run = &|| {
+        let number = next.fetch_add(1, Ordering::Relaxed).to_string();
+        run_app(app, line.iter().map(|it| it.replace("NUMBER", &number))).assert_ok().to_owned()
+    };
     thread::scope(|scope| {
         let (progress, acknowledged) = channel();
-        let client = scope.spawn(move || {
-            let mut outputs = Vec::new();
-            loop {
-                outputs.push(run_app(app, &line).assert_ok().to_owned());
-                if progress.send(()).is_err() {
-                    return outputs;
+        let start_client = move |_| {
+            let progress = progress.clone();
+            scope.spawn(move || {
+                let mut outputs = vec![run()];
+                while progress.send(()).is_ok() {
+                    outputs.push(run());
                 }
-            }
-        });
+                outputs
+            })
+        };
+        let clients: Vec<_> = (0..CLIENTS).map(start_client).collect();
         wipe_in_turn(cluster, &[1, 2, 3], move || {
             acknowledged.try_iter().for_each(drop);
             acknowledged.recv().unwrap();
         });
-        client.join().unwrap()
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     })
 }
 
-fn assert_numbered(outputs: &[String], prefix: &str) {
-    let expected: Vec<_> = (1..=outputs.len()).map(|number| format!("{prefix}{number}")).collect();
-    assert_eq!(outputs, expected);
+/// How many of the numbers from 1 to `count` the text lacks, and how many others it has.
+fn missing_and_surplus(count: usize, text: &str) -> (usize, usize) {
+    let words = text.split(|it: char| !it.is_ascii_digit());
+    let numbers: Vec<usize> = words.filter_map(|word| word.parse().ok()).collect();
+    let found = BTreeSet::from_iter(numbers.iter().copied()).range(1..=count).count();
+    (count - found, numbers.len() - found)
+}
+
+fn assert_exact(name: &str, acknowledged: usize, (lost, doubled): (usize, usize)) {
+    println!("{name}: acknowledged {acknowledged}, lost {lost}, doubled {doubled}");
+    assert_eq!((lost, doubled), (0, 0));
+}
+
+/// The service numbers its replies. A lost command repeats a number, and a doubled one skips one.
+fn check_numbered_replies(app: &'static str, line: &[&str]) {
+    let outputs = outputs_during_losses(app, &mut started(app, RoleLayout::Combined), line);
+    let number = |output: &String| output.trim_start_matches('#').parse::<usize>().unwrap();
+    let numbers: BTreeSet<_> = outputs.iter().map(number).collect();
+    let skipped = numbers.last().unwrap() - numbers.len();
+    assert_exact(app, outputs.len(), (outputs.len() - numbers.len(), skipped));
+}
+
+/// Each command stores its number, and `read` prints all of them.
+fn check_stored_numbers(app: &str, mut cluster: Cluster, write: &[&str], read: &[&str]) {
+    let count = outputs_during_losses(app, &mut cluster, write).len();
+    for node in ["1", "2", "3"] {
+        let stored = cluster.run(&[read, &["--via", node, "--timeout", "60s"]].concat());
+        let wrong = missing_and_surplus(count, stored.assert_ok());
+        assert_exact(&format!("{app}, node {node}"), count, wrong);
+    }
 }
 
 fn count_during_losses(layout: RoleLayout, nodes: &[u64]) {
     let mut cluster = started("counter", layout);
-    let load = Load::start(cluster.client_config(), 2, "hits");
+    let load = Load::start(cluster.client_config(), CLIENTS, "hits");
     wipe_in_turn(&mut cluster, nodes, || load.await_more(20));
-    let acknowledged = load.stop();
+    let acknowledged = load.stop() as usize;
     cluster.kill_all();
     cluster.start_all();
-    layout.replicas().for_each(|node| assert_eq!(cluster.get_via("hits", node), acknowledged));
+    for node in layout.replicas() {
+        let value = cluster.get_via("hits", node) as usize;
+        let wrong = (acknowledged.saturating_sub(value), value.saturating_sub(acknowledged));
+        assert_exact(&format!("counter, node {node}"), acknowledged, wrong);
+    }
 }
 
 #[test]
@@ -107,45 +160,36 @@ fn witnesses_a_learner_and_a_read_replica_rejoin() {
 
 #[test]
 fn a_chat_numbers_each_message_once_while_each_node_loses_its_disk() {
-    let mut cluster = started("chat", RoleLayout::Combined);
-    assert_numbered(&outputs_during_losses("chat", &mut cluster, &["say", "tea", "hello"]), "#");
+    check_numbered_replies("chat", &["say", "tea", "hello"]);
 }
 
 #[test]
 fn a_lock_grants_each_token_once_while_each_node_loses_its_disk() {
-    let mut cluster = started("lock", RoleLayout::Combined);
     let line = ["run", "x", "--ttl", "60s", "--", "printenv", "PAXOS_LOCK_TOKEN"];
-    assert_numbered(&outputs_during_losses("lock", &mut cluster, &line), "");
+    check_numbered_replies("lock", &line);
 }
 
 #[test]
 fn the_store_of_keys_appends_once_while_each_node_loses_its_disk() {
-    let mut cluster = started("disk_kv", RoleLayout::Combined);
-    let append = json!({"Append": {"key": "k", "value": "x"}}).to_string();
-    let count = outputs_during_losses("disk_kv", &mut cluster, &["command", &append]).len();
-    for node in ["1", "2", "3"] {
-        let get = r#"{"Get": {"key": "k"}}"#;
-        let read = cluster.run(&["query", get, "--via", node, "--timeout", "60s"]);
-        let answer: Value = serde_json::from_str(read.assert_ok()).unwrap();
-        assert_eq!(answer, json!([["k", "x".repeat(count)]]));
-    }
+    let cluster = started("disk_kv", RoleLayout::Combined);
+    check_stored_numbers("disk_kv", cluster, &APPEND, &GET);
 }
 
 #[test]
 fn sqlite_updates_once_while_each_node_loses_its_disk() {
-    let mut cluster = started("sql", RoleLayout::Combined);
+    let cluster = started("sql", RoleLayout::Combined);
     cluster.run(&["exec", "CREATE TABLE t (n)", "--timeout", "60s"]).assert_ok();
-    let insert = ["exec", "INSERT INTO t VALUES (1)"];
-    let count = outputs_during_losses("sql", &mut cluster, &insert).len();
-    for node in ["1", "2", "3"] {
-        let line = ["select", "SELECT sum(n) AS n FROM t", "--via", node, "--timeout", "60s"];
-        assert_eq!(cluster.run(&line).assert_ok(), format!("n\n{count}"));
-    }
+    let insert = ["exec", "INSERT INTO t VALUES (NUMBER)"];
+    check_stored_numbers("sql", cluster, &insert, &["select", "SELECT group_concat(n) FROM t"]);
 }
 
 #[test]
 fn empty_nodes_wait_for_a_quorum_of_the_others() {
-    let mut cluster = started("counter", RoleLayout::Combined);
+    let mut cluster = with_rejoins(Cluster::started_with_http("counter", &["init"]));
+    cluster.await_caught_up();
+    let settings = "rejoin = true\nhttp_requires_token = true";
+    fs::write(cluster.node_folder(2).join(NodeSettings::FILE), settings).unwrap();
+    fs::write(cluster.node_folder(2).join("http-token"), "x".repeat(16)).unwrap();
     cluster.incr("hits", 5);
     cluster.kill(2);
     let kept = cluster.folder().join("kept");
@@ -155,11 +199,18 @@ fn empty_nodes_wait_for_a_quorum_of_the_others() {
     for process in [&two, &three] {
         await_log(process, "waiting to rejoin: it needs a quorum of the other nodes");
     }
+    let statuses = |node| {
+        ["/livez", "/readyz", "/v1/status"].map(|path| status_of(cluster.http_address(node), path))
+    };
+    assert_eq!([2, 3].map(statuses), [[200, 503, 401], [200, 503, 503]]);
+    let has_reason = |node| text_of(cluster.http_address(node), "/readyz").contains("to rejoin: ");
+    assert_eq!([2, 3].map(has_reason), [false, true]);
     two.signal(Signal::TERM);
     two.wait().assert_ok();
     copy(kept, data(&cluster, 2));
     cluster.start(2);
     three.wait_for_line("node 3 ready");
+    until("it is ready", || (status_of(cluster.http_address(3), "/readyz") == 200).then_some(()));
     assert_eq!(cluster.get_via("hits", 3), 5);
 }
 
@@ -171,6 +222,10 @@ fn damaged_data_is_kept_and_a_former_life_is_refused() {
     let (data, former) = (data(&cluster, 3), cluster.folder().join("former"));
     copy(&data, &former);
     damage_log(&cluster, 3);
+    (1..=8).for_each(|number| fs::create_dir(data.join(format!("damaged-{number}"))).unwrap());
+    let refused = cluster.serve(3, &[]).wait();
+    assert!(refused.code == Some(78) && refused.stderr.contains("has 8 folders"), "{refused:?}");
+    fs::remove_dir(data.join("damaged-1")).unwrap();
     cluster.start(3);
     assert_eq!(cluster.get_via("hits", 3), 5);
     for name in fs::read_dir(&former).unwrap().map(|entry| entry.unwrap().file_name()) {
@@ -192,7 +247,10 @@ fn a_wrong_path_or_certificate_displaces_no_node() {
     let other = cluster.folder().join("other");
     let mut command = counter_command(["serve", "--node", "3", "--data-dir", path_text(&other)]);
     command.env("PAXOS_REJOIN", "1").env("PAXOS_CLUSTER", cluster.file());
-    await_log(&Process::start(command), "node 3 still runs as another process");
+    fs::DirBuilder::new().mode(0o700).create(&other).unwrap();
+    fs::write(other.join("identity.json"), "damaged").unwrap();
+    let reason = "node 3 still runs as another process: stop one of them; its damaged data is now";
+    await_log(&Process::start(command), reason);
 
     let serve = |folder| {
         let identity = cluster.node_folder(folder);
@@ -239,4 +297,59 @@ fn a_promoted_node_rejoins_as_a_voter_once_it_can_write() {
     await_green(&cluster);
     cluster.kill(1);
     assert_eq!(cluster.incr("hits", 1), 1, "three of four voters are needed");
+}
+
+#[test]
+fn a_suspended_leader_exits_when_it_wakes_as_a_former_life() {
+    let mut cluster = Cluster::started();
+    cluster.transfer_leadership(3);
+    cluster.incr("hits", 5);
+    let former = cluster.take(3);
+    former.signal(Signal::STOP);
+    let (other, address) = (cluster.folder().join("other"), free_addresses(1).unwrap().remove(0));
+    let options = ["--rejoin", "--data-dir", path_text(&other), "--bind", &address];
+    let mut new = cluster.serve(3, &options);
+    new.wait_for_line("node 3 ready");
+    assert_eq!(cluster.incr("hits", 1), 6);
+    former.signal(Signal::CONT);
+    let woken = former.wait();
+    assert!(woken.code == Some(78) && woken.stderr.contains("a former life"), "{woken:?}");
+    cluster.kill(1);
+    assert_eq!(cluster.incr("hits", 1), 7, "the new life votes");
+}
+
+/// Overwrites the files of SQLite and the tables of the store of keys.
+fn damage_database(folder: &Path, has_tables: bool) {
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            damage_database(&path, path.ends_with("tables"));
+        } else if has_tables {
+            fs::write(path, [7; 4096]).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_node_with_a_damaged_database_rejoins() {
+    let sql = (["exec", "CREATE TABLE t AS SELECT 'NUMBER' AS n"], ["select", "SELECT n FROM t"]);
+    for (app, (write, read)) in [("sql", sql), ("disk_kv", (APPEND, GET))] {
+        let mut cluster = started(app, RoleLayout::Combined);
+        cluster.run_as_admin(&write).assert_ok();
+        cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+        cluster.kill(3);
+        damage_database(&data(&cluster, 3).join("database"), app == "sql");
+        cluster.start(3);
+        assert!(data(&cluster, 3).join("damaged-1/database").exists(), "{app}");
+        let stored = cluster.run_as_admin(&[read[0], read[1], "--via", "3"]);
+        assert!(stored.assert_ok().contains("NUMBER"), "{stored:?}");
+    }
+}
+
+#[test]
+fn no_node_rejoins_while_its_cluster_can_return_to_an_earlier_release() {
+    let mut cluster = Cluster::init();
+    hold_before_switch(&cluster);
+    cluster.start_all();
+    wipe(&mut cluster, 3);
+    await_log(&cluster.serve(3, &["--rejoin"]), "has not switched to release 0.3.0");
 }

@@ -189,6 +189,25 @@ mod tests {
     }
 
     #[test]
+    fn a_rejoin_has_the_rules_of_a_replacement_if_the_quorums_tolerate_one_loss() {
+        let sizes = (3..=7).flat_map(|count| (2..count).map(move |phase1| (count, phase1)));
+        for (count, phase1) in sizes {
+            let flexible = |mut members: Membership| {
+                let (nodes, phase2) = (members.members.keys().copied(), count + 1 - phase1);
+                members.quorums = paxos_core::Quorums::flexible(nodes, phase1, phase2).unwrap();
+                members
+            };
+            let present = flexible(voters(count));
+            let replaced = flexible(with_voter(&voters(count).without(NodeId(count)).unwrap()));
+            for ready in 1..count {
+                let condition = |node: NodeId, _| if node.0 <= ready { Ready } else { Unreachable };
+                let readiness = Readiness::new(&present, condition);
+                assert_eq!(readiness.check_rejoin().is_ok(), readiness.check(&replaced).is_ok());
+            }
+        }
+    }
+
+    #[test]
     fn a_node_that_cannot_lead_keeps_its_vote_and_gets_no_new_one() {
         let (two, conditions) = (voters(2), [Ready, CannotLead]);
         assert_eq!(refusal(&two, &conditions, &two), "");
