@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Even in a crowd, a connection has this long for its request, or to take its answer.
 const WAIT_MIN: Duration = Duration::from_millis(100);
+
+/// How often a drain looks at the connections.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The connections of one server.
 pub(super) struct HttpConnections {
@@ -41,6 +44,7 @@ struct ConnectionTable {
     open: BTreeMap<u64, ConnectionState>,
     /// The requests of all busy connections.
     requests: usize,
+    is_draining: bool,
 }
 
 struct ConnectionState {
@@ -73,6 +77,26 @@ impl HttpConnections {
         }
     }
 
+    /// Lets each connection end with its next answer: to close it earlier could lose a request on
+    /// its way. Waits up to `limit` for those that began or completed an answer within that time.
+    pub(super) async fn drain(&self, limit: Duration) {
+        let last = {
+            let mut table = self.table.lock();
+            table.is_draining = true;
+            table.next_number
+        };
+        let any_in_use = || {
+            let table = self.table.lock();
+            table.open.range(..=last).any(|(_, state)| state.waits_since.elapsed() < limit)
+        };
+        let drained = async {
+            while any_in_use() {
+                sleep(DRAIN_INTERVAL).await;
+            }
+        };
+        timeout(limit, drained).await.ok();
+    }
+
     fn is_crowded(&self, table: &ConnectionTable) -> bool {
         table.open.len() > self.max / 8 * 7
     }
@@ -102,8 +126,9 @@ impl HttpConnection {
     }
 
     /// Whether the connection should end after its answer.
-    pub(super) fn is_in_crowd(&self) -> bool {
-        self.all.is_crowded(&self.all.table.lock())
+    pub(super) fn should_close(&self) -> bool {
+        let table = self.all.table.lock();
+        table.is_draining || self.all.is_crowded(&table)
     }
 }
 
@@ -169,9 +194,30 @@ mod tests {
         assert!(refused.begin_request(false).is_none());
         let (probe, _) = connect(&all).await;
         waiting.await.unwrap();
-        assert!(probe.begin_request(true).is_some() && !probe.is_in_crowd());
+        assert!(probe.begin_request(true).is_some() && !probe.should_close());
         assert!(busy.iter().all(|(_, task)| !task.is_finished()));
         busy.pop();
         assert!(probe.begin_request(false).is_some());
+    }
+
+    #[actix_rt::test]
+    async fn a_drain_waits_for_the_last_answer_of_earlier_connections() {
+        let all = HttpConnections::new(8);
+        let (kept, task) = connect(&all).await;
+        assert!(!kept.should_close());
+        let mut drain = Box::pin(all.drain(Duration::from_secs(3600)));
+        assert!(timeout(Duration::ZERO, &mut drain).await.is_err());
+        let (later, _open) = connect(&all).await;
+        assert!(kept.begin_request(false).is_some() && kept.should_close() && later.should_close());
+        task.abort();
+        timeout(Duration::from_secs(60), drain).await.unwrap();
+    }
+
+    #[actix_rt::test]
+    async fn a_drain_ends_despite_a_silent_client() {
+        let all = HttpConnections::new(8);
+        let (_, silent) = connect(&all).await;
+        timeout(Duration::from_secs(60), all.drain(DRAIN_INTERVAL)).await.unwrap();
+        assert!(!silent.is_finished());
     }
 }

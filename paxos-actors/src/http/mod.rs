@@ -140,10 +140,14 @@ pub const STREAMS_MAX: usize = 4096;
 /// What a caller without credentials gets instead of the reason.
 const PROBE_FAILED: &str = "the probe has failed";
 
+/// Time limit for clients with open connections to send a last request to a stopping node.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The HTTP server of a node.
 pub(crate) struct Server {
     address: SocketAddr,
     handle: ServerHandle,
+    connections: Arc<HttpConnections>,
     shared: Arc<ServerState>,
     https: Option<Arc<HttpsCertificate>>,
 }
@@ -228,12 +232,13 @@ impl Server {
         };
         let bound = listener::bind(address).map_err(|error| config.failed(error))?;
         let address = bound.local_addr().unwrap_or(address);
-        let server = listener::serve(bound, https.clone(), HttpConnections::new(connections), app);
+        let connections = HttpConnections::new(connections);
+        let server = listener::serve(bound, https.clone(), connections.clone(), app);
         let server = server.map_err(|error| config.failed(error))?;
         let handle = server.handle();
         actix_rt::spawn(server);
         actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
-        Ok(Server { address, handle, shared, https })
+        Ok(Server { address, handle, connections, shared, https })
     }
 
     /// The address on which the server listens.
@@ -258,6 +263,11 @@ impl Server {
             true => format!("{scheme}://{host}:{}", self.address.port()),
             false => format!("{scheme}://{}", self.address),
         }
+    }
+
+    /// Answers with `Connection: close` from now on, and waits for the connections in use.
+    pub(crate) async fn drain(&self) {
+        self.connections.drain(DRAIN_TIMEOUT).await;
     }
 
     /// Completes the requests in progress, and ends event streams.
@@ -303,7 +313,7 @@ async fn admit(
         }
         Err(error) => body::refuse(request, error),
     };
-    if connection.is_in_crowd() {
+    if connection.should_close() {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     if is_head {

@@ -263,6 +263,10 @@ impl RunningNode {
         let Graph { mut actors, listener, .. } = self.graph;
         #[cfg(feature = "http")]
         if let Some(http) = self.http {
+            // Without its client, the node can serve no further request.
+            if client.is_some() {
+                http.drain().await;
+            }
             http.stop().await;
         }
         actors.router.load.stopping.store(true, Ordering::Relaxed);
