@@ -88,7 +88,8 @@ impl Search {
 
     fn large() -> Vec<Self> {
         let log = Configuration::large().into_iter().map(Search::Log);
-        log.chain(LeaseLengths::large().into_iter().map(Search::Leases)).collect()
+        let leases = LeaseLengths::large().into_iter().map(Search::Leases);
+        log.chain(leases).chain(RejoinSearch::large().into_iter().map(Search::Rejoin)).collect()
     }
 
     fn name(&self) -> &'static str {

@@ -162,7 +162,7 @@ fn all_configurations_have_different_names() {
     let mut names: Vec<_> = all.map(|one| one.name).collect();
     let leases = LeaseLengths::standard().into_iter().chain(LeaseLengths::large());
     names.extend(leases.map(|one| one.name));
-    names.extend(RejoinSearch::standard().iter().map(|one| one.name));
+    names.extend(RejoinSearch::standard().iter().chain(&RejoinSearch::large()).map(|one| one.name));
     names.sort_unstable();
     let count = names.len();
     names.dedup();

@@ -6,7 +6,7 @@ use paxos_simulator::simulation::{Counts, Plan, run_with};
 
 #[test]
 fn the_lives_of_a_node_stay_apart_in_all_small_histories() {
-    let verdict = RejoinSearch::MAJORITY.search(None);
+    let verdict = RejoinSearch::SMALL.search(None);
     assert!(verdict.passed(), "{verdict:#?}");
 }
 

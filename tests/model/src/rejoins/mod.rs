@@ -4,6 +4,7 @@
 //! arrive however late. Reading order: this file, `leader.rs`, `search.rs`.
 
 mod leader;
+mod message_set;
 mod search;
 
 use paxos_core::{Ballot, LearnerMessage, Life, Message, ProposerMessage};
@@ -37,25 +38,35 @@ pub enum RejoinBug {
 }
 
 impl RejoinSearch {
-    /// Three acceptors with majorities.
-    pub const MAJORITY: Self = RejoinSearch {
+    /// Two acceptors. Either life alone can choose a value, so one confusion breaks a rule.
+    pub const SMALL: Self = RejoinSearch {
         name: "rejoin",
-        quorums: (2, 2),
+        quorums: (2, 1),
         alpha: 1,
         is_rival_higher: true,
         reads: false,
     };
 
-    const READS: Self = Self { name: "rejoin-reads", reads: true, ..Self::MAJORITY };
+    const READS: Self = Self { name: "rejoin-reads", reads: true, ..Self::SMALL };
+    const MAJORITY: Self = Self { name: "rejoin-majority", quorums: (2, 2), ..Self::SMALL };
 
     /// The searches of every commit.
     pub fn standard() -> Vec<Self> {
         vec![
-            Self::MAJORITY,
+            Self::SMALL,
+            Self { name: "rejoin-1+2", quorums: (1, 2), ..Self::SMALL },
             Self::READS,
+            Self { name: "rejoin-reads-1+2", quorums: (1, 2), ..Self::READS },
             Self { name: "rejoin-lower", is_rival_higher: false, ..Self::MAJORITY },
-            Self { name: "rejoin-window-1+2", quorums: (1, 2), alpha: 2, ..Self::MAJORITY },
-            Self { name: "rejoin-window-2+1", quorums: (2, 1), alpha: 2, ..Self::MAJORITY },
+            Self { name: "rejoin-window", quorums: (1, 1), alpha: 2, ..Self::SMALL },
+        ]
+    }
+
+    /// The searches that take too long for every commit.
+    pub fn large() -> Vec<Self> {
+        vec![
+            Self::MAJORITY,
+            Self { name: "rejoin-window-1+2", quorums: (1, 2), alpha: 2, ..Self::SMALL },
         ]
     }
 
@@ -83,7 +94,7 @@ impl RejoinBug {
     pub fn bounds(self) -> RejoinSearch {
         match self {
             Self::FormerConfirmationCounts => RejoinSearch::READS,
-            _ => RejoinSearch::MAJORITY,
+            _ => RejoinSearch::SMALL,
         }
     }
 

@@ -7,14 +7,15 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Envelope, Input, Life,
-    LocalMessage, Member, MemberRole, Membership, Message, NodeId, Origin, Proposal,
-    ProposerMessage, Quorums, ReadLevel, Reconfigure, Recovered, Role, Slot, Time,
+    Acceptor, AcceptorMessage, AcceptorOptions, Configurations, Effect, Envelope, Input,
+    LearnerMessage, Life, LocalMessage, Member, MemberRole, Membership, Message, NodeId, Origin,
+    Proposal, ProposerMessage, Quorums, ReadLevel, Reconfigure, Recovered, Role, Slot, Time,
 };
 use rustc_hash::FxHashMap;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::leader::{Leader, NOW};
+use super::message_set::MessageSet;
 use super::{RejoinBug, RejoinSearch};
 use crate::interner::Interner;
 use crate::verdict::{Verdict, Violation};
@@ -82,9 +83,6 @@ struct State {
     read_needs: Option<Slot>,
 }
 
-/// One bit for each number of a message.
-type MessageSet = u128;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// A message arrives at a place. An answer is lost, unless it is one of the former life.
@@ -93,10 +91,6 @@ enum Step {
     Exchange(usize, u32),
     RivalCampaigns,
     Read,
-}
-
-fn numbers(set: MessageSet) -> impl Iterator<Item = u32> {
-    (0..MessageSet::BITS - set.leading_zeros()).filter(move |number| (set >> number) & 1 == 1)
 }
 
 fn id(place: usize) -> NodeId {
@@ -160,10 +154,30 @@ impl Search {
             Message::Proposer(ProposerMessage::Nack { .. }) | Message::Local(_) => false,
             _ => true,
         };
-        sent.into_iter().filter(is_explored).fold(0, |set, envelope| {
-            let bit = MessageSet::checked_shl(1, self.messages.id(envelope));
-            set | bit.expect("a search has at most 128 messages")
-        })
+        sent.into_iter().filter(is_explored).map(|it| self.messages.id(it)).collect()
+    }
+
+    /// Removes the messages that can have no effect any more, which merges states.
+    fn drop_outdated(&self, state: &mut State) {
+        let [first, rival] = self.leaders_in(state).map(|leader| leader.learner.next());
+        let messages = self.messages.all();
+        let is_open = |number: &u32| {
+            let Envelope { to, message, .. } = &*messages[*number as usize];
+            let next = if *to == id(self.first()) { first } else { rival };
+            match message {
+                Message::Learner(
+                    LearnerMessage::Accepted { slot, .. } | LearnerMessage::Chosen { slot, .. },
+                ) => *slot >= next,
+                Message::Proposer(_) => !self.is_finished(*to, next),
+                _ => true,
+            }
+        };
+        state.network = state.network.numbers().filter(is_open).collect();
+    }
+
+    /// Whether a leader knows all slots, and makes no read.
+    fn is_finished(&self, leader: NodeId, next: Slot) -> bool {
+        next.0 > self.bounds.slots() && !(self.bounds.reads && leader == id(self.first()))
     }
 
     /// Changes the node in `state`, and returns what it sends.
@@ -195,6 +209,9 @@ impl Search {
     fn lead(&self, leader: &mut Leader, envelope: Envelope, sent: &mut Vec<Envelope>) {
         let Envelope { from, to, message } = envelope;
         let before = leader.learner.next();
+        if self.is_finished(to, before) {
+            return;
+        }
         let is_new = leader.learner.configurations().life_at(from, before) > Life::FIRST;
         let is_unmarked = match &message {
             Message::Proposer(ProposerMessage::Promise(page)) => page.ballot.node == to,
@@ -205,6 +222,9 @@ impl Search {
         reached.extend((is_new && is_unmarked).then_some(LATE_ANSWER));
         reached.extend((is_new && leader.learner.next() > before).then_some(NEW_LIFE_DECIDES));
         reached.extend(leader.proposer.reads_by_lease(NOW).then_some(LEASE));
+        if self.is_finished(to, leader.learner.next()) {
+            leader.proposer = Leader::new(to, leader.learner.configurations()).proposer;
+        }
     }
 
     /// The answers of an acceptor, which syncs at once.
@@ -228,6 +248,13 @@ impl Search {
             }
         }
         answers
+    }
+
+    /// Whether this is a `Prepare` for the ballot that the former life has promised already. Only
+    /// its first answer can be late.
+    fn is_promised(&self, state: &State, request: &Message) -> bool {
+        matches!(request, Message::Acceptor(AcceptorMessage::Prepare { ballot, .. })
+            if *ballot == self.acceptors.at(state.nodes[self.former()]).promised())
     }
 
     fn agree(&self, state: &State) -> bool {
@@ -284,18 +311,30 @@ impl Model for Search {
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
         let [first, rival] = self.leaders_in(state);
+        let learners = [&first.learner, &rival.learner];
+        let has_rejoined = learners.iter().any(|it| it.configurations().newest().0 > Slot::FIRST);
+        // The rival has taken the slot of the rejoin. Other searches cover such histories.
+        if !has_rejoined && learners.iter().any(|it| it.next() > Slot::FIRST) {
+            return;
+        }
         steps.extend(rival.proposer.ballot().is_none().then_some(Step::RivalCampaigns));
         steps.extend((self.bounds.reads && state.read_needs.is_none()).then_some(Step::Read));
-        let has_rejoined =
-            [first, rival].iter().any(|it| it.learner.configurations().newest().0 > Slot::FIRST);
         let messages = self.messages.all();
-        for number in numbers(state.network) {
-            let place = messages[number as usize].to.0 as usize;
-            steps.push(Step::Receive(place, number));
+        for number in state.network.numbers() {
+            let Envelope { to, message, .. } = &*messages[number as usize];
+            let place = to.0 as usize;
+            if place == self.former() && self.is_promised(state, message) {
+                steps.push(Step::Exchange(place, number));
+            } else if place >= self.former() {
+                steps.push(Step::Receive(place, number));
+            }
+            let place = if place == self.former() && has_rejoined { NEW } else { place };
             if place < self.former() {
                 steps.push(Step::Exchange(place, number));
-            } else if place == self.former() && has_rejoined {
-                steps.extend([Step::Receive(NEW, number), Step::Exchange(NEW, number)]);
+                // Any other request with a lost answer only blocks later ones, as their loss does.
+                let is_accept =
+                    matches!(message, Message::Acceptor(AcceptorMessage::Accept { .. }));
+                steps.extend(is_accept.then_some(Step::Receive(place, number)));
             }
         }
     }
@@ -305,10 +344,12 @@ impl Model for Search {
         match step {
             Step::Receive(place, number) => {
                 let sent = self.deliver(&mut state, place, number);
-                state.network |= if place >= self.former() { sent } else { 0 };
+                if place >= self.former() {
+                    state.network |= sent;
+                }
             }
             Step::Exchange(place, number) => {
-                for answer in numbers(self.deliver(&mut state, place, number)) {
+                for answer in self.deliver(&mut state, place, number).numbers() {
                     let leader = self.messages.at(answer).to.0 as usize;
                     let sent = self.deliver(&mut state, leader, answer);
                     state.network |= sent;
@@ -327,6 +368,9 @@ impl Model for Search {
                 let read = LocalMessage::Read { ticket: 2, level: ReadLevel::Linearizable };
                 self.send_local(&mut state, self.first(), read);
             }
+        }
+        if state != *last {
+            self.drop_outdated(&mut state);
         }
         (state != *last).then_some(state)
     }
