@@ -111,10 +111,7 @@ impl SeedRuns for Kind {
                  renewals, {left} waits without a grant, {late} late requests, {fenced} tokens \
                  rejected by the protected resource; "
             ),
-            Kind::Rejoins => {
-                let Counts { rejoins, rejoined_witnesses, .. } = sums.counts;
-                format!("{rejoins} rejoins, {rejoined_witnesses} of them of witnesses; ")
-            }
+            Kind::Rejoins => String::new(),
             Kind::MixedFrameworks => {
                 format!("{switches} clusters switched, {rollbacks} nodes went back; ")
             }

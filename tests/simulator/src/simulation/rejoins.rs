@@ -28,6 +28,8 @@ pub(super) struct Rejoins {
     waiting: BTreeMap<NodeId, Life>,
     /// The nodes with a new disk, each with the first slot of the membership that has to settle.
     incomplete: BTreeMap<NodeId, Slot>,
+    /// The number of requests so far.
+    pub(super) requests: u64,
 }
 
 impl Plan {
@@ -59,6 +61,7 @@ impl World<'_> {
         for (leader, known) in self.switched_leaders() {
             let (life, (base, newest)) = (known.newest_life(node), known.newest());
             if life == former {
+                self.rejoins.requests += 1;
                 self.request_change(leader, *base, newest.clone(), Reconfigure::by_rejoin_of(node));
             } else if life > former && self.random.below(4) == 0 {
                 self.trace(node, || format!("misses the answer that grants {life}"));
@@ -88,8 +91,11 @@ impl World<'_> {
         !host.damaged && !self.rejoins.incomplete.contains_key(&host.me)
     }
 
+    /// A new life can replay the log faster than it saves snapshots, and trims it only afterwards.
     pub(super) fn all_have_rejoined(&self) -> bool {
+        let mut saving = self.running.iter().filter(|(_, it)| it.due_snapshot.is_some());
         self.rejoins.waiting.is_empty()
+            && saving.all(|(node, _)| self.hosts[node].life == Life::FIRST)
     }
 
     /// The id of the present life of a node, for the checkers.

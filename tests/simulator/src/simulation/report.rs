@@ -106,8 +106,10 @@ impl World<'_> {
         let proposer = &self.plan.settings.proposer;
         let adaptation = self.plan.adaptation;
         let has_many_rounds = adaptation.measures() || adaptation.lease_interval.is_some();
+        let chosen = self.agreement.chosen() as u64;
         let limits = Limits {
-            chosen: self.agreement.chosen() as u64,
+            // A request for a rejoin contains a membership, and so counts as two slots.
+            chosen: chosen + self.rejoins.requests.min(chosen),
             alpha: self.plan.membership.alpha,
             queued: (proposer.queue_max + proposer.reads_max.min(self.clients.len() * 64)) as u64,
             nodes: self.hosts.len() as u64,
