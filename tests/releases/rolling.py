@@ -1,6 +1,7 @@
 """Upgrades a counter cluster node by node, and back, while clients of the old release increment."""
 
 import re
+import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -42,6 +43,8 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
         with long_lived_client(cluster), one_client_per_increment(cluster):
             # An old leader has no guard, and must get a forced change without its mark.
             cluster.run(f"members move 1 {created['nodes'][0]['addr']} --force {ADMIN}", new)
+            refusal = cluster.attempt(f"backup --follow refused {ADMIN}", new).stderr
+            require("needs release 0.3.0" in refusal, f"old nodes are followed: {refusal}")
             restart_without_switch(new, 1, 2)
             restart_without_switch(old, 1, 2)
             print("  node 1 holds the upgrade", flush=True)
@@ -50,10 +53,13 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
             cluster.settings(1).unlink()
             restart_without_switch(old, 3, 2, 1)
             restart_without_switch(new, 1, 2)
+            backup = cluster.spawn("follow", f"backup --follow followed {ADMIN}", new)
+            until("the backup follows", lambda: "following" in cluster.log("follow"))
             restart(cluster, 3, new, new)
             await_new_framework(cluster, new)
             await_increments(cluster)
 
+        require_backup_spans_switch(cluster, new, backup)
         after = await_versions(cluster, new)[0]
         has_switched = after["framework"] > before["framework"]
         if has_switched:
@@ -159,6 +165,18 @@ def one_client_per_increment(cluster: Deployment) -> Iterator[None]:
             total = counting.result()
     require(int(cluster.run(f"get hits {PATIENT}")) == total, f"the counter is not {total}")
     print(f"  {total} runs of incr: none failed, lost or doubled")
+
+
+def require_backup_spans_switch(
+    cluster: Deployment, new: Path, backup: subprocess.Popen[bytes]
+) -> None:
+    cluster.run(f"incr newest {PATIENT}")
+    listing = "backup --commands followed"
+    until("the backup is current", lambda: "newest" in cluster.run(listing, new))
+    backup.kill()
+    cluster.run("backup --verify followed", new)
+    answers = ask_restored(new, cluster.folder / "followed", cluster.folder / "rewound", ["list"])
+    require_same(ask(cluster, ["list"]), answers)
 
 
 def operate_with_old_program(
