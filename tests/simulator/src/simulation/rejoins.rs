@@ -17,6 +17,7 @@ use super::node::{CLUSTER, Host};
 use super::plan::{FaultKind, FaultRate, Plan};
 use super::world::World;
 use crate::checkers::memberships::member_id;
+use crate::checkers::memory;
 
 /// The longest time between two steps of a node that rejoins.
 const STEP_INTERVAL: Duration = Duration::from_millis(400);
@@ -93,9 +94,13 @@ impl World<'_> {
 
     /// A new life can replay the log faster than it saves snapshots, and trims it only afterwards.
     pub(super) fn all_have_rejoined(&self) -> bool {
-        let mut saving = self.running.iter().filter(|(_, it)| it.due_snapshot.is_some());
+        let snapshots = &self.plan.settings.snapshots;
+        let mut new = self.running.iter().filter(|(node, _)| self.hosts[*node].life > Life::FIRST);
         self.rejoins.waiting.is_empty()
-            && saving.all(|(node, _)| self.hosts[node].life == Life::FIRST)
+            && new.all(|(node, it)| {
+                memory::log(*node, it.values_in_memory(), snapshots.every_bytes, snapshots.keep)
+                    .is_ok()
+            })
     }
 
     /// The id of the present life of a node, for the checkers.
