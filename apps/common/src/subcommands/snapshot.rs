@@ -186,7 +186,9 @@ pub async fn save(
         // A witness rejects the request, so send it immediately. Send it even if the snapshot
         // exists already, because the node then checks for an administrator's certificate.
         let is_witness = !report.hosts.contains(&RoleKind::Learner);
-        if !requested && (is_witness || report.next >= end) {
+        // A node ignores the request until it has applied its first slot.
+        let is_ready = report.next >= end && (report.next > Slot::FIRST || saved >= end);
+        if !requested && (is_witness || is_ready) {
             client.take_snapshot(node).await?;
             requested = true;
             deadline = Instant::now() + timeout;
