@@ -107,7 +107,8 @@ impl StoppedNode {
                 let may_reach = first >= live.next_slot()
                     || log.accepted.contains_key(&first)
                     || !log.chosen(first).is_empty();
-                match may_reach.then(of_snapshot).transpose()? {
+                let unusable = |error| damage.push(format!("the export is not used: {error}"));
+                match may_reach.then(of_snapshot).and_then(|it| it.map_err(unusable).ok()) {
                     Some(checked) if checked.next_slot() >= live.next_slot() => (checked, None),
                     _ => self.apply_log(&mut live, &log, end).map(|()| (live, self.database()))?,
                 }

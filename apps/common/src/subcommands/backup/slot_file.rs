@@ -52,6 +52,14 @@ impl SlotFile {
     pub(super) fn decode(cluster: ClusterId, first: Slot, bytes: &[u8]) -> Self {
         let mut file = SlotFile::default();
         file.flaw = file.add_frames(cluster, first, bytes).err();
+        // After a power loss, zeros can take the place of the last write.
+        let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        if file.flaw == Some(FileFlaw::Damaged)
+            && bytes.len() - written >= FRAME_HEADER
+            && Self::decode(cluster, first, &bytes[..written]).flaw != file.flaw
+        {
+            file.flaw = Some(FileFlaw::Cut);
+        }
         file
     }
 
@@ -163,6 +171,7 @@ mod tests {
         assert_eq!(SlotFile::decode(cluster, first, &intact).values.len(), 2);
         for at in 0..intact.len() {
             assert_eq!(flaw(&intact[..at]), (at != head.len()).then_some(FileFlaw::Cut));
+            assert_eq!(flaw(&[&intact[..at], &[0; 99]].concat()), Some(FileFlaw::Cut));
             let mut changed = intact.clone();
             changed[at] ^= 64;
             assert_eq!(flaw(&changed), Some(FileFlaw::Damaged));
