@@ -260,13 +260,32 @@ fn a_cluster_that_has_returned_to_old_disks_is_refused() {
     (1..=3).for_each(|node| copy(cluster.node_folder(node), old.path().join(node.to_string())));
     cluster.start_all();
     let follower = follow(&cluster, &[]);
-    cluster.incr("hits", 1);
+    while cluster.incr("hits", 1) < 15 {}
     let slot = stop(&cluster, follower);
     cluster.kill_all();
     (1..=3).for_each(|node| copy(old.path().join(node.to_string()), cluster.node_folder(node)));
     cluster.start_all();
+    let follower = follow(&cluster, &["--base-every", "0s"]);
+    until("the base is refused", || follower.stderr().contains("fewer slots").then_some(()));
     while cluster.incr("other", 1) <= slot {}
-    follow(&cluster, &[]).wait().assert_error(78, &["another value in slot"]);
+    follower.wait().assert_error(78, &["another value in slot"]);
+    assert_eq!(restore_hits(&folder(&cluster), &[]).1, Some(15));
+}
+
+#[test]
+fn a_start_removes_expired_files_but_not_for_a_damaged_base() {
+    let cluster = Cluster::started();
+    let bases = || files(&folder(&cluster), "snap");
+    let mut follower = follow(&cluster, &["--base-every", "0s"]);
+    for _ in 0..3 {
+        cluster.incr("hits", 1);
+        follower.wait_for_line("base after");
+    }
+    stop(&cluster, follower);
+    let before = bases();
+    damage(&before[before.len() - 2], 70);
+    stop(&cluster, follow(&cluster, &["--keep", "0s"]));
+    assert_eq!(bases(), before[before.len() - 3..]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{ClusterId, Slot};
@@ -118,6 +119,21 @@ impl BackupFolder {
             true => Ok((cursor, state)),
             false => Err(damaged(&path, "its last slot differs from its name")),
         }
+    }
+
+    /// The age of the file of a base; `None` if it is missing.
+    pub(super) fn age_of(&self, end: Slot) -> Option<Duration> {
+        let written = fs::metadata(self.base_path(end)).ok()?.modified().ok()?;
+        Some(written.elapsed().unwrap_or_default())
+    }
+
+    /// The newest intact base before the base `newest` that covers the time `keep`. It makes all
+    /// older files superfluous.
+    pub(super) fn oldest_needed(&self, newest: Slot, keep: Duration) -> Option<Slot> {
+        let is_enough =
+            |end: &Slot| self.bases.first() == Some(end) || self.read_base(*end).is_ok();
+        let older = self.bases.range(..newest).copied();
+        older.filter(|end| self.age_of(*end) >= Some(keep)).rfind(is_enough)
     }
 
     pub(super) fn read_log(&self, first: Slot) -> SlotFile {

@@ -69,8 +69,14 @@ enum NextBase {
         job: BaseJob,
         began: Instant,
     },
-    /// It joins the folder when the log has reached its end, or cannot reach it.
+    /// It waits until the log has reached its end, or cannot reach it.
     Ready {
+        end: Slot,
+        pause: Duration,
+    },
+    /// It joins the folder unless it has another history.
+    Comparing {
+        job: BaseJob,
         end: Slot,
         pause: Duration,
     },
@@ -116,7 +122,7 @@ impl FollowOptions {
     ) -> anyhow::Result<Follower<'a>> {
         let output = &bases.download.output;
         let is_new = folder.bases.is_empty() && folder.logs.is_empty();
-        if is_new && let Some(end) = bases.start(None)?.await?? {
+        if is_new && let Some(end) = bases.start(None, Slot::FIRST)?.await?? {
             writer::rename(&bases.file, &folder.base_path(end))?;
             folder.bases.insert(end);
         }
@@ -126,13 +132,14 @@ impl FollowOptions {
             output.message(format_args!("warning: {problem}"));
         }
         let source = LogSource::new(client, folder.label.backup.into());
-        let writer = FolderWriter::resume(folder, staging.path())?;
+        let writer = FolderWriter::resume(folder, staging.path(), self.keep)?;
         let now = Instant::now();
         let next_base = match is_new {
             true => NextBase::Waiting { until: now, has_failed: false },
-            false => {
-                NextBase::Running { job: bases.start(Some(writer.folder.clone()))?, began: now }
-            }
+            false => NextBase::Running {
+                job: bases.start(Some(writer.folder.clone()), writer.next)?,
+                began: now,
+            },
         };
         let follower =
             Follower { options: self, monitor, output, bases, source, writer, next_base };
@@ -163,7 +170,7 @@ impl Follower<'_> {
             NextBase::Waiting { until, has_failed }
                 if now >= until && (has_failed || has_gap || self.is_base_due()) =>
             {
-                NextBase::Running { job: self.bases.start(None)?, began: now }
+                NextBase::Running { job: self.bases.start(None, next)?, began: now }
             }
             NextBase::Running { ref mut job, began } => {
                 let pause = BASE_PAUSE.max(4 * (now - began));
@@ -181,7 +188,15 @@ impl Follower<'_> {
                 }
             }
             NextBase::Ready { end, pause } if end <= next || has_gap => {
-                self.writer.add_base(&self.bases.file, end, self.options.keep)?;
+                let job = self.bases.compare(self.writer.folder.clone(), end, self.options.keep)?;
+                NextBase::Comparing { job, end, pause }
+            }
+            NextBase::Comparing { ref mut job, end, pause } if end <= next || has_gap => {
+                let oldest = match job.try_recv() {
+                    Err(TryRecvError::Empty) => return Ok(()),
+                    done => done??,
+                };
+                self.writer.add_base(&self.bases.file, end, oldest)?;
                 if end > next {
                     let (first, last) = (next.0, end.0 - 1);
                     self.output.message(format_args!(
@@ -202,7 +217,7 @@ impl Follower<'_> {
     fn is_base_due(&self) -> bool {
         self.writer.folder.bases.last().is_none_or(|end| {
             let is_old = |age| age >= self.options.base_every && *end < self.writer.next;
-            self.writer.age_of(*end).is_none_or(is_old)
+            self.writer.folder.age_of(*end).is_none_or(is_old)
         })
     }
 

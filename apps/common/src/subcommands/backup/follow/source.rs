@@ -38,7 +38,7 @@ pub(super) struct LogSource<'a> {
 enum Miss {
     Trimmed,
     Behind,
-    OtherHistory,
+    OtherHistory(Slot),
     Failed(ClientError),
 }
 
@@ -60,12 +60,12 @@ impl<'a> LogSource<'a> {
         self.missing.0 == slot && self.missing.1 >= MISSING_ROUNDS_MAX
     }
 
-    /// The values from slot `next` on, and whether more are waiting. `last` is the value before
+    /// The values from slot `next` on, and whether more are waiting. `last` is a value before
     /// them. All slots below `confirmed` are chosen. It fails only if a repetition cannot help.
     pub(super) async fn read(
         &mut self,
         next: Slot,
-        last: Option<&Value>,
+        last: Option<&(Slot, Value)>,
         confirmed: Slot,
     ) -> anyhow::Result<(Vec<Value>, bool)> {
         let is_whole_round = self.nodes.is_empty();
@@ -105,18 +105,18 @@ impl<'a> LogSource<'a> {
         &mut self,
         node: NodeId,
         next: Slot,
-        last: Option<&Value>,
+        last: Option<&(Slot, Value)>,
     ) -> Result<(Vec<Value>, Slot), Miss> {
         let connection = match &self.connection {
             Some(connection) => connection,
             None => {
                 let timeout = self.patience.min(CONNECT_MAX);
                 let new = self.client.connect_to_log(node, self.backup, timeout).await?;
-                if let Some(last) = last
-                    && let Some((values, _)) = new.read(Slot(next.0 - 1), self.patience).await?
+                if let Some((slot, last)) = last
+                    && let Some((values, _)) = new.read(*slot, self.patience).await?
                     && values.first().ok_or(Miss::Behind)? != last
                 {
-                    return Err(Miss::OtherHistory);
+                    return Err(Miss::OtherHistory(*slot));
                 }
                 self.connection.insert(new)
             }
@@ -143,13 +143,10 @@ impl<'a> LogSource<'a> {
             let rounds = if self.missing.0 == next { self.missing.1 } else { 0 };
             self.missing = (next, rounds.saturating_add(1));
         }
-        if is_whole_round && misses.iter().any(|miss| matches!(miss, Miss::OtherHistory)) {
-            let text = format!(
-                "the cluster has another value in slot {} than the backup, as after a start on \
-                 old disks: keep this folder, and follow into a new one",
-                next.0 - 1
-            );
-            return Err(Fault::new(Exit::Configuration, text).into());
+        for miss in &misses {
+            if let (Miss::OtherHistory(slot), true) = (miss, is_whole_round) {
+                return Err(other_history(*slot));
+            }
         }
         let is_lasting = |miss: &Miss| {
             let Miss::Failed(error) = miss else { return false };
@@ -165,6 +162,15 @@ impl<'a> LogSource<'a> {
             _ => Ok(()),
         }
     }
+}
+
+/// The error for a cluster that differs from the backup in or before this slot.
+pub(super) fn other_history(Slot(slot): Slot) -> anyhow::Error {
+    let text = format!(
+        "the cluster has another value in slot {slot} or before it than the backup, as after a \
+         start on old disks: keep this folder, and follow into a new one"
+    );
+    Fault::new(Exit::Configuration, text).into()
 }
 
 impl From<ClientError> for Miss {

@@ -23,9 +23,9 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct FolderWriter {
     pub(super) folder: BackupFolder,
-    /// The first slot that is not written, and the value before it if that is known.
+    /// The first slot that is not written, and the last known value that is no `Noop`.
     pub(super) next: Slot,
-    pub(super) last: Option<Value>,
+    pub(super) last: Option<(Slot, Value)>,
     scratch: PathBuf,
     open: OpenFile,
 }
@@ -41,8 +41,15 @@ struct OpenFile {
 
 impl FolderWriter {
     /// Continues after the intact part of the newest file, or else after the newest base.
-    pub(super) fn resume(mut folder: BackupFolder, scratch: &Path) -> io::Result<Self> {
-        let (first, mut values) = match folder.logs.last_key_value() {
+    pub(super) fn resume(
+        mut folder: BackupFolder,
+        scratch: &Path,
+        keep: Duration,
+    ) -> io::Result<Self> {
+        // On a full disk, this must precede the first write.
+        let oldest = folder.bases.last().and_then(|newest| folder.oldest_needed(*newest, keep));
+        expire(&mut folder, oldest).iter().try_for_each(|path| remove(path))?;
+        let (first, values) = match folder.logs.last_key_value() {
             Some((&first, None)) => {
                 let file = folder.read_log(first);
                 // Such a file may be intact, so it is not replaced.
@@ -58,19 +65,20 @@ impl FolderWriter {
         };
         let open = OpenFile::create(&mut folder, scratch, first, &values)?;
         let next = first.plus(values.len() as u64);
-        let last = values.pop().or_else(|| {
+        let last = last_distinct(first, values).or_else(|| {
             let (before, _) = folder.logs.iter().rfind(|(_, end)| **end == Some(first))?;
-            Some(folder.read_log(*before)).filter(|file| file.flaw.is_none())?.values.pop()
+            last_distinct(*before, folder.read_log(*before).values)
         });
         Ok(FolderWriter { folder, next, last, scratch: scratch.to_owned(), open })
     }
 
     /// Appends the values of the next slots. Call it regularly, also without values.
-    pub(super) fn append(&mut self, mut values: Vec<Value>, has_more: bool) -> io::Result<()> {
+    pub(super) fn append(&mut self, values: Vec<Value>, has_more: bool) -> io::Result<()> {
         if !values.is_empty() {
             self.open.file.write_all(&SlotFile::encode(self.next, &values))?;
-            self.next = self.next.plus(values.len() as u64);
-            self.last = values.pop();
+            let first = self.next;
+            self.next = first.plus(values.len() as u64);
+            self.last = last_distinct(first, values).or(self.last.take());
         }
         if !has_more || self.open.synced_at.elapsed() >= SYNC_INTERVAL {
             self.open.sync(self.next)?;
@@ -95,33 +103,21 @@ impl FolderWriter {
     }
 
     /// Adds a base from a synced file. If it is ahead of the log, the log continues after a gap.
-    /// Then removes what neither the time `keep` nor the two newest bases need.
-    pub(super) fn add_base(&mut self, file: &Path, end: Slot, keep: Duration) -> io::Result<()> {
+    /// Then removes the files before the base `oldest`.
+    pub(super) fn add_base(
+        &mut self,
+        file: &Path,
+        end: Slot,
+        oldest: Option<Slot>,
+    ) -> io::Result<()> {
         // A copy without the open file must have the log up to this base.
         self.finish_file()?;
         rename(file, &self.folder.base_path(end))?;
         self.folder.bases.insert(end);
-        let mut older = self.folder.bases.iter().copied().rev().skip(1);
-        let oldest = older.find(|end| self.age_of(*end) >= Some(keep)).unwrap_or_default();
-        let kept = self.folder.bases.split_off(&oldest);
-        let expired = std::mem::replace(&mut self.folder.bases, kept);
+        let expired = expire(&mut self.folder, oldest);
         // In this order, no file looks lost at any moment.
         self.begin_file(self.next.max(end))?;
-        expired.into_iter().try_for_each(|end| remove(&self.folder.base_path(end)))?;
-        while let Some((&first, end)) = self.folder.logs.first_key_value()
-            && end.unwrap_or(first.next()) <= oldest
-            && first != self.open.first
-        {
-            remove(&self.folder.log_path(first))?;
-            self.folder.logs.remove(&first);
-        }
-        Ok(())
-    }
-
-    /// The age of the file of a base; `None` if it is missing.
-    pub(super) fn age_of(&self, end: Slot) -> Option<Duration> {
-        let written = fs::metadata(self.folder.base_path(end)).ok()?.modified().ok()?;
-        Some(written.elapsed().unwrap_or_default())
+        expired.iter().try_for_each(|path| remove(path))
     }
 
     fn begin_file(&mut self, first: Slot) -> io::Result<()> {
@@ -179,6 +175,28 @@ pub(super) fn create(scratch: &Path, path: &Path, bytes: &[u8]) -> io::Result<Fi
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     File::open(to.with_file_name("."))?.sync_all()
+}
+
+/// The last value that distinguishes two histories: both can have a `Noop` in the same slot.
+fn last_distinct(first: Slot, mut values: Vec<Value>) -> Option<(Slot, Value)> {
+    let index = values.iter().rposition(|value| *value != Value::Noop)?;
+    Some((first.plus(index as u64), values.swap_remove(index)))
+}
+
+/// Takes the files before the base `oldest` out of the listing, except the last one of the log.
+fn expire(folder: &mut BackupFolder, oldest: Option<Slot>) -> Vec<PathBuf> {
+    let Some(oldest) = oldest else { return Vec::new() };
+    let mut paths: Vec<_> =
+        folder.bases.range(..oldest).map(|end| folder.base_path(*end)).collect();
+    folder.bases.retain(|end| *end >= oldest);
+    while let Some((&first, end)) = folder.logs.first_key_value()
+        && end.unwrap_or(first.next()) <= oldest
+        && folder.logs.len() > 1
+    {
+        paths.push(folder.log_path(first));
+        folder.logs.remove(&first);
+    }
+    paths
 }
 
 fn remove(path: &Path) -> io::Result<()> {
