@@ -62,6 +62,7 @@ mod stream_quota;
 mod text_keys;
 mod token;
 mod versioned;
+mod waiting;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -110,6 +111,7 @@ use result_memory::{RESULTS_MAX, ResultMemory};
 pub(crate) use routes::ServiceCalls;
 use state::{LiveStatus, ServerState};
 use stream_quota::StreamQuota;
+pub(crate) use waiting::WaitingServer;
 
 /// What a service adds to the HTTP server of its nodes.
 #[derive(Clone, Copy, Debug)]
@@ -152,10 +154,17 @@ pub const CONNECTIONS_MAX: usize = 8192;
 /// half of the connections. One authenticated user may have a quarter of the streams.
 pub const STREAMS_MAX: usize = 4096;
 
+/// What a caller without credentials gets instead of the reason.
+const PROBE_FAILED: &str = "the probe has failed";
+
+/// Time limit for clients with open connections to send a last request to a stopping node.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The HTTP server of a node.
 pub(crate) struct Server {
     address: SocketAddr,
     handle: ServerHandle,
+    connections: Arc<HttpConnections>,
     shared: Arc<ServerState>,
     https: Option<Arc<HttpsCertificate>>,
 }
@@ -164,13 +173,31 @@ pub(crate) struct Server {
 pub(crate) struct ServerConfig<'a> {
     pub(crate) address: SocketAddr,
     pub(crate) service: ServiceCalls,
-    pub(crate) routes: Vec<Routes>,
-    pub(crate) authenticate: Option<Authenticate>,
-    pub(crate) route_closures: Vec<RouteClosure>,
+    pub(crate) routes: &'a [Routes],
+    pub(crate) route_closures: &'a [RouteClosure],
+    pub(crate) authenticate: Option<&'a Authenticate>,
     /// The folder of the node.
     pub(crate) folder: &'a Path,
     pub(crate) settings: &'a NodeSettings,
     pub(crate) credentials: &'a Credentials,
+}
+
+impl ServerConfig<'_> {
+    /// The rules of the server, and its certificate if it uses TLS.
+    fn access(&self) -> Result<(HttpAccess, Option<Arc<HttpsCertificate>>), StartError> {
+        crate::config::listen_address::check_http(self.address)?;
+        let access =
+            HttpAccess::new(self.address, self.folder, self.settings, self.authenticate.cloned());
+        let access = access.map_err(|error| self.failed(error))?;
+        // Probes need no certificate, so `HttpAccess` decides, not the handshake.
+        let certificate = || HttpsCertificate::new(self.credentials, true);
+        let https = (!access.is_local()).then(certificate).transpose();
+        Ok((access, https.map_err(|error| self.failed(error))?))
+    }
+
+    fn failed(&self, error: impl ToString) -> StartError {
+        StartError::Http { address: self.address, reason: error.to_string() }
+    }
 }
 
 impl Server {
@@ -181,23 +208,11 @@ impl Server {
         client: &Client,
         endpoint: LocalNode,
     ) -> Result<Self, StartError> {
-        let ServerConfig {
-            address,
-            service,
-            routes,
-            authenticate,
-            route_closures,
-            folder,
-            settings,
-            credentials,
-        } = config;
+        let ServerConfig { address, service, settings, .. } = config;
+        let routes = config.routes.to_vec();
+        let route_closures = config.route_closures.to_vec();
         let connections = connections_max();
-        let failed = |reason: String| StartError::Http { address, reason };
-        let access = HttpAccess::new(address, folder, settings, authenticate).map_err(failed)?;
-        // Probes need no certificate, so `HttpAccess` decides, not the handshake.
-        let certificate = || HttpsCertificate::new(credentials, true);
-        let https = (!access.is_local()).then(certificate).transpose();
-        let https = https.map_err(|error| failed(error.to_string()))?;
+        let (access, https) = config.access()?;
         let page = PageFiles::new(service.name(), router.me.0, access.page_token(), &routes);
         let client = client.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let shared = Arc::new(ServerState {
@@ -239,14 +254,15 @@ impl Server {
                 .configure(add)
                 .default_service(web::to(methods::unknown))
         };
-        let bound = listener::bind(address).map_err(|error| failed(error.to_string()))?;
+        let bound = listener::bind(address).map_err(|error| config.failed(error))?;
         let address = bound.local_addr().unwrap_or(address);
-        let server = listener::serve(bound, https.clone(), HttpConnections::new(connections), app);
-        let server = server.map_err(|error| failed(error.to_string()))?;
+        let connections = HttpConnections::new(connections);
+        let server = listener::serve(bound, https.clone(), connections.clone(), app);
+        let server = server.map_err(|error| config.failed(error))?;
         let handle = server.handle();
         actix_rt::spawn(server);
         actix_rt::spawn(state::run_upkeep(Arc::downgrade(&shared)));
-        Ok(Server { address, handle, shared, https })
+        Ok(Server { address, handle, connections, shared, https })
     }
 
     /// The address on which the server listens.
@@ -271,6 +287,11 @@ impl Server {
             true => format!("{scheme}://{host}:{}", self.address.port()),
             false => format!("{scheme}://{}", self.address),
         }
+    }
+
+    /// Answers with `Connection: close` from now on, and waits for the connections in use.
+    pub(crate) async fn drain(&self) {
+        self.connections.drain(DRAIN_TIMEOUT).await;
     }
 
     /// Completes the requests in progress, and ends event streams.
@@ -317,7 +338,7 @@ async fn admit(
         Err(error) => body::refuse(request, error),
     };
     response = server.results.admit_answer(response, &connection);
-    if connection.is_in_crowd() {
+    if connection.should_close() {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     if is_head {
@@ -348,7 +369,7 @@ async fn answer_anonymous_probe(
     let unread = request.take_payload();
     let mut response = next.call(request).await?;
     if !response.status().is_success() {
-        response = response.error_response(HttpError::unavailable("the probe has failed"));
+        response = response.error_response(HttpError::unavailable(PROBE_FAILED));
     }
     Ok(body::close_after(response, unread))
 }

@@ -32,9 +32,13 @@ struct Answer<A> {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Health {
+pub(super) struct Health {
     /// `ok`
     status: &'static str,
+}
+
+impl Health {
+    pub(super) const OK: Health = Health { status: "ok" };
 }
 
 /// The description of the paths that every service has.
@@ -159,12 +163,12 @@ async fn metrics(_: NoUser, server: Data<ServerState>) -> Result<HttpResponse, H
 #[utoipa::path(get, path = "/livez", tag = "node", responses((status = 200, body = Health)))]
 async fn livez(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     server.probe(Severity::Stuck).await?;
-    Ok(Json(Versioned::of(Health { status: "ok" })))
+    Ok(Json(Versioned::of(Health::OK)))
 }
 
 /// Answers 200 unless this node cannot serve.
 #[utoipa::path(get, path = "/readyz", tag = "node", responses((status = 200, body = Health)))]
 async fn readyz(server: Data<ServerState>) -> Result<Json<Versioned<Health>>, HttpError> {
     server.probe(Severity::Unready).await?;
-    Ok(Json(Versioned::of(Health { status: "ok" })))
+    Ok(Json(Versioned::of(Health::OK)))
 }

@@ -68,6 +68,9 @@ pub(super) struct Launch {
     /// Whether the node may rejoin, whatever its settings say.
     pub(super) rejoin: bool,
     pub(super) on_rejoin_wait: Option<WaitReport>,
+    /// It has the HTTP port until the node starts.
+    #[cfg(feature = "http")]
+    waiting_server: Arc<Mutex<Option<http::WaitingServer>>>,
 }
 
 type WaitReport = Arc<dyn Fn(&str) + Send + Sync>;
@@ -92,6 +95,8 @@ impl Launch {
             observer: None,
             rejoin: false,
             on_rejoin_wait: None,
+            #[cfg(feature = "http")]
+            waiting_server: Arc::default(),
         }
     }
 
@@ -131,6 +136,40 @@ impl Launch {
         });
         let environment = Environment::of_folders(&config.folder, &self.data_directory())?;
         Ok(Environment { network: config.network, observer, election, ..environment })
+    }
+}
+
+#[cfg(feature = "http")]
+impl Launch {
+    /// Answers HTTP requests with this reason until the node starts.
+    pub(super) fn serve_wait(&self, reason: String) -> Result<(), StartError> {
+        let settings = self.load_settings()?;
+        let credentials = Credentials::load(&self.config.folder)?;
+        let Some(config) = self.server_config(&settings, &credentials) else { return Ok(()) };
+        match &mut *self.waiting_server.lock() {
+            Some(server) => server.update(&credentials, reason),
+            none => *none = Some(http::WaitingServer::start(&config, reason)?),
+        }
+        Ok(())
+    }
+
+    fn server_config<'a>(
+        &'a self,
+        settings: &'a NodeSettings,
+        credentials: &'a Credentials,
+    ) -> Option<http::ServerConfig<'a>> {
+        let NodeConfig { routes, folder, .. } = &self.config;
+        let (address, service) = (self.config.http?, self.calls);
+        Some(http::ServerConfig {
+            address,
+            service,
+            routes,
+            route_closures: &self.route_closures,
+            authenticate: self.authenticate.as_ref(),
+            folder,
+            settings,
+            credentials,
+        })
     }
 }
 
@@ -241,6 +280,10 @@ impl RunningNode {
         let Graph { mut actors, listener, .. } = self.graph;
         #[cfg(feature = "http")]
         if let Some(http) = self.http {
+            // Without its client, the node can serve no further request.
+            if client.is_some() {
+                http.drain().await;
+            }
             http.stop().await;
         }
         actors.router.load.stopping.store(true, Ordering::Relaxed);
@@ -267,30 +310,20 @@ impl RunningNode {
     /// Returns the certificate of the server, if it uses TLS.
     fn serve_http(
         &mut self,
-        Launch { calls, authenticate, config, route_closures, .. }: &Launch,
+        launch: &Launch,
         settings: &NodeSettings,
         credentials: &Credentials,
     ) -> Result<Option<Arc<HttpsCertificate>>, StartError> {
-        let Some(address) = config.http else { return Ok(None) };
-        crate::config::listen_address::check_http(address)?;
+        let Some(server) = launch.server_config(settings, credentials) else { return Ok(None) };
         let Graph { actors, listener, description, .. } = &mut self.graph;
-        let (service, routes) = (*calls, config.routes.clone());
+        drop(launch.waiting_server.lock().take());
         let server = http::Server::start(
-            http::ServerConfig {
-                address,
-                service,
-                routes,
-                authenticate: authenticate.clone(),
-                route_closures: route_closures.clone(),
-                folder: &config.folder,
-                settings,
-                credentials,
-            },
+            server,
             actors.router.clone(),
             &listener.client,
             listener.endpoint.local_node(""),
         )?;
-        let host = config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
+        let host = launch.config.address()?.rsplit_once(':').map_or("", |(host, _)| host);
         let url = server.url(host);
         description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.

@@ -30,7 +30,7 @@ use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::signals::Signals;
 
-/// The pause after a node has sent all that it has. Each read costs a sync of the folder.
+/// The pause after a node has sent all that it has. A sync precedes each pause.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After a failed base or a gap, the next base waits this long, or four times as long as it took.
@@ -69,8 +69,14 @@ enum NextBase {
         job: BaseJob,
         began: Instant,
     },
-    /// It joins the folder when the log has reached its end, or cannot reach it.
+    /// It waits until the log has reached its end, or cannot reach it.
     Ready {
+        end: Slot,
+        pause: Duration,
+    },
+    /// It joins the folder unless it has another history.
+    Comparing {
+        job: BaseJob,
         end: Slot,
         pause: Duration,
     },
@@ -116,7 +122,7 @@ impl FollowOptions {
     ) -> anyhow::Result<Follower<'a>> {
         let output = &bases.download.output;
         let is_new = folder.bases.is_empty() && folder.logs.is_empty();
-        if is_new && let Some(end) = bases.start(None)?.await?? {
+        if is_new && let Some(end) = bases.start(None, Slot::FIRST)?.await?? {
             writer::rename(&bases.file, &folder.base_path(end))?;
             folder.bases.insert(end);
         }
@@ -126,13 +132,14 @@ impl FollowOptions {
             output.message(format_args!("warning: {problem}"));
         }
         let source = LogSource::new(client, folder.label.backup.into());
-        let writer = FolderWriter::resume(folder, staging.path())?;
+        let writer = FolderWriter::resume(folder, staging.path(), self.keep)?;
         let now = Instant::now();
         let next_base = match is_new {
             true => NextBase::Waiting { until: now, has_failed: false },
-            false => {
-                NextBase::Running { job: bases.start(Some(writer.folder.clone()))?, began: now }
-            }
+            false => NextBase::Running {
+                job: bases.start(Some(writer.folder.clone()), writer.next)?,
+                began: now,
+            },
         };
         let follower =
             Follower { options: self, monitor, output, bases, source, writer, next_base };
@@ -147,8 +154,8 @@ impl Follower<'_> {
             let (next, last) = (self.writer.next, self.writer.last.as_ref());
             let (values, has_more) =
                 self.source.read(next, last, self.monitor.confirmed.get()).await?;
-            self.writer.append(values)?;
-            self.monitor.stored.send_replace(self.writer.next);
+            self.writer.append(values, has_more)?;
+            self.monitor.stored.send_replace(self.writer.synced());
             self.advance_base()?;
             if !has_more {
                 sleep(POLL_INTERVAL).await;
@@ -163,7 +170,7 @@ impl Follower<'_> {
             NextBase::Waiting { until, has_failed }
                 if now >= until && (has_failed || has_gap || self.is_base_due()) =>
             {
-                NextBase::Running { job: self.bases.start(None)?, began: now }
+                NextBase::Running { job: self.bases.start(None, next)?, began: now }
             }
             NextBase::Running { ref mut job, began } => {
                 let pause = BASE_PAUSE.max(4 * (now - began));
@@ -181,7 +188,15 @@ impl Follower<'_> {
                 }
             }
             NextBase::Ready { end, pause } if end <= next || has_gap => {
-                self.writer.add_base(&self.bases.file, end, self.options.keep)?;
+                let job = self.bases.compare(self.writer.folder.clone(), end, self.options.keep)?;
+                NextBase::Comparing { job, end, pause }
+            }
+            NextBase::Comparing { ref mut job, end, pause } if end <= next || has_gap => {
+                let oldest = match job.try_recv() {
+                    Err(TryRecvError::Empty) => return Ok(()),
+                    done => done??,
+                };
+                self.writer.add_base(&self.bases.file, end, oldest)?;
                 if end > next {
                     let (first, last) = (next.0, end.0 - 1);
                     self.output.message(format_args!(
@@ -202,12 +217,12 @@ impl Follower<'_> {
     fn is_base_due(&self) -> bool {
         self.writer.folder.bases.last().is_none_or(|end| {
             let is_old = |age| age >= self.options.base_every && *end < self.writer.next;
-            self.writer.age_of(*end).is_none_or(is_old)
+            self.writer.folder.age_of(*end).is_none_or(is_old)
         })
     }
 
     fn report(&self, event: &str, end: Slot) -> std::io::Result<()> {
-        self.monitor.stored.send_replace(self.writer.next);
+        self.monitor.stored.send_replace(self.writer.synced());
         self.monitor.gaps.set(self.writer.folder.gaps().len() as u64);
         let (folder, slot) = (self.writer.folder.path.display(), end.0.saturating_sub(1));
         let text = format!("{folder}: {event} after slot {slot}");
