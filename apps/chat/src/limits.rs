@@ -7,6 +7,13 @@ pub const NAME_MAX: usize = 64;
 /// state.
 pub const ROOMS_MAX: usize = 64;
 
+/// Maximum number of private rooms. Other clients cannot delete them, so they get only a part of
+/// [`ROOMS_MAX`].
+pub const PRIVATE_ROOMS_MAX: usize = 32;
+
+/// Maximum number of private rooms that one identity has created.
+pub const ROOMS_PER_CREATOR_MAX: usize = 8;
+
 /// Maximum number of deleted rooms that keep their last id. Beyond it, the one with the lowest id
 /// is forgotten. Old slots replay with this number, so it cannot change.
 pub(crate) const DELETED_ROOMS_MAX: usize = 1_000;

@@ -24,7 +24,9 @@ use crate::members::MemberList;
 use crate::message::{ChatMessage, Line, TEXT_MAX};
 use crate::room::{Digest, Room, RoomPage, Span};
 
-pub use crate::limits::{AUTHOR_MAX, LINES_MAX, NAME_MAX, ROOMS_MAX};
+pub use crate::limits::{
+    AUTHOR_MAX, LINES_MAX, NAME_MAX, PRIVATE_ROOMS_MAX, ROOMS_MAX, ROOMS_PER_CREATOR_MAX,
+};
 
 const TOPIC_PREFIX: &str = "room/";
 
@@ -77,19 +79,21 @@ pub enum ChatCommand {
         room: String,
     },
     /// Adds a member to a private room. If the name is free, it first creates a private room with
-    /// the caller as a member. It is denied for a public room. Since version 3.
+    /// the caller as a member. It is denied for a public room. Only an admin can use the name of a
+    /// deleted room. Since version 3.
     ///
     /// The reply has no ids. [`ChatError::AuthorName`] means that `member` is no identity,
     /// [`ChatError::Count`] that the room has [`MEMBERS_MAX`](crate::members::MEMBERS_MAX) members,
-    /// and [`ChatError::TooMany`] that there are [`ROOMS_MAX`] private rooms.
+    /// and [`ChatError::TooMany`] that [`PRIVATE_ROOMS_MAX`] or [`ROOMS_PER_CREATOR_MAX`] is
+    /// reached.
     Invite {
         /// The name of the room.
         room: String,
         /// An identity, such as `client/ada`.
         member: String,
     },
-    /// Removes a member from a private room. Without members, the room is deleted and its name is
-    /// free. The reply has the ids of the deleted messages. Since version 3.
+    /// Removes a member from a private room. Only an admin can remove the last one, which deletes
+    /// the room. The reply has the ids of the deleted messages. Since version 3.
     Remove {
         /// The name of the room.
         room: String,

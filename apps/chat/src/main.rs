@@ -43,12 +43,13 @@ enum Command {
     /// Add a member to a private room, or create such a room
     ///
     /// If the name is free, this creates a private room with you and the member. Only members and
-    /// admins can use it. Exit 77 if you are neither, or if a public room has this name.
+    /// admins can use it. Exit 77 if you are neither, or if a public room has this name. Only an
+    /// admin can use the name of a deleted room.
     #[command(after_help = membership::INVITE_EXAMPLES)]
     Invite(ChangeRoomMember),
     /// Remove a member from a private room
     ///
-    /// With its last member, the room and its messages are deleted, and its name is free.
+    /// Only an admin can remove the last member. That deletes the room and its messages.
     #[command(after_help = membership::REMOVE_EXAMPLES)]
     Remove(ChangeRoomMember),
     Who(ListRoomMembers),

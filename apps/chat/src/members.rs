@@ -21,12 +21,18 @@ pub(crate) struct MemberList {
     /// The topic of the room's events. Nodes keep events after a room has ended, so no later room
     /// of the same name has this topic.
     pub(crate) topic: String,
+    /// The room counts for this identity, even after it has left.
+    pub(crate) creator: String,
     pub(crate) identities: BTreeSet<String>,
 }
 
 impl MemberList {
     pub(crate) fn admits(&self, caller: AccessContext<'_>) -> bool {
         caller.is_admin() || self.identities.contains(caller.identity)
+    }
+
+    pub(crate) fn has_only(&self, member: &str) -> bool {
+        self.identities.len() == 1 && self.identities.contains(member)
     }
 }
 

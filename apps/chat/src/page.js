@@ -136,7 +136,7 @@ async function showMembers() {
     const button = element("button", { type: "button" }, "Remove ", element("bdi", {}, member));
     Object.assign(button.style, { maxWidth: "100%", overflowWrap: "anywhere" });
     button.onclick = () => {
-      if (names.length > 1 || confirm("Delete the room with its last member?")) changeMember("DELETE", member);
+      if (names.length > 1 || confirm("Delete the room? Only an admin can.")) changeMember("DELETE", member);
     };
     return button;
   }));

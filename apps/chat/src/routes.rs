@@ -180,7 +180,7 @@ async fn invite(
     change_member(&caller, RoomMember { room: &room, member: &member, is_member: true }).await
 }
 
-/// Removes a member from a private room. With the last one, the room is deleted.
+/// Removes a member from a private room. Only an admin can remove the last one, and so the room.
 #[utoipa::path(
     delete,
     path = "/v1/rooms/{room}/members",

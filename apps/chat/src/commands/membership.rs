@@ -1,7 +1,7 @@
 //! `invite`, `remove` and `who`: the members of a private room.
 
 use chat::client::members;
-use chat::machine::ROOMS_MAX;
+use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
 use chat::members::{MEMBERS_MAX, parse_member};
 use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
@@ -133,9 +133,10 @@ impl RoomMember<'_> {
 pub fn explain(error: &ChatError) -> String {
     match error {
         ChatError::Count { .. } => format!("the room has {MEMBERS_MAX} members: remove one first"),
-        ChatError::TooMany => {
-            format!("there are {ROOMS_MAX} private rooms: remove all members of one first")
-        }
+        ChatError::TooMany => format!(
+            "the limit of {PRIVATE_ROOMS_MAX} private rooms, or of {ROOMS_PER_CREATOR_MAX} for \
+             each creator, is reached: ask an admin to remove all members of one"
+        ),
         other => other.to_string(),
     }
 }

@@ -59,13 +59,16 @@ pub(crate) fn listed_room(name: &str) -> Option<&str> {
 
 pub(crate) fn as_room(list: &MemberList) -> Room {
     let mut room = Room::default();
+    // The first author has the other fields. A topic contains no line break.
+    let mut author = format!("{}\n{}", list.topic, list.creator);
     for identity in &list.identities {
-        room.say(&list.topic, Line { said_at: 0, text: identity.clone() });
+        room.say(&std::mem::take(&mut author), Line { said_at: 0, text: identity.clone() });
     }
     room
 }
 
 fn as_list(room: &Room) -> Option<MemberList> {
-    let topic = room.newest()?.author.clone();
-    Some(MemberList { topic, identities: room.messages().map(|it| it.text.clone()).collect() })
+    let (topic, creator) = room.messages().next()?.author.split_once('\n')?;
+    let identities = room.messages().map(|it| it.text.clone()).collect();
+    Some(MemberList { topic: topic.to_owned(), creator: creator.to_owned(), identities })
 }

@@ -3,8 +3,8 @@
 use paxos_core::{Access, AccessContext, Context, TopicFilter};
 
 use super::{
-    Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, Query, ROOMS_MAX, TOPIC_PREFIX,
-    check_name, private_topic_prefix,
+    Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
+    ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
 };
 use crate::compat::member_lists::listed_room;
 use crate::members::{MEMBERS_MAX, MemberList, is_identity};
@@ -19,6 +19,18 @@ impl Chat {
     ) -> bool {
         match access {
             Access::Command(ChatCommand::Invite { room, .. }) if self.is_public(room) => false,
+            // Every client may delete a public room, but must not lock its users out afterwards.
+            Access::Command(ChatCommand::Invite { room, .. })
+                if self.rooms.contains_key(room) && !self.members.contains_key(room) =>
+            {
+                caller.is_admin()
+            }
+            // After the end of a room, a late message of a former member would be public.
+            Access::Command(ChatCommand::Remove { room, member })
+                if self.members.get(room).is_some_and(|list| list.has_only(member)) =>
+            {
+                caller.is_admin()
+            }
             Access::Command(
                 ChatCommand::Say { room, .. }
                 | ChatCommand::SayByHttp { room, .. }
@@ -50,11 +62,12 @@ impl Chat {
         if !is_identity(&member) {
             return Err(ChatError::AuthorName);
         }
-        if !self.members.contains_key(room) && self.members.len() >= ROOMS_MAX {
+        if !self.members.contains_key(room) && !self.may_create(context.identity) {
             return Err(ChatError::TooMany);
         }
         let list = self.members.entry(room.to_owned()).or_insert_with(|| MemberList {
             topic: format!("{}{}.{}", private_topic_prefix(room), context.slot.0, context.index),
+            creator: context.identity.to_owned(),
             identities: [context.identity.to_owned()].into(),
         });
         if list.identities.len() >= MEMBERS_MAX && !list.identities.contains(&member) {
@@ -78,6 +91,11 @@ impl Chat {
             *room = Room::after(room.last());
         }
         Ok(deleted)
+    }
+
+    fn may_create(&self, creator: &str) -> bool {
+        let created = self.members.values().filter(|list| list.creator == creator).count();
+        self.members.len() < PRIVATE_ROOMS_MAX && created < ROOMS_PER_CREATOR_MAX
     }
 
     fn is_public(&self, room: &str) -> bool {

@@ -11,6 +11,7 @@ use crate::message::CHAIN_BEGINS;
 const ADA: &str = "client/ada";
 const BOB: &str = "client/bob";
 const EVE: &str = "client/eve";
+const ADMIN: &str = "admin/root";
 
 fn line() -> Line {
     Line { said_at: 7, text: "hi".to_owned() }
@@ -46,8 +47,8 @@ fn plans() -> (Local<ChatService>, TopicFilter) {
 #[test]
 fn only_members_and_administrators_use_a_private_room() {
     let room = || "plans".to_owned();
-    for caller in [ADA, BOB, "admin/root", EVE, "user/ada", "http", "app"] {
-        let is_allowed = [ADA, BOB, "admin/root"].contains(&caller);
+    for caller in [ADA, BOB, ADMIN, EVE, "user/ada", "http", "app"] {
+        let is_allowed = [ADA, BOB, ADMIN].contains(&caller);
         let denial = (!is_allowed).then(|| DENIED.to_owned());
         let (mut chat, events) = plans();
         // The deletion comes first: the room must stay private after it.
@@ -88,14 +89,44 @@ fn a_public_room_does_not_become_private() {
 }
 
 #[test]
+fn only_an_administrator_makes_a_deleted_room_private() {
+    let mut chat = Local::<ChatService>::new();
+    chat.execute(say("tea")).unwrap();
+    chat.execute_as(EVE, ChatCommand::Delete { room: "tea".to_owned() }).unwrap();
+    assert_eq!(chat.try_execute_as(EVE, invite("tea", EVE)).unwrap_err(), DENIED);
+    assert_eq!(chat.execute_as(ADMIN, invite("tea", EVE)), Ok(NO_MESSAGES));
+}
+
+#[test]
+fn members_cannot_make_a_late_message_public() {
+    let (mut chat, _) = plans();
+    chat.execute(remove("plans", BOB)).unwrap();
+    assert_eq!(chat.execute(remove("plans", BOB)), Ok(NO_MESSAGES));
+    assert_eq!(chat.try_execute(remove("plans", ADA)).unwrap_err(), DENIED);
+    assert_eq!(chat.try_execute_as(BOB, say("plans")).unwrap_err(), DENIED);
+}
+
+#[test]
+fn a_private_room_counts_for_its_creator_even_after_it_has_left() {
+    let mut chat = Local::<ChatService>::new();
+    for room in (0..ROOMS_PER_CREATOR_MAX).map(|it| it.to_string()) {
+        chat.execute(invite(&room, BOB)).unwrap();
+        chat.execute(remove(&room, ADA)).unwrap();
+    }
+    chat.restart();
+    assert_eq!(chat.execute(invite("new", BOB)), Err(ChatError::TooMany));
+    assert_eq!(chat.execute_as(BOB, invite("new", ADA)), Ok(NO_MESSAGES));
+}
+
+#[test]
 fn a_room_that_has_ended_shows_nothing_to_the_next_users_of_its_name() {
     let (mut chat, events) = plans();
     assert_eq!(chat.execute(remove("plans", BOB)), Ok(NO_MESSAGES));
-    assert_eq!(chat.execute(remove("plans", ADA)), Ok(MessageIds { first: 1, last: 1 }));
+    assert_eq!(chat.execute_as(ADMIN, remove("plans", ADA)), Ok(MessageIds { first: 1, last: 1 }));
     let digest = chat.query_as(EVE, Query::Digest { room: "plans".to_owned(), upto: 1 });
     assert_eq!(digest, Answer::Digest(Digest { first: 2, last: 1, chain: Some(CHAIN_BEGINS) }));
     assert!(!chat.may_watch(EVE, &events));
-    chat.execute_as(EVE, invite("plans", EVE)).unwrap();
+    chat.execute_as(ADMIN, invite("plans", EVE)).unwrap();
     assert!(!chat.may_watch(EVE, &events));
 }
 
@@ -112,9 +143,15 @@ fn members_and_private_rooms_have_limits() {
         assert_eq!(chat.execute(invite("new", invalid)), Err(ChatError::AuthorName));
         assert!(parse_member(invalid).is_err());
     }
-    (1..ROOMS_MAX).for_each(|it| assert!(chat.execute(invite(&it.to_string(), ADA)).is_ok()));
+    chat.execute(say(&room)).unwrap();
+    for name in (1..PRIVATE_ROOMS_MAX).map(|it| it.to_string()) {
+        let creator = format!("client/{name}");
+        chat.execute_as(&creator, invite(&name, &creator)).unwrap();
+        chat.execute_as(&creator, say(&name)).unwrap();
+    }
+    assert!(chat.execute(say("public")).is_ok());
     assert_eq!(chat.execute(invite("new", BOB)), Err(ChatError::TooMany));
-    chat.execute_as("admin/root", remove("1", ADA)).unwrap();
+    chat.execute_as(ADMIN, remove("1", "client/1")).unwrap();
     assert!(chat.execute(invite("new", BOB)).is_ok());
 }
 
