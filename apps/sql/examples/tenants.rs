@@ -24,10 +24,10 @@ const REVOKE: &str = "DELETE FROM readers WHERE owner = ? AND reader = ?";
 const PURGE: &str =
     "DELETE FROM notes WHERE id IN (SELECT id FROM notes WHERE expires <= unixepoch() LIMIT 1000)";
 
-struct Notes;
+pub(crate) struct Notes;
 
 #[derive(Clone, Serialize, Deserialize)]
-enum Command {
+pub(crate) enum Command {
     Write { text: String, keep_seconds: Option<u32> },
     Share { reader: String },
     Revoke { reader: String },
@@ -62,6 +62,10 @@ impl SqlService for Notes {
             }
             _ => false,
         })
+    }
+
+    fn adds_data(command: &Command) -> bool {
+        !matches!(command, Command::Revoke { .. } | Command::Purge)
     }
 
     fn apply(database: &SqlTransaction, context: &mut Context, command: Command) -> Result<u64> {
@@ -102,7 +106,7 @@ fn tenants_by_token() -> HashMap<String, String> {
 }
 
 fn main() -> ExitCode {
-    paxos_app::Program::<Service>::new()
+    paxos_app::program::<Service>()
         .node(|node| {
             let tenants = tenants_by_token();
             node.authenticate(move |login| tenants.get(login.bearer_token()?).cloned())

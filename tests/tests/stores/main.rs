@@ -13,3 +13,4 @@ mod sql_commands;
 mod sql_limits;
 mod sql_program;
 mod sql_services;
+mod tenants;
