@@ -16,6 +16,11 @@ const HOLD_TIME: Duration = Duration::from_secs(60);
 /// of the free space. Otherwise a full store could not replace a node under load.
 const TRANSFER_BYTES_MIN: u64 = 128 << 20;
 
+/// A peer that needs a snapshot holds at most this many times the size of the state, plus
+/// [`TRANSFER_EXTRA_BYTES`]. Its requests do not show whether it will ever finish.
+const TRANSFER_STATES_MAX: u64 = 8;
+const TRANSFER_EXTRA_BYTES: u64 = 4 << 30;
+
 /// Further clients get no hold. The membership limits the peers.
 const CLIENTS_MAX: usize = 16;
 
@@ -291,11 +296,15 @@ impl Index {
     fn end_losing_holds(&mut self) {
         let mut holds = std::mem::take(&mut self.holds);
         holds.retain(|reader, hold| {
-            if !matches!(reader, LogReaderId::Peer(_)) || hold.first < self.first {
-                hold.initial_backlog = None;
+            if !matches!(reader, LogReaderId::Peer(_)) {
                 return true;
             }
-            let backlog = self.backlog(hold.first);
+            let backlog = self.backlog(hold.first.max(self.first));
+            if hold.first < self.first {
+                hold.initial_backlog = None;
+                let allowed = self.state_bytes.saturating_mul(TRANSFER_STATES_MAX);
+                return backlog <= allowed.saturating_add(TRANSFER_EXTRA_BYTES);
+            }
             let initial = *hold.initial_backlog.get_or_insert(backlog);
             // A trim releases many segments at once.
             let log: u64 = self.segments.range(self.first_of_log..).map(|(_, it)| it.bytes).sum();
@@ -349,6 +358,21 @@ mod tests {
             log.first().0
         });
         assert_eq!(firsts, [1, 7, 11]);
+    }
+
+    #[test]
+    fn a_transfer_that_never_ends_holds_a_limited_log() {
+        let (log, mut most) = (RetainedLog::default(), 0);
+        log.set_state(1 << 30, 0);
+        for number in 2..50_u32 {
+            let highest = Slot(number.into());
+            log.on_written(number, Extent { highest, bytes: 1 << 30 });
+            log.review(highest, number, Some(u64::MAX));
+            log.hold(PEER, Slot::FIRST);
+            most = most.max(highest.0 - log.first().0);
+        }
+        assert_eq!(most, 12);
+        assert_eq!(log.first(), Slot(41));
     }
 
     #[test]
