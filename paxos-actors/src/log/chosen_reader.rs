@@ -39,6 +39,8 @@ struct SegmentCursor {
     offset: usize,
     /// The slot to return next.
     next: Slot,
+    /// The last answer, which ends before `next`. A reader asks again for a cut or lost part.
+    answered: Vec<(Ballot, Value)>,
     /// The records before the offset, of the slots from `next` to `horizon`.
     ahead: BTreeMap<Slot, Vec<Record>>,
     ahead_bytes: usize,
@@ -52,19 +54,21 @@ impl ChosenReader {
         ChosenReader { disk, checksum, log, cursors: VecDeque::new() }
     }
 
-    /// The chosen values of consecutive slots from `first` on; none if the disk lacks that slot.
+    /// The chosen values of consecutive slots from `first` on; empty if the disk lacks that slot.
     /// They end after `values_max`, or with the value that reaches `bytes_max`.
     ///
     /// A gap or a damaged file raises [`RetainedLog::first`], so that readers take a snapshot.
+    /// `None`: the process lacks memory or file descriptors, and the reader should ask again.
     pub fn read(
         &mut self,
         reader: LogReaderId,
         first: Slot,
         values_max: usize,
         bytes_max: usize,
-    ) -> Vec<(Ballot, Value)> {
+    ) -> Option<Vec<(Ballot, Value)>> {
         let (mut values, mut bytes) = (Vec::new(), 0);
-        let Some(mut cursor) = self.cursor(reader, first) else { return values };
+        let Some(mut cursor) = self.cursor(reader, first) else { return Some(values) };
+        let mut is_busy = false;
         while values.len() < values_max && bytes < bytes_max && cursor.next < cursor.horizon {
             if let Some((ballot, value)) = cursor.take_chosen() {
                 bytes += value.size();
@@ -76,18 +80,20 @@ impl ChosenReader {
                     self.log.give_up_below(cursor.trimmed);
                 }
                 break;
-            } else if !self.advance(&mut cursor) {
+            } else if let stopped @ (None | Some(false)) = self.advance(&mut cursor) {
+                is_busy = stopped.is_none() && values.is_empty();
                 break;
             }
         }
+        cursor.answered.clone_from(&values);
         self.cursors.push_front((reader, cursor));
         self.cursors.truncate(CURSORS_MAX);
-        values
+        (!is_busy).then_some(values)
     }
 
     fn cursor(&mut self, reader: LogReaderId, first: Slot) -> Option<SegmentCursor> {
         let known = self.cursors.iter().position(|(owner, _)| *owner == reader);
-        let known = known.and_then(|at| self.cursors.remove(at)).map(|(_, cursor)| cursor);
+        let known = known.and_then(|at| self.cursors.remove(at)).map(|(_, it)| it.rewound(first));
         let segment = self.log.find(first)?;
         let mut cursor = known
             .filter(|it| it.segment >= segment && (it.next..it.horizon).contains(&first))
@@ -96,23 +102,25 @@ impl ChosenReader {
         Some(cursor)
     }
 
-    /// Reads on. Returns false if there is nothing more to read.
-    fn advance(&mut self, cursor: &mut SegmentCursor) -> bool {
-        let Some(file) = self.log.file(cursor.segment) else { return false };
+    /// Reads on. Returns false if there is nothing more to read, and `None` if it cannot now.
+    fn advance(&mut self, cursor: &mut SegmentCursor) -> Option<bool> {
+        let Some(file) = self.log.file(cursor.segment) else { return Some(false) };
         let error = match self.read_block(cursor) {
             Ok(block) if block.iter().take(HEADER).all(|byte| *byte == 0) => {
                 if file.is_complete {
                     (cursor.segment, cursor.offset) = (cursor.segment + 1, FRAMES_FROM);
                 }
-                return file.is_complete;
+                return Some(file.is_complete);
             }
             Ok(block) => match cursor.add_frames(self.checksum, &block) {
-                Ok(()) => return true,
+                Ok(()) => return Some(true),
                 // The log may be writing this frame, but not one of a trimmed slot.
-                Err(_) if !file.is_complete && !self.log.has_trimmed(cursor.next) => return false,
+                Err(_) if !file.is_complete && !self.log.has_trimmed(cursor.next) => {
+                    return Some(false);
+                }
                 Err(error) => error.to_string(),
             },
-            Err(error) if is_temporary(&error) => return false,
+            Err(error) if is_temporary(&error) => return None,
             Err(error) => error.to_string(),
         };
         if self.log.keeps(cursor.segment) {
@@ -120,7 +128,7 @@ impl ChosenReader {
             tracing::warn!(path = %path.display(), error, "cannot read old slots from a segment");
             self.log.give_up_below(file.end);
         }
-        false
+        Some(false)
     }
 
     fn read_block(&mut self, cursor: &SegmentCursor) -> Result<Vec<u8>, DiskError> {
@@ -146,11 +154,25 @@ impl SegmentCursor {
             segment,
             offset: FRAMES_FROM,
             next: Slot(0),
+            answered: Vec::new(),
             ahead: BTreeMap::new(),
             ahead_bytes: 0,
             horizon: Slot(u64::MAX),
             trimmed: Slot(0),
         }
+    }
+
+    /// Goes back to `first` if the last answer has that slot.
+    fn rewound(mut self, first: Slot) -> Self {
+        let answered = std::mem::take(&mut self.answered);
+        let slots = self.next.0 - answered.len() as u64..self.next.0;
+        if slots.contains(&first.0) {
+            self.next = first;
+            for (slot, (ballot, value)) in slots.map(Slot).zip(answered) {
+                self.add(Record::Chosen { slot, ballot, value: Some(value) });
+            }
+        }
+        self
     }
 
     /// Adds the whole frames at the start of a block. Fails if there is none.
@@ -213,5 +235,72 @@ fn memory_of(record: &Record) -> usize {
             value.size() + 512
         }
         _ => 512,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use paxos_core::{ClusterId, NodeId};
+
+    use super::*;
+    use crate::log::disk::{DiskOperation, Preparation};
+
+    #[derive(Debug)]
+    struct NoDescriptors;
+
+    fn fail<T>(name: &str) -> Result<T, DiskError> {
+        Err(DiskError::new(DiskOperation::Read, name, Errno::MFILE.into()))
+    }
+
+    impl Disk for NoDescriptors {
+        fn path(&self) -> &Path {
+            Path::new(".")
+        }
+        fn list(&mut self) -> Result<Vec<String>, DiskError> {
+            fail(".")
+        }
+        fn prepare(&mut self, _: &str, _: u64) {}
+        fn create(&mut self, name: &str, _: u64) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn preparation(&mut self) -> Preparation {
+            Preparation::Nothing
+        }
+        fn ready(&mut self, name: &str) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn read(&mut self, name: &str) -> Result<Vec<u8>, DiskError> {
+            fail(name)
+        }
+        fn read_at(&mut self, name: &str, _: u64, _: usize) -> Result<Vec<u8>, DiskError> {
+            fail(name)
+        }
+        fn write_at(&mut self, name: &str, _: u64, _: &[u8]) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn sync(&mut self, name: &str) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn rename(&mut self, name: &str, _: &str) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn remove(&mut self, name: &str) -> Result<(), DiskError> {
+            fail(name)
+        }
+        fn sync_dir(&mut self) -> Result<(), DiskError> {
+            fail(".")
+        }
+    }
+
+    #[test]
+    fn a_lack_of_file_descriptors_does_not_look_like_a_missing_slot() {
+        let log = RetainedLog::default();
+        log.on_written(1, segment::Extent { highest: Slot(5), bytes: 100 });
+        let checksum = Checksum::new(ClusterId(1), NodeId(1));
+        let mut reader = ChosenReader::new(Box::new(NoDescriptors), checksum, log);
+        let answers = [5, 6].map(|slot| reader.read(LogReaderId::Client(1), Slot(slot), 1, 1));
+        assert_eq!(answers, [None, Some(Vec::new())]);
     }
 }

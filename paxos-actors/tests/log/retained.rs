@@ -38,7 +38,7 @@ fn write(log: &mut Log, slots: Range<u64>) -> Result<(), LogError> {
 fn read_from(log: &Log, mut slot: u64) -> u64 {
     let mut reader = log.chosen_reader().unwrap();
     loop {
-        let values = reader.read(PEER, Slot(slot), 5, usize::MAX);
+        let values = reader.read(PEER, Slot(slot), 5, usize::MAX).unwrap();
         if values.is_empty() {
             return slot;
         }
@@ -168,7 +168,21 @@ fn votes_beyond_the_memory_of_a_reader_are_read_again() {
     log.append(&[accepted(1, 1, "late")]).unwrap();
     log.append(&[1, 2, 3, 4].map(|slot| chosen(slot, 1))).unwrap();
     let mut reader = log.chosen_reader().unwrap();
-    assert_eq!([1, 4].map(|first| reader.read(PEER, Slot(first), 9, usize::MAX).len()), [3, 1]);
+    let counts = [1, 4].map(|first| reader.read(PEER, Slot(first), 9, usize::MAX).unwrap().len());
+    assert_eq!(counts, [3, 1]);
+}
+
+#[test]
+fn a_repeated_read_needs_no_disk() {
+    let (machine, log) = held_log();
+    let mut reader = log.chosen_reader().unwrap();
+    let mut read = |first, count| reader.read(CLIENT, Slot(first), count, usize::MAX).unwrap();
+    let values = read(1, 5);
+    machine.at().faults.unreadable = true;
+    assert_eq!(read(1, 5), values);
+    assert_eq!(read(5, 1), values[4..]);
+    machine.at().faults.unreadable = false;
+    assert_eq!(read(5, 99).len(), 25);
 }
 
 #[test]

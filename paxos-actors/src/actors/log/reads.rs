@@ -41,7 +41,7 @@ impl SegmentReads {
             for ReadSegments { reader, first, values_max, bytes_max, answer } in queue {
                 let values = disk.read(reader, first, values_max, bytes_max);
                 shared.lock().remove(&reader);
-                answer(Some(values));
+                answer(values);
             }
         })?;
         Ok(Self::Thread { reads, waiting })
@@ -51,7 +51,7 @@ impl SegmentReads {
         match self {
             Self::Inline(disk) => {
                 let values = disk.read(read.reader, read.first, read.values_max, read.bytes_max);
-                (read.answer)(Some(values));
+                (read.answer)(values);
             }
             Self::Thread { reads, waiting } => {
                 let has_room = waiting.lock().len() < READS_MAX;

@@ -24,6 +24,7 @@ impl World<'_> {
         running.retained().hold(peer, fetch.first);
         let Some(reader) = &mut running.chosen_reader else { return Ok(()) };
         let values = reader.read(peer, fetch.first, fetch.values_max, fetch.bytes_max);
+        let Some(values) = values else { return Ok(()) };
         self.counts.slots_from_disk += values.len() as u64;
         self.send(fetch.answer(values))
     }
