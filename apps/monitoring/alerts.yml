@@ -75,6 +75,11 @@ groups:
         expr: max by (job) (paxos_backup_gaps) > 0
         annotations:
           summary: "Some moments cannot be restored: `backup --verify` names them"
+      - alert: PaxosBackupBaseFails
+        expr: max by (job) (paxos_backup_failed_bases) >= 3
+        for: 5m
+        annotations:
+          summary: "`backup --follow` gets no new base, so its folder only grows: read its log"
       - alert: PaxosLeaderChanges
         expr: max by (job) (sum by (job, instance) (increase(paxos_leader_changes_total[10m]))) > 5
         annotations:

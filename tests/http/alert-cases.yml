@@ -50,6 +50,8 @@ tests:
       - {series: 'paxos_backups{job="gap"}', values: 1+0x60}
       - {series: 'paxos_backup_lag_seconds{job="gap"}', values: 1+0x60}
       - {series: 'paxos_backup_gaps{job="gap"}', values: 1+0x60}
+      - {series: 'paxos_backup_failed_bases{job="gap"}', values: 1+0x60}
+      - {series: 'paxos_backup_failed_bases{job="bases"}', values: 0+1x60}
     promql_expr_test:
       - eval_time: 10m
         expr: count by (alertname, job) (ALERTS{alertstate="firing", alertname=~"PaxosBackup.*"})
@@ -57,3 +59,4 @@ tests:
           - {labels: '{alertname="PaxosBackupLags", job="late"}', value: 1}
           - {labels: '{alertname="PaxosBackupGone", job="gone"}', value: 1}
           - {labels: '{alertname="PaxosBackupGap", job="gap"}', value: 1}
+          - {labels: '{alertname="PaxosBackupBaseFails", job="bases"}', value: 1}

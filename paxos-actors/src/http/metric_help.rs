@@ -2,7 +2,7 @@
 
 use metrics::describe_gauge;
 
-const HELP: [(&str, &str); 37] = [
+const HELP: [(&str, &str); 38] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -28,6 +28,7 @@ const HELP: [(&str, &str); 37] = [
     ("paxos_backups", "Continuous backups that have reported within an hour."),
     ("paxos_backup_lag_seconds", "The longest lag of these backups."),
     ("paxos_backup_gaps", "The most gaps in the log of one of these backups."),
+    ("paxos_backup_failed_bases", "The most bases that have failed in a row for one backup."),
     ("paxos_link_up", "1 if the link to a peer is connected."),
     ("paxos_link_sent_total", "Messages sent to a peer."),
     ("paxos_link_dropped_total", "Messages for a peer that were dropped."),

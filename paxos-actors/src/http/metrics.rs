@@ -129,8 +129,10 @@ impl Metrics {
         gauge!("paxos_backups").set(backups.len() as f64);
         let lag = backups.iter().map(|(lag, _)| *lag).max();
         gauge!("paxos_backup_lag_seconds").set(lag.unwrap_or_default());
-        let gaps = backups.iter().map(|(_, gaps)| *gaps).max();
+        let gaps = backups.iter().map(|(_, report)| report.gaps).max();
         gauge!("paxos_backup_gaps").set(gaps.unwrap_or_default() as f64);
+        let failed = backups.iter().map(|(_, report)| report.failed_bases).max();
+        gauge!("paxos_backup_failed_bases").set(failed.unwrap_or_default() as f64);
     }
 
     fn describe_keys(&self) {

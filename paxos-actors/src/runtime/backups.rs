@@ -31,11 +31,11 @@ impl KnownBackups {
         }
     }
 
-    /// The lag and the number of gaps of each backup.
-    pub(crate) fn at(&self, now: Time) -> Vec<(Duration, u64)> {
+    /// The present lag and the last report of each backup.
+    pub(crate) fn at(&self, now: Time) -> Vec<(Duration, BackupProgress)> {
         let condition = |(at, progress): &(Time, BackupProgress)| {
             let silence = Some(now.since(*at)).filter(|it| *it >= SILENT_AFTER).unwrap_or_default();
-            (silence < FORGOTTEN_AFTER).then(|| (lag_after(progress, silence), progress.gaps))
+            (silence < FORGOTTEN_AFTER).then(|| (lag_after(progress, silence), *progress))
         };
         self.0.values().filter_map(condition).collect()
     }
@@ -55,11 +55,14 @@ mod tests {
         let at = |time| Time(0).after(seconds(time));
         let mut progress = BackupProgress::default();
         progress.lag = Some(seconds(1));
+        progress.failed_bases = 3;
         backups.on_report(at(0), progress);
-        assert_eq!(backups.at(at(5)), [(seconds(1), 0)]);
-        assert_eq!(backups.at(at(50)), [(seconds(51), 0)]);
+        assert_eq!(backups.at(at(5)), [(seconds(1), progress)]);
+        assert_eq!(backups.at(at(50)), [(seconds(51), progress)]);
         backups.on_report(at(60), BackupProgress::default());
-        assert_eq!(backups.at(at(60)), [(seconds(61), 0)]);
+        progress.lag = Some(seconds(61));
+        progress.failed_bases = 0;
+        assert_eq!(backups.at(at(60)), [(seconds(61), progress)]);
         assert_eq!(backups.at(at(4000)), []);
         for backup in 0..20 {
             progress.backup = backup;

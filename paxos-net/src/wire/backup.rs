@@ -53,6 +53,8 @@ pub struct BackupProgress {
     pub lag: Option<Duration>,
     /// The number of places at which its log lacks slots.
     pub gaps: u64,
+    /// The number of attempts at a new base that have failed in a row.
+    pub failed_bases: u64,
 }
 
 impl LogPage {

@@ -244,6 +244,7 @@ fn a_gap_shows_in_the_metrics_until_it_expires() {
     cluster.incr("hits", 1);
     follower.wait_for_line("base after");
     await_metric("\npaxos_backup_gaps 0\n");
+    await_metric("\npaxos_backup_failed_bases 0\n");
     stop(&cluster, follower);
     verify(&folder).0.assert_ok();
     let [_, newest] = &files(&folder, "snap")[..] else { panic!("two bases stay") };

@@ -178,6 +178,8 @@ impl Follower<'_> {
                     Err(TryRecvError::Empty) => return Ok(()),
                     done => done?,
                 };
+                let failed = &self.monitor.failed_bases;
+                failed.set(if done.is_ok() { 0 } else { failed.get() + 1 });
                 match done {
                     Ok(Some(end)) => NextBase::Ready { end, pause },
                     Ok(None) => NextBase::Waiting { until: now, has_failed: false },

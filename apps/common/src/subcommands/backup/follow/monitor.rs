@@ -23,6 +23,7 @@ pub(super) struct LagMonitor {
     /// The first slot that is not durable in the folder.
     pub(super) stored: watch::Sender<Slot>,
     pub(super) gaps: Cell<u64>,
+    pub(super) failed_bases: Cell<u64>,
     /// A quorum has confirmed that all slots below this one are chosen.
     pub(super) confirmed: Cell<Slot>,
     /// The folder has all commands that were acknowledged before this moment.
@@ -53,6 +54,7 @@ impl LagMonitor {
             progress.needs = Slot(self.stored.borrow().0.saturating_sub(1)).max(Slot::FIRST);
             progress.lag = self.current_at.get().map(|at| at.elapsed());
             progress.gaps = self.gaps.get();
+            progress.failed_bases = self.failed_bases.get();
             let is_late = progress.lag.unwrap_or(began.elapsed()) > NOTABLE_LAG;
             if std::mem::replace(&mut was_late, is_late) != is_late {
                 output.message(match is_late {
