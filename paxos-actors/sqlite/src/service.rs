@@ -1,5 +1,7 @@
 //! The trait of a service on SQLite.
 
+use std::any::TypeId;
+
 use paxos_actors::database::QueryContext;
 use paxos_actors::service::SessionId;
 use paxos_actors::{Access, AccessContext, Context, Encoding, ServiceRefusal, Time};
@@ -71,7 +73,8 @@ pub trait SqlService: 'static {
         caller: AccessContext<'_>,
         access: Access<'_, Self::Command, Self::Query>,
     ) -> Result<bool, ServiceRefusal> {
-        let _ = (reader, caller, access);
+        let _ = (caller, access);
+        reader.service_without_rule.set(Some(TypeId::of::<Self>()));
         Ok(true)
     }
 

@@ -1,5 +1,7 @@
 //! How a service runs SQL.
 
+use std::any::TypeId;
+use std::cell::Cell;
 use std::ops::Deref;
 
 use rusqlite::{Error, Result, Row, ToSql};
@@ -19,6 +21,8 @@ const RESULT_BYTES_MAX: usize = 64 << 20;
 pub struct SqlReader<'a> {
     connection: &'a GuardedConnection,
     may_write: bool,
+    /// The service whose default `allows` has run. A rule may call that of another service.
+    pub(crate) service_without_rule: Cell<Option<TypeId>>,
 }
 
 /// The changes of one call. It is also a [`SqlReader`], which sees them, and which may run
@@ -37,7 +41,7 @@ impl<F: FnMut(&Row<'_>) -> Result<bool>> ResultSink for F {
 
 impl<'a> SqlReader<'a> {
     pub(crate) fn new(connection: &'a GuardedConnection) -> Self {
-        SqlReader { connection, may_write: false }
+        SqlReader { connection, may_write: false, service_without_rule: Cell::default() }
     }
 
     /// The version of the service that the schema has: the last migration that has ended.
@@ -116,7 +120,7 @@ impl<'a> SqlReader<'a> {
 
 impl<'a> SqlTransaction<'a> {
     pub(crate) fn new(connection: &'a GuardedConnection) -> Self {
-        SqlTransaction(SqlReader { connection, may_write: true })
+        SqlTransaction(SqlReader { may_write: true, ..SqlReader::new(connection) })
     }
 
     /// Runs statements, and returns how many rows they have inserted, updated or deleted. Changes

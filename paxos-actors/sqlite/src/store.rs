@@ -1,6 +1,7 @@
 //! Makes a service with a database of a [`SqlService`].
 
-use std::cell::RefCell;
+use std::any::TypeId;
+use std::cell::{Cell, RefCell};
 use std::io::{self, BufRead, Write};
 use std::marker::PhantomData;
 use std::path::Path;
@@ -33,6 +34,8 @@ pub struct SqlStore<S> {
     views: Arc<()>,
     /// The last migration that a commit has.
     committed_version: u32,
+    /// Whether `S::allows` has turned out to be the default, which needs no reader.
+    has_no_rule: Cell<bool>,
     queries: QueryLimits,
     service: PhantomData<fn() -> S>,
 }
@@ -133,6 +136,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
             committed_version: writer.position.version,
             writer: RefCell::new(writer),
             views: Arc::default(),
+            has_no_rule: Cell::new(false),
             queries: config.queries,
             service: PhantomData,
         };
@@ -170,11 +174,18 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         caller: AccessContext<'_>,
         access: Access<'_, S::Command, S::Query>,
     ) -> io::Result<bool> {
+        if self.has_no_rule.get() {
+            return Ok(true);
+        }
         // Before the first migration, there are neither tables nor events. The node asks again.
         if matches!(access, Access::Watch(_)) && self.version() == 0 {
             return Ok(true);
         }
-        let allows = self.writer.borrow_mut().read_for_hook(|it| S::allows(it, caller, access))?;
+        let allows = self.writer.borrow_mut().read_for_hook(|reader| {
+            let allows = S::allows(reader, caller, access);
+            self.has_no_rule.set(reader.service_without_rule.get() == Some(TypeId::of::<S>()));
+            allows
+        })?;
         Ok(ServiceRefusal::logged("allows", allows))
     }
 
@@ -294,5 +305,70 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         Ok(writer.run(&mut context, None, move |transaction, _| {
             S::on_restore(transaction, first_number)
         })??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Verdict<T> = Result<T, ServiceRefusal>;
+
+    struct WithoutRule;
+    struct AdminsOnly;
+
+    impl SqlService for WithoutRule {
+        const NAME: &'static str = "test";
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+
+        fn apply(_: &SqlTransaction<'_>, _: &mut Context<'_>, (): ()) -> Verdict<()> {
+            Ok(())
+        }
+
+        fn query(_: &SqlReader<'_>, _: &QueryContext, (): ()) -> Verdict<()> {
+            Ok(())
+        }
+    }
+
+    impl SqlService for AdminsOnly {
+        const NAME: &'static str = "test";
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+
+        fn apply(_: &SqlTransaction<'_>, _: &mut Context<'_>, (): ()) -> Verdict<()> {
+            Ok(())
+        }
+
+        fn query(_: &SqlReader<'_>, _: &QueryContext, (): ()) -> Verdict<()> {
+            Ok(())
+        }
+
+        fn allows(
+            reader: &SqlReader<'_>,
+            caller: AccessContext<'_>,
+            access: Access<'_, (), ()>,
+        ) -> Verdict<bool> {
+            Ok(WithoutRule::allows(reader, caller, access)? && caller.is_admin())
+        }
+    }
+
+    /// The verdicts for an admin and then a client, and whether the store skips the rule.
+    fn verdicts<S: SqlService<Command = ()>>() -> ([bool; 2], bool) {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, _) = SqlStore::<S>::open(&SqlConfig::default(), folder.path()).unwrap();
+        let callers = ["admin/a", "client/b"].map(|identity| AccessContext::new(identity, 1));
+        let allowed = callers.map(|caller| store.allows(caller, Access::Command(&())).unwrap());
+        (allowed, store.has_no_rule.get())
+    }
+
+    #[test]
+    fn only_the_default_rule_of_the_service_itself_is_skipped() {
+        assert_eq!(verdicts::<WithoutRule>(), ([true, true], true));
+        assert_eq!(verdicts::<AdminsOnly>(), ([true, false], false));
     }
 }
