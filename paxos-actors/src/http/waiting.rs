@@ -115,3 +115,35 @@ async fn respond(
     };
     Ok(body::refuse(request, error))
 }
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::{TestRequest, call_service, init_service, read_body};
+
+    use super::*;
+    use crate::config::settings::NodeSettings;
+    use crate::http::login::{Authenticate, HttpLogin};
+
+    async fn shows_reason(authenticate: Option<Authenticate>, path: &str) -> bool {
+        let (folder, settings) = (tempfile::tempdir().unwrap(), NodeSettings::default());
+        let address = "127.0.0.1:0".parse().unwrap();
+        let access = HttpAccess::new(address, folder.path(), &settings, authenticate).unwrap();
+        let state = WaitingState { access, https: None, reason: Mutex::new("secret".to_owned()) };
+        let app = App::new().app_data(web::Data::new(state)).wrap(from_fn(respond));
+        let app = init_service(app).await;
+        let request = TestRequest::with_uri(path).insert_header(("host", "localhost"));
+        let response = call_service(&app, request.to_request()).await;
+        assert_eq!(response.status().as_u16(), 503, "{path}");
+        let text = read_body(response).await;
+        String::from_utf8_lossy(&text).contains("secret")
+    }
+
+    #[actix_rt::test]
+    async fn an_authenticated_user_gets_no_reason() {
+        for path in ["/readyz", "/v1/status"] {
+            let as_user: Authenticate = Arc::new(|_: &HttpLogin<'_>| Some("reader".to_owned()));
+            assert!(shows_reason(None, path).await, "{path}");
+            assert!(!shows_reason(Some(as_user), path).await, "{path}");
+        }
+    }
+}
