@@ -7,6 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use fjall::{Keyspace, Readable, Slice, Snapshot};
+use paxos_actors::database::DatabaseDamage;
 
 use crate::stored_keys::{are_unordered, entry_of, is_long, stored_key, stored_range};
 
@@ -138,7 +139,7 @@ impl Iterator for TreeEntries<'_> {
     }
 }
 
-/// Keeps the kind of an error of the system. Damage gets the kind `InvalidData`.
+/// Keeps the kind of an error of the system.
 pub(crate) fn failed(error: impl Into<fjall::Error>) -> io::Error {
     match error.into() {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error,
@@ -149,7 +150,7 @@ pub(crate) fn failed(error: impl Into<fjall::Error>) -> io::Error {
             | fjall::LsmError::InvalidTag(_)
             | fjall::LsmError::InvalidTrailer
             | fjall::LsmError::Unrecoverable,
-        ) => io::Error::new(io::ErrorKind::InvalidData, error),
+        ) => DatabaseDamage::new(error).into(),
         error => io::Error::other(error),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use paxos_actors::database::DatabaseDamage;
 use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT, SQLITE_IOERR_SHMSIZE};
 use rusqlite::{Error, ErrorCode};
 
@@ -49,6 +50,10 @@ pub(crate) fn classify(
 
 /// An error of the store's own statements.
 pub(crate) fn failed(error: Error) -> io::Error {
+    let codes = error.sqlite_error().map(|it| (it.code, it.extended_code.get()));
+    if matches!(codes, Some((ErrorCode::NotADatabase, _) | (_, SQLITE_CORRUPT))) {
+        return DatabaseDamage::new(error).into();
+    }
     io::Error::new(error.sqlite_error().map_or(io::ErrorKind::Other, kind_of), error)
 }
 
@@ -61,7 +66,6 @@ pub(crate) fn violation(reason: &str) -> Error {
 fn kind_of(error: &rusqlite::ffi::Error) -> io::ErrorKind {
     match (error.code, error.extended_code.get()) {
         (ErrorCode::DiskFull, _) | (_, SQLITE_IOERR_SHMSIZE) => io::ErrorKind::StorageFull,
-        (ErrorCode::NotADatabase, _) | (_, SQLITE_CORRUPT) => io::ErrorKind::InvalidData,
         _ => io::ErrorKind::Other,
     }
 }

@@ -8,7 +8,7 @@ use paxos_net::{BindError, CredentialsError};
 use thiserror::Error;
 
 use crate::config::cluster_file::{ClusterFile, ClusterFileError};
-use crate::database::DatabaseError;
+use crate::database::{DatabaseDamage, DatabaseError};
 use crate::log::{LockError, OpenError, SnapshotError};
 
 /// Why a node did not start.
@@ -154,7 +154,7 @@ impl StartError {
     /// directory or a wrong program is no such proof.
     pub(crate) fn is_lost_data(&self) -> bool {
         if let StartError::Database(DatabaseError::Io { source, .. }) = self {
-            return source.kind() == std::io::ErrorKind::InvalidData;
+            return source.get_ref().is_some_and(|cause| cause.is::<DatabaseDamage>());
         }
         matches!(
             self,

@@ -59,3 +59,23 @@ pub enum DatabaseError {
         trimmed: Slot,
     },
 }
+
+/// The files of a database are certainly damaged. Return it from
+/// [`open`](crate::DiskStateMachine::open) with `.into()`: a node that may
+/// [rejoin](crate::NodeBuilder::rejoin) then gives up its whole data directory.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct DatabaseDamage(String);
+
+impl DatabaseDamage {
+    /// Damage with this description.
+    pub fn new(reason: impl ToString) -> Self {
+        DatabaseDamage(reason.to_string())
+    }
+}
+
+impl From<DatabaseDamage> for io::Error {
+    fn from(damage: DatabaseDamage) -> Self {
+        io::Error::other(damage)
+    }
+}

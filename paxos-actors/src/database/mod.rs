@@ -14,7 +14,7 @@ mod refusal;
 mod retention;
 mod state_machine;
 
-pub use self::error::DatabaseError;
+pub use self::error::{DatabaseDamage, DatabaseError};
 pub use self::handle::Database;
 pub(crate) use self::handle::{AnyReader, Opened, Opener, View};
 pub(crate) use self::mark::{head_of, mark_of};

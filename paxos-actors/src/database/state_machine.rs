@@ -57,8 +57,8 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// renamed.
     ///
     /// # Errors
-    /// If the database cannot be opened, or is damaged. The kind [`io::ErrorKind::InvalidData`]
-    /// means damage: a node that may [rejoin](crate::NodeBuilder::rejoin) then does so.
+    /// If the database cannot be opened, or is damaged. Only a
+    /// [`DatabaseDamage`](super::DatabaseDamage) starts a rejoin.
     fn open(config: &Self::Config, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)>;
 
     /// Runs a command in the open transaction.

@@ -59,7 +59,7 @@ pub use read_times::ReadTimes;
 pub use retained::{LogReaderId, RetainedLog};
 pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
-pub(crate) use segment::is_log_file;
+pub(crate) use segment::{is_log_file, is_spare};
 pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;

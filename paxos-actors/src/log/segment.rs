@@ -58,7 +58,7 @@ pub(super) fn parse_retained(name: &str) -> Option<(u32, Range<Slot>, u64)> {
 }
 
 /// Whether the file with this name holds no needed data and can become a segment.
-pub(super) fn is_spare(name: &str) -> bool {
+pub(crate) fn is_spare(name: &str) -> bool {
     name == NEXT || (name.starts_with("spare-") && name.ends_with(".tmp"))
 }
 

@@ -8,9 +8,9 @@ use paxos_core::{ClusterId, Life, NodeId};
 use crate::config::start_error::StartError;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FormatError, IDENTITY,
-    LOCK, OpenError, belongs_to_log, format_for_rejoin, read_identity,
+    LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare, read_identity,
 };
-use crate::runtime::database_folder::is_database;
+use crate::runtime::database_folder::{bytes_in, is_database};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::rejoin";
@@ -18,6 +18,9 @@ const LOG_TARGET: &str = "paxos_actors::rejoin";
 /// Damaged files move to a folder with this name and a number. It lies inside the data directory,
 /// which can be a mount point.
 const DAMAGED: &str = "damaged-";
+
+/// The folder has this name until it is complete, so that a crash does not split the files.
+const UNFINISHED: &str = "damaged-unfinished";
 
 /// The maximum number of such folders. A disk that fails more often needs an operator.
 const DAMAGED_MAX: u32 = 8;
@@ -72,6 +75,32 @@ impl LostDirectory {
             || !remains(&self.path).is_ok_and(|found| found == self.remains)
     }
 
+    /// Deletes the spare files, which are no part of the log and can fill half of the disk.
+    pub(super) fn remove_spares(&mut self) -> Result<(), StartError> {
+        for name in self.remains.iter().filter(|name| is_spare(name)) {
+            Directory::new(&self.path).remove(name).map_err(OpenError::Disk)?;
+        }
+        self.remains.retain(|name| !is_spare(name));
+        Ok(())
+    }
+
+    pub(super) fn free_bytes(&self) -> u64 {
+        Directory::new(&self.path).free_bytes().unwrap_or(u64::MAX)
+    }
+
+    /// Why a new copy of the snapshots and the database would not fit beside the damaged one.
+    pub(super) fn lack_of_space(&self, free: u64) -> Option<String> {
+        let folders = self.remains.iter().map(|it| self.path.join(it)).filter(|it| it.is_dir());
+        let needed: u64 = folders.map(|folder| bytes_in(&folder)).sum();
+        (free < needed).then(|| {
+            format!(
+                "it needs {} MB of free space beside its damaged data: make room, or empty {}",
+                needed.div_ceil(1_000_000),
+                self.path.display()
+            )
+        })
+    }
+
     /// On a full disk, each start would otherwise change the membership for a life that never runs.
     pub(super) fn check_space(&self) -> Result<(), StartError> {
         let path = self.path.join(PROBE);
@@ -84,8 +113,13 @@ impl LostDirectory {
     ///
     /// Invariant: the identity moves first, so no node starts on the rest after a crash.
     pub(super) fn move_aside(&mut self) -> Result<Option<PathBuf>, StartError> {
-        if self.remains.is_empty() {
+        if self.remains.is_empty() && !self.path.join(UNFINISHED).exists() {
             return Ok(None);
+        }
+        let unfinished = self.path.join(UNFINISHED);
+        if self.remains.iter().any(|name| unfinished.join(name).exists()) {
+            let path = unfinished.display();
+            return Err(StartError::Rejoin(format!("{path} has other damaged data: move it away")));
         }
         let mut folders = (1..=DAMAGED_MAX).map(|it| self.path.join(format!("{DAMAGED}{it}")));
         let Some(folder) = folders.find(|folder| !folder.exists()) else {
@@ -110,17 +144,23 @@ impl LostDirectory {
     }
 
     fn move_to(&self, folder: &Path) -> Result<(), DiskError> {
-        let mut aside = Directory::create(folder)?;
+        let unfinished = self.path.join(UNFINISHED);
+        let mut aside = match unfinished.exists() {
+            true => Directory::new(&unfinished),
+            false => Directory::create(&unfinished)?,
+        };
         for name in &self.remains {
             let from = self.path.join(name);
-            fs::rename(&from, folder.join(name))
+            fs::rename(&from, unfinished.join(name))
                 .map_err(|source| DiskError::new(DiskOperation::Rename, &from, source))?;
             if name == IDENTITY || Some(name) == self.remains.last() {
                 aside.sync_dir()?;
                 Directory::new(&self.path).sync_dir()?;
             }
         }
-        Ok(())
+        fs::rename(&unfinished, folder)
+            .map_err(|source| DiskError::new(DiskOperation::Rename, &unfinished, source))?;
+        Directory::new(&self.path).sync_dir()
     }
 }
 
@@ -149,4 +189,22 @@ fn refuse_foreign_files(path: &Path) -> Result<(), StartError> {
         "{} is no data directory, because it contains {name:?}: check the path",
         path.display()
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_state_needs_space_for_a_second_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data");
+        Directory::create(&path).unwrap();
+        let lock = DirectoryLock::acquire(&path).unwrap();
+        fs::create_dir(path.join("database")).unwrap();
+        fs::write(path.join("database/file"), [1; 8192]).unwrap();
+        let lost = LostDirectory { remains: remains(&path).unwrap(), path, lock, life: None };
+        assert!(lost.lack_of_space(1).unwrap().contains("needs 1 MB"));
+        assert_eq!(lost.lack_of_space(8192), None);
+    }
 }

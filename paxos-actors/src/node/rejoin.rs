@@ -39,7 +39,11 @@ pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
             Err(error) if error.is_lost_data() && launch.may_rejoin()? => error,
             result => return result,
         };
-        match attempt(&launch, &loss, &mut moved_to).await {
+        let outcome = attempt(&launch, &loss, &mut moved_to).await;
+        // The further sentences are advice for a node that does not rejoin.
+        let text = loss.to_string();
+        let loss = text.split_once(". ").map_or(&*text, |(first, _)| first);
+        match outcome {
             Ok(()) => {
                 tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
                 return start(launch).await;
@@ -132,6 +136,10 @@ async fn request_life(
     let identity = identity_in(&plan, launch)?;
     if directory.precedes(plan.former) {
         return Err(StartError::Rejoin(PeerRefusal::FormerLife { node }.to_string()).into());
+    }
+    directory.remove_spares()?;
+    if let Some(why) = directory.lack_of_space(directory.free_bytes()) {
+        return Err(Setback::Wait(why));
     }
     directory.check_space()?;
     // After a request without an answer, these files would look like those of a former life.

@@ -390,7 +390,7 @@ fn remove(folder: &Path) -> io::Result<()> {
     }
 }
 
-fn bytes_in(folder: &Path) -> u64 {
+pub(crate) fn bytes_in(folder: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes_in(&entry.path()),
         // A file may be sparse.

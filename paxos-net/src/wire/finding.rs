@@ -184,8 +184,10 @@ impl Symptom {
             Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | Other => {
                 Severity::Fault
             }
-            DiskStalled | DiskFull | Rejoining | Behind | Starting => Severity::Unreliable,
-            Down | Forked | DiskHung | CutOff | NoLeader | FarBehind => Severity::Unready,
+            DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
+            Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind => {
+                Severity::Unready
+            }
             Blocked => Severity::Stuck,
         }
     }

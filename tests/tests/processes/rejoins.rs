@@ -205,6 +205,7 @@ fn empty_nodes_wait_for_a_quorum_of_the_others() {
     assert_eq!([2, 3].map(statuses), [[200, 503, 401], [200, 503, 503]]);
     let has_reason = |node| text_of(cluster.http_address(node), "/readyz").contains("to rejoin: ");
     assert_eq!([2, 3].map(has_reason), [false, true]);
+    assert!(!three.stderr().contains("members replace"), "{}", three.stderr());
     two.signal(Signal::TERM);
     two.wait().assert_ok();
     copy(kept, data(&cluster, 2));
@@ -225,11 +226,14 @@ fn damaged_data_is_kept_and_a_former_life_is_refused() {
     (1..=8).for_each(|number| fs::create_dir(data.join(format!("damaged-{number}"))).unwrap());
     let refused = cluster.serve(3, &[]).wait();
     assert!(refused.code == Some(78) && refused.stderr.contains("has 8 folders"), "{refused:?}");
-    fs::remove_dir(data.join("damaged-1")).unwrap();
+    // As after a crash during the move.
+    fs::rename(data.join("damaged-1"), data.join("damaged-unfinished")).unwrap();
+    fs::rename(data.join("identity.json"), data.join("damaged-unfinished/identity.json")).unwrap();
     cluster.start(3);
     assert_eq!(cluster.get_via("hits", 3), 5);
     for name in fs::read_dir(&former).unwrap().map(|entry| entry.unwrap().file_name()) {
-        assert!(name == "lock" || data.join("damaged-1").join(&name).exists(), "{name:?}");
+        let has_data = name != "lock" && !name.to_string_lossy().ends_with(".tmp");
+        assert_eq!(data.join("damaged-1").join(&name).exists(), has_data, "{name:?}");
     }
 
     cluster.kill(3);
