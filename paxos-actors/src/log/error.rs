@@ -71,10 +71,10 @@ impl From<DiskError> for LogError {
 pub enum OpenError {
     /// The data directory is missing or empty.
     #[error(
-        "the data directory {} is missing or empty. Check the path first. If the data is lost, \
-         the node must come back as a new member under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`. Never \
-         create an empty directory for the old id: the node could break its earlier promises",
+        "the data directory {} is missing or empty. Check the path first. If the data is lost, the \
+         node must either keep its id with `serve --rejoin`, or become a new member under a new \
+         id: use `members replace`. Never create an empty directory for the old id: the node could \
+         break its earlier promises",
         path.display()
     )]
     MissingData {
@@ -85,9 +85,8 @@ pub enum OpenError {
     #[error(
         "{} is missing from a data directory that is not empty. Check the path first. If the \
          creation of the directory was interrupted and the node has never run, remove it and \
-         create it again; otherwise data is lost and the node must come back as a new member \
-         under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`",
+         create it again; otherwise data is lost and the node must either keep its id with \
+         `serve --rejoin`, or become a new member under a new id: use `members replace`",
         path.display()
     )]
     NoIdentity {
@@ -96,9 +95,8 @@ pub enum OpenError {
     },
     /// The identity file is damaged.
     #[error(
-        "{} is damaged: {reason}. Nothing was changed. The node must come back as a new member \
-         under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`",
+        "{} is damaged: {reason}. Nothing was changed. The node must either keep its id with \
+         `serve --rejoin`, or become a new member under a new id: use `members replace`",
         path.display()
     )]
     DamagedIdentity {
@@ -168,9 +166,8 @@ pub enum OpenError {
     /// A segment is missing.
     #[error(
         "the log segment {} is missing. Nothing was changed. Restore the file if you have an \
-         unmodified copy; otherwise the node must come back as a new member under a new id: use \
-         `members replace`, \
-         or keep the id with `serve --rejoin`",
+         unmodified copy; otherwise the node must either keep its id with `serve --rejoin`, or \
+         become a new member under a new id: use `members replace`",
         path.display()
     )]
     MissingSegment {
@@ -179,11 +176,10 @@ pub enum OpenError {
     },
     /// Synced data has changed on disk.
     #[error(
-        "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may \
-         contain a promise. Nothing was changed. The node must come back as a new member \
-         under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`. If no quorum is left, `restore` makes a new \
-         cluster of this directory",
+        "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may contain a \
+         promise. Nothing was changed. The node must either keep its id with `serve --rejoin`, or \
+         become a new member under a new id: use `members replace`. If no quorum is left, \
+         `restore` makes a new cluster of this directory",
         path.display(), next_valid_record(*follows)
     )]
     Damaged {

@@ -113,9 +113,9 @@ pub enum LockError {
     },
     /// The data directory does not exist.
     #[error(
-        "there is no data directory {}. Check the path. If the data is lost, the node must come \
-         back as a new member under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`",
+        "there is no data directory {}. Check the path. If the data is lost, the node must either \
+         keep its id with `serve --rejoin`, or become a new member under a new id: use \
+         `members replace`",
         path.display()
     )]
     NoDirectory {

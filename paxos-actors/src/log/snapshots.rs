@@ -52,11 +52,10 @@ impl Default for SnapshotOptions {
 pub enum SnapshotError {
     /// A snapshot has changed on disk.
     #[error(
-        "the snapshot {} is damaged: {reason}. Restore the file if you have an unmodified \
-         copy. If the directory contains an older snapshot, you can also move the damaged file \
-         away: the log reaches back to the older one. Otherwise the node must come back as a \
-         new member under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`",
+        "the snapshot {} is damaged: {reason}. Restore the file if you have an unmodified copy. If \
+         the directory contains an older snapshot, you can also move the damaged file away: the \
+         log reaches back to the older one. Otherwise the node must either keep its id with \
+         `serve --rejoin`, or become a new member under a new id: use `members replace`",
         path.display()
     )]
     Damaged {
@@ -68,9 +67,8 @@ pub enum SnapshotError {
     /// The log was trimmed, and no snapshot covers the removed slots.
     #[error(
         "a snapshot that covers every slot below {} is missing from {}: the log no longer has \
-         these slots. Restore the file if you have a copy; otherwise the node must come back as \
-         a new member under a new id: use `members replace`, \
-         or keep the id with `serve --rejoin`",
+         these slots. Restore the file if you have a copy; otherwise the node must either keep its \
+         id with `serve --rejoin`, or become a new member under a new id: use `members replace`",
         trimmed.0, path.display()
     )]
     Missing {

@@ -52,7 +52,10 @@ pub enum DialError {
         address: String,
     },
     /// The host reports that the port is closed.
-    #[error("no program listens on UDP port {address}: start the node")]
+    #[error(
+        "no program listens on UDP port {address}: start the node, or see its log if it waits to \
+         rejoin"
+    )]
     Closed {
         /// The address that was tried.
         address: SocketAddr,
