@@ -95,6 +95,7 @@ mod tests {
         assert_fields(Form::Struct { id: 1 }, r#","Struct":{"id":1}"#);
         assert_fields(BTreeMap::<u8, u8>::new(), "");
         assert_fields(BTreeMap::from([(1, 2)]), r#","1":2"#);
+        assert_fields(BTreeMap::from([("v", 7)]), r#","v":7"#);
         assert_fields([Some(BTreeMap::from([((1, 2), 3)]))], r#","value":[{"[1,2]":3}]"#);
     }
 }
