@@ -4,7 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use paxos_actors::http::{Arguments, HttpCallerOf, HttpError, Routes, answer, answer_from};
 use paxos_core::{ReadLevel, TopicFilter};
-use paxos_net::{Client, Read};
+use paxos_net::{ClientOf, Read};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
@@ -188,8 +188,8 @@ async fn show(
         value: u64,
     }
     let topic = TopicFilter::Exact(name.clone());
-    let current = async move |client: &Client| {
-        let value = read(&client.typed()?, &name, level).await?;
+    let current = async move |client: &ClientOf<CounterService>| {
+        let value = read(client, &name, level).await?;
         Ok(value.with(Value { value: value.answer }))
     };
     caller.follow(topic, current, |value| Value { value })

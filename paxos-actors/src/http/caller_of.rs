@@ -4,9 +4,11 @@ use std::future::{Ready, ready};
 use std::ops::Deref;
 
 use actix_web::dev::Payload;
-use actix_web::{FromRequest, HttpRequest};
-use paxos_core::{ReadLevel, StateMachine};
-use paxos_net::{ClientOf, Read};
+use actix_web::{FromRequest, HttpRequest, HttpResponse};
+use paxos_core::{ReadLevel, StateMachine, TopicFilter};
+use paxos_net::{Client, ClientError, ClientOf, Read};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{HttpCaller, HttpError};
 
@@ -44,6 +46,21 @@ impl<S: StateMachine> HttpCallerOf<S> {
         level: ReadLevel,
     ) -> Result<Read<S::Answer>, HttpError> {
         self.caller.query::<S>(query, level).await
+    }
+
+    /// Streams a value of the state: as `current` reads it, and after every event on `topic`, as
+    /// `changed` derives it from the event. [`HttpCaller::follow`] describes how a client resumes.
+    ///
+    /// # Errors
+    /// See [`HttpCaller::follow`].
+    pub fn follow<V: Serialize + 'static, E: DeserializeOwned>(
+        &self,
+        topic: TopicFilter,
+        current: impl AsyncFn(&ClientOf<S>) -> Result<Read<V>, ClientError> + 'static,
+        changed: impl Fn(E) -> V + 'static,
+    ) -> Result<HttpResponse, HttpError> {
+        let client = self.client.clone();
+        self.caller.follow(topic, async move |_: &Client| current(&client).await, changed)
     }
 
     /// A client with the identity of the caller. It does not use the `Idempotency-Key` header.

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::own_service::fixtures::jobs::{Command, Jobs};
-use crate::own_service::fixtures::web::answer;
+use crate::own_service::fixtures::web::{answer, first_event};
 use crate::sum::Sum;
 use crate::support::{Cluster, answered};
 
@@ -199,5 +199,28 @@ async fn routes_capture_values_and_follow_the_rules_for_keys_methods_and_headers
     answer(200, server, "HEAD /sum", "").await;
     assert!(answer(405, server, "PUT /sum", "").await.contains("use GET, HEAD"));
     answer(500, server, "GET /other", "").await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_route_follows_a_value_with_the_typed_client() {
+    let cluster = Cluster::init::<Sum>(1);
+    let builder = cluster.builder::<Sum>(1).http(([127, 0, 0, 1], 0).into());
+    let builder = builder.route(Method::GET, "/ids", async |caller, ()| {
+        caller.follow(
+            TopicFilter::Exact("sum".to_owned()),
+            async |client| client.read(&(), ReadLevel::Linearizable).await,
+            |sum: u64| sum,
+        )
+    });
+    let node = builder.spawn_typed().await.unwrap();
+    let server = node.http_address().unwrap();
+    let client = ClientOf::<Sum>::new(config(&cluster)).unwrap();
+    client.execute(&1).await.unwrap();
+    let (id, current) = first_event(server, "").await;
+    assert_eq!(current["value"], 1);
+    client.execute(&2).await.unwrap();
+    client.execute(&4).await.unwrap();
+    assert_eq!(first_event(server, &format!("Last-Event-ID: {id}\r\n")).await.1["value"], 3);
     node.stop().await;
 }
