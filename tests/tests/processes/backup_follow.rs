@@ -313,3 +313,11 @@ async fn only_an_admin_reads_the_log() {
     let connection = client.connect_to_log(NodeId(1), 1, TIMEOUT).await.unwrap();
     assert_eq!(connection.read(Slot::FIRST, TIMEOUT).await.unwrap_err().exit_code(), 77);
 }
+
+#[test]
+fn a_period_that_ends_before_its_start_is_refused() {
+    for (from, until) in [("50", "40"), ("2027-01-05T14:00:00Z", "2027-01-05T14:30:00+01:00")] {
+        run(["backup", "--commands", "F", "--from", from, "--until", until])
+            .assert_error(64, &["--from is after --until"]);
+    }
+}

@@ -107,6 +107,9 @@ impl BackupCommand {
     /// As for [`BackupCommand::run`]. Also if the service cannot decode the copy.
     pub fn run_as<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         if self.commands {
+            if self.from.zip(self.until).is_some_and(|(from, until)| from.is_after(until)) {
+                return Err(Fault::usage("--from is after --until: swap them").into());
+            }
             let folder = BackupFolder::open(&self.dir)?;
             return listing::list_commands::<S>(&folder, self.from, self.until, output);
         }

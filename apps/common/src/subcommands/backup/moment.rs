@@ -26,6 +26,15 @@ pub(super) struct DatedSlot {
 }
 
 impl LogMoment {
+    /// False for a slot and a date, because only the log can order them.
+    pub(super) fn is_after(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Slot(slot), Self::Slot(other)) => slot > other,
+            (Self::Date(date), Self::Date(other)) => date > other,
+            _ => false,
+        }
+    }
+
     /// Whether the end of a base alone shows that the base is newer.
     pub(super) fn precedes_base(self, end: Slot) -> bool {
         matches!(self, Self::Slot(slot) if Slot(slot).next() < end)
