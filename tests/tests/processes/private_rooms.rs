@@ -28,7 +28,10 @@ fn a_private_room_serves_only_its_present_members() {
     let mut tail = cluster.spawn(&["tail", "plans", "-f", "--identity", &bob]);
     run(&cluster, &ada, "say plans first").assert_ok();
     tail.wait_for_line("first");
-    run(&cluster, &ada, "remove plans bob").assert_ok();
+    let mistyped = run(&cluster, &ada, "remove plans bbo");
+    assert!(mistyped.assert_ok().starts_with("client/bbo was not a member of plans"));
+    let removed = run(&cluster, &ada, "remove plans bob");
+    assert_eq!(removed.assert_ok(), "client/bob is no longer a member of plans");
     run(&cluster, &ada, "say plans second").assert_ok();
     assert_eq!(tail.next_line(), None);
     tail.wait().assert_error(77, &["access denied"]);

@@ -8,6 +8,7 @@ use clap::Args;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
+use paxos_core::ReadLevel;
 use paxos_net::client::Read;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -87,13 +88,23 @@ impl ChangeRoomMember {
     pub fn run(&self, is_member: bool, output: &Output) -> anyhow::Result<Exit> {
         let change = RoomMember { room: &self.room, member: &self.member, is_member };
         let command = change.command();
-        self.common
-            .with_client(async |client| {
-                Ok(client.typed::<ChatService>()?.execute(&command).await?)
-            })?
-            .map_err(|error| Fault::new(Exit::CheckFailed, explain(&error)))?;
-        let article = if is_member { "a" } else { "no" };
-        let text = format!("{} is {article} member of {}", self.member, self.room);
+        let (is_unknown, reply) = self.common.with_client(async |client| {
+            // The reply to a removal does not say whether it has found the member.
+            let is_unknown = !is_member && {
+                let before = members(client, &self.room, ReadLevel::Linearizable).await?;
+                !before.answer.contains(&self.member)
+            };
+            Ok((is_unknown, client.typed::<ChatService>()?.execute(&command).await?))
+        })?;
+        reply.map_err(|error| Fault::new(Exit::CheckFailed, explain(&error)))?;
+        let RoomMember { room, member, .. } = change;
+        let text = match (is_member, is_unknown) {
+            (true, _) => format!("{member} is a member of {room}"),
+            (false, false) => format!("{member} is no longer a member of {room}"),
+            (false, true) => {
+                format!("{member} was not a member of {room}: `who` lists the members")
+            }
+        };
         output.result(escaped(&text), &change)?;
         Ok(Exit::Done)
     }
