@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use chat::machine::topic_filters;
 use chat::{Answer, ChatCommand, ChatEvent, ChatService, Line, Query, Span};
+use paxos_actors::{OnDisk, ServiceRefusal};
 use paxos_core::{
-    Access, AccessContext, Context, Position, Random, ReadLevel, Slot, StateMachine, TopicFilter,
+    Access, AccessContext, Context, Encoding, Position, Random, ReadLevel, Slot, StateMachine,
+    TopicFilter,
 };
 use paxos_net::{ClientError, ClientOf, WatchError};
+use paxos_sqlite::{QueryContext, SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -134,11 +137,72 @@ impl StateMachine for Audited {
     }
 }
 
+/// Keeps [`Audited`] in one row, so the rule sees the state of the reader that the store gives it.
+struct AuditedRow;
+
+type OnSqlite = OnDisk<SqlStore<AuditedRow>>;
+
+impl AuditedRow {
+    fn load(sql: &SqlReader<'_>) -> Result<Audited, ServiceRefusal> {
+        let rows: Vec<Vec<u8>> = sql.query("SELECT state FROM chat", &[], |row| row.get(0))?;
+        Ok(rows.first().map(|bytes| postcard::from_bytes(bytes).unwrap()).unwrap_or_default())
+    }
+}
+
+impl SqlService for AuditedRow {
+    const NAME: &'static str = "audited";
+    const VERSION: u32 = Audited::VERSION;
+    const ENCODING: Encoding = Audited::ENCODING;
+    type Command = ChatCommand;
+    type Reply = ();
+    type Query = Query;
+    type Answer = Answer;
+
+    fn migrate(sql: &SqlTransaction<'_>, _: u32) -> Result<(), ServiceRefusal> {
+        sql.execute("CREATE TABLE IF NOT EXISTS chat (id INTEGER PRIMARY KEY, state BLOB)", &[])?;
+        Ok(())
+    }
+
+    fn allows(
+        sql: &SqlReader<'_>,
+        caller: AccessContext<'_>,
+        access: Access<'_, ChatCommand, Query>,
+    ) -> Result<bool, ServiceRefusal> {
+        Ok(Self::load(sql)?.allows(caller, access))
+    }
+
+    fn apply(
+        sql: &SqlTransaction<'_>,
+        context: &mut Context<'_>,
+        command: ChatCommand,
+    ) -> Result<(), ServiceRefusal> {
+        let mut state = Self::load(sql)?;
+        state.apply(context, command);
+        let bytes = postcard::to_allocvec(&state).unwrap();
+        sql.execute("REPLACE INTO chat VALUES (1, ?)", params![bytes])?;
+        Ok(())
+    }
+
+    fn query(
+        sql: &SqlReader<'_>,
+        _: &QueryContext,
+        query: Query,
+    ) -> Result<Answer, ServiceRefusal> {
+        Ok(Self::load(sql)?.query(query))
+    }
+}
+
+/// The audited chat on any store.
+trait AuditedChat: StateMachine<Command = ChatCommand, Query = Query> {}
+
+impl AuditedChat for Audited {}
+impl AuditedChat for OnSqlite {}
+
 fn say() -> ChatCommand {
     ChatCommand::Say { room: ROOM.into(), lines: vec![Line { said_at: 0, text: "hi".into() }] }
 }
 
-async fn own(client: &ClientOf<Audited>, random: &mut Random) {
+async fn own(client: &ClientOf<impl AuditedChat>, random: &mut Random) {
     let (room, member) = (ROOM.to_owned(), random.pick(GUESTS).unwrap().to_owned());
     let command = match Journal::newest().map(|_| random.below(4)) {
         None | Some(0) => ChatCommand::Invite { room, member },
@@ -148,7 +212,7 @@ async fn own(client: &ClientOf<Audited>, random: &mut Random) {
     assert!(!matches!(client.execute(&command).await, Err(ClientError::Denied)));
 }
 
-async fn call(guest: &str, client: &ClientOf<Audited>, random: &mut Random) {
+async fn call(guest: &str, client: &ClientOf<impl AuditedChat>, random: &mut Random) {
     let Some(before) = Journal::newest() else { return };
     let Some(&(door, level)) = READS.get(random.below(4) as usize) else {
         if let Err(error) = client.execute(&say()).await {
@@ -167,7 +231,7 @@ async fn call(guest: &str, client: &ClientOf<Audited>, random: &mut Random) {
     }
 }
 
-async fn watch(guest: &str, client: &ClientOf<Audited>, random: &mut Random) {
+async fn watch(guest: &str, client: &ClientOf<impl AuditedChat>, random: &mut Random) {
     let Some((start, _)) = Journal::newest() else { return };
     let (door, topics) = match random.below(4) {
         0 => (Door::PrefixWatch, vec![TopicFilter::Prefix("room/".into())]),
@@ -190,9 +254,9 @@ async fn watch(guest: &str, client: &ClientOf<Audited>, random: &mut Random) {
     }
 }
 
-fn run(seed: u64, delay: u64) -> Journal {
+fn run<S: AuditedChat>(seed: u64, delay: u64) -> Journal {
     JOURNAL.set(Journal { delay, ..Journal::default() });
-    let mut cluster = paxos_testkit::cluster::<Audited>().caller_as(OWNER, own);
+    let mut cluster = paxos_testkit::cluster::<S>().caller_as(OWNER, own);
     for guest in GUESTS {
         cluster = cluster
             .caller_as(guest, async move |client, random| call(guest, client, random).await)
@@ -204,10 +268,10 @@ fn run(seed: u64, delay: u64) -> Journal {
 
 /// Checks at least this number of seeds. Continues until each guest was allowed and denied at each
 /// door, and has lost a running watch. A watch of a prefix is never denied: it skips events.
-fn check_seeds(count: u64) {
+fn check_seeds<S: AuditedChat>(count: u64) {
     let (mut allowed, mut denied) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..count + 20 {
-        let journal = run(seed, 0);
+        let journal = run::<S>(seed, 0);
         assert!(journal.violations().is_empty(), "seed {seed}: {:?}", journal.violations());
         let uses = journal.uses.into_iter().filter(|it| it.caller != OWNER);
         allowed.extend(uses.map(|it| (it.door, it.caller)));
@@ -222,20 +286,27 @@ fn check_seeds(count: u64) {
 
 #[test]
 fn no_caller_is_served_in_a_state_in_which_it_lacks_the_right() {
-    check_seeds(2);
+    check_seeds::<Audited>(2);
+}
+
+#[test]
+fn rights_hold_on_a_ready_store() {
+    check_seeds::<OnSqlite>(1);
+    let finds_fault = (0..20).any(|seed| !run::<OnSqlite>(seed, 2).violations().is_empty());
+    assert!(finds_fault, "the checker has missed a late revocation");
 }
 
 #[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
 fn rights_hold_in_10_seeds() {
-    check_seeds(10);
+    check_seeds::<Audited>(10);
 }
 
 #[test]
 fn the_checker_finds_a_late_revocation_at_every_door() {
     let mut doors = BTreeSet::new();
     let is_complete = (0..20).any(|seed| {
-        doors.extend(run(seed, 2).violations().iter().map(|it| it.door));
+        doors.extend(run::<Audited>(seed, 2).violations().iter().map(|it| it.door));
         doors.len() == DOORS
     });
     assert!(is_complete, "it has found only {doors:?}");
