@@ -21,7 +21,8 @@ const RESULT_BYTES_MAX: usize = 64 << 20;
 pub struct SqlReader<'a> {
     connection: &'a GuardedConnection,
     may_write: bool,
-    /// The service whose default `allows` has run. A rule may call that of another service.
+    /// The default `allows` stores the type of its service here. A flag would not be enough,
+    /// because a custom rule may call the default of another service.
     pub(crate) service_without_rule: Cell<Option<TypeId>>,
 }
 
