@@ -32,3 +32,12 @@ pub(crate) struct GraphConfig {
     /// The address to listen on, if it differs.
     pub(crate) bind: Option<SocketAddr>,
 }
+
+impl GraphConfig {
+    fn runs_short_calls(&self) -> bool {
+        self.service.has_short_calls
+            && self.database.is_none()
+            && self.settings.short_calls != Some(false)
+            && paxos_net::design!("short")
+    }
+}

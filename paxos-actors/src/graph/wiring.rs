@@ -33,8 +33,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::listener::Listener;
 use super::recovery::{self, Run};
 use super::{GraphConfig, diagram, parts};
-use crate::actors::apply::ApplyActor;
 use crate::actors::apply::query_pool::QueryPool;
+use crate::actors::apply::short_calls::ShortCallActor;
+use crate::actors::apply::{Applier, ApplyActor};
 use crate::actors::gateway::GatewayActor;
 use crate::actors::ingress::Ingress;
 use crate::actors::log::LogActor;
@@ -74,7 +75,7 @@ impl Graph {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
         let (run, mut log, mut state) = recovery::recover(config, disk, snapshots)?;
-        let mailboxes = Mailboxes::new(run.hosted);
+        let mailboxes = Mailboxes::new(run.hosted, config.runs_short_calls());
         let replica = state.as_ref().map(|state| state.replica.summary());
         let upkeep = parts::upkeep(config, &run, log.version(), replica);
         let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
@@ -144,7 +145,7 @@ impl Graph {
                 pool = opened.reader().map(new_pool);
                 database = Some((opened.adds_data(), pool.is_some()));
             }
-            let apply = ApplyActor::new(
+            let applier = Applier::new(
                 state.replica,
                 state.snapshot_schedule,
                 state.committer,
@@ -155,6 +156,11 @@ impl Graph {
             .with_database(pool, state.held);
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
+            let apply = ApplyActor::new(applier);
+            if let Some(mailbox) = mailboxes.short_calls {
+                let address = Addr::new(mailboxes.apply.sender());
+                mailbox.run(ShortCallActor::new(&apply, address, router.clone()));
+            }
             run_apply(apply, mailboxes.apply, thread.as_ref());
         }
 
@@ -225,6 +231,8 @@ struct Mailboxes {
     log: Context<LogActor>,
     /// This actor may run on another thread, where its context is created.
     apply: AddressReceiver<ApplyActor>,
+    /// If it exists, all inputs of the apply actor pass it.
+    short_calls: Option<Context<ShortCallActor>>,
     snapshot_store: Context<SnapshotStoreActor>,
     gateway: Context<GatewayActor>,
     upkeep: Context<UpkeepActor>,
@@ -239,11 +247,12 @@ struct KnownAtStart {
 }
 
 impl Mailboxes {
-    fn new(hosted: HostedRoles) -> Self {
+    fn new(hosted: HostedRoles, runs_short_calls: bool) -> Self {
         Mailboxes {
             roles: hosted.roles().map(|kind| (kind, Context::new())).collect(),
             log: Context::new(),
             apply: channel(MAILBOX).1,
+            short_calls: runs_short_calls.then(Context::new),
             snapshot_store: Context::new(),
             gateway: Context::new(),
             upkeep: Context::new(),
@@ -261,6 +270,11 @@ impl Mailboxes {
     ) -> (SharedRouter, UnboundedReceiver<Failure>) {
         let (failing, failures) = unbounded_channel();
         let roles = self.roles.iter().map(|(kind, role)| (*kind, role.address().recipient()));
+        let apply = Addr::new(self.apply.sender());
+        let (apply, queries) = match &self.short_calls {
+            Some(mailbox) => (mailbox.address().recipient(), mailbox.address().recipient()),
+            None => (apply.clone().recipient(), apply.recipient()),
+        };
         let router = Router {
             me: config.me,
             incarnation: run.incarnation,
@@ -276,8 +290,8 @@ impl Mailboxes {
                 disk: self.log.address().recipient(),
             },
             state: run.hosted.learns.then(|| StateActors {
-                apply: Addr::new(self.apply.sender()).recipient(),
-                queries: Addr::new(self.apply.sender()).recipient(),
+                apply,
+                queries,
                 snapshot_store: self.snapshot_store.address().recipient(),
             }),
             gateway: self.gateway.address().recipient(),

@@ -66,7 +66,7 @@ impl UpkeepHandle {
         measured.slowest(measured.links().keys().copied())
     }
 
-    /// The apply actor begins an input, a slot or a query. No other thread writes the counter.
+    /// The apply actor begins an input, a slot or a query. Its lock orders all writes.
     pub(crate) fn begin_step(&self) {
         self.steps.store((self.steps.load(Ordering::Relaxed) | 1) + 2, Ordering::Relaxed);
     }

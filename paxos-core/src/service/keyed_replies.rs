@@ -53,6 +53,10 @@ struct KeyedReply {
 }
 
 impl KeyedReplies {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.replies.is_empty()
+    }
+
     /// The reply to a command that has run before. `None` if the command is new: run it, and store
     /// its reply with [`KeyedReplies::keep`].
     ///

@@ -85,6 +85,9 @@ const TIMER_CALLS_MAX: usize = 1024;
 /// continues from the last stamp, so this limits the time that a change of leader loses.
 const TICK: Duration = Duration::from_secs(1);
 
+/// A batch that advances the time by more may expire any number of idempotency keys.
+const SMALL_TIME_STEP: Duration = Duration::from_millis(100);
+
 const STATE_FAILED: &str = "the storage of the state has failed";
 
 /// The result of one operation.
@@ -260,6 +263,19 @@ impl<S: StateMachine> Replica<S> {
 
     fn version_in(&self, slot: Slot) -> u32 {
         self.configurations.at(slot).service_version
+    }
+
+    /// Whether the work for this value in the next slot is only that of its commands. Timers,
+    /// expiries, upgrades and a change of leader can take a time that grows with the state.
+    pub fn runs_only_commands(&self, value: &Value) -> bool {
+        let Value::Commands(batch) = value else { return false };
+        let stamp = self.stamp.max(batch.stamp);
+        let has_keys = !self.keys.is_empty() || !self.keyed_replies.is_empty();
+        batch.by == self.leader
+            && self.version_in(self.next) == self.version_in(self.next.next())
+            && self.next_deadline().is_none_or(|at| self.extension.offsets.stamp(at) > stamp)
+            && (!has_keys || stamp.since(self.stamp) <= SMALL_TIME_STEP)
+            && ExtendedEntry::decode(&batch.bytes).is_none()
     }
 
     /// Applies the next slot.

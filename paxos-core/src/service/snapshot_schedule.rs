@@ -119,10 +119,15 @@ impl SnapshotSchedule {
         self.wanted = true;
     }
 
+    /// Whether [`due`](Self::due) would return values.
+    pub fn is_due(&self) -> bool {
+        let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);
+        !self.making && (self.wanted || is_full || self.regular > 0)
+    }
+
     /// The values for the next snapshot, if one is due and none is being made.
     pub fn due(&mut self) -> Option<Vec<(Slot, Value)>> {
-        let is_full = !self.is_aligned && self.bytes >= self.every_bytes.max(self.newest_bytes);
-        if self.making || !(self.wanted || is_full || self.regular > 0) {
+        if !self.is_due() {
             return None;
         }
         let later = match std::mem::take(&mut self.regular) {

@@ -3,12 +3,13 @@
 
 pub(crate) mod commits;
 pub(crate) mod query_pool;
+pub(crate) mod short_calls;
 mod topic_index;
 pub(crate) mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
@@ -49,8 +50,24 @@ const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A snapshot that failed for lack of disk space is created or fetched again after this time.
 const SPACE_RETRY: Duration = Duration::from_secs(10);
 
+/// The actor around an [`Applier`], which it shares only with [`short_calls`].
+pub struct ApplyActor(Arc<Mutex<Applier>>);
+
+impl ApplyActor {
+    pub(crate) fn new(applier: Applier) -> Self {
+        ApplyActor(Arc::new(Mutex::new(applier)))
+    }
+
+    /// Does nothing after a panic in a step. The node then stops.
+    fn locked(&self, step: impl FnOnce(&mut Applier)) {
+        if let Ok(mut applier) = self.0.lock() {
+            step(&mut applier);
+        }
+    }
+}
+
 /// Applies chosen values in order, and answers queries about the state.
-pub struct ApplyActor {
+pub struct Applier {
     /// `None` if queries run between commands. It is dropped before the database that it reads.
     pool: Option<QueryPool>,
     replica: BoxedReplica,
@@ -64,9 +81,11 @@ pub struct ApplyActor {
     /// Whether a timer will answer the queries that wait for a commit.
     will_answer: bool,
     watches: Watches,
-    /// When [`ApplyActor::send_delayed_reports`] is due.
+    /// When [`Applier::send_delayed_reports`] is due.
     report_at: Option<Time>,
     has_failed: bool,
+    /// The number of messages that the actor has handled.
+    handled: u64,
     /// Replicated time, and the local time at which the replica reached it.
     advanced: (Time, Time),
     /// The slots that the upkeep does not know yet.
@@ -76,8 +95,8 @@ pub struct ApplyActor {
     router: SharedRouter,
 }
 
-impl ApplyActor {
-    /// The actor of a replica that has applied the log. `snapshot_schedule` has the applied values
+impl Applier {
+    /// Takes a replica that has applied the log. `snapshot_schedule` has the applied values
     /// that no snapshot contains yet.
     pub fn new(
         replica: BoxedReplica,
@@ -89,7 +108,7 @@ impl ApplyActor {
     ) -> Self {
         router.upkeep.send(UpkeepInput::Keys(Box::new(replica.key_usage())));
         router.forks.on_restored(replica.lineage(), replica.date());
-        ApplyActor {
+        Applier {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
             replica,
@@ -103,6 +122,7 @@ impl ApplyActor {
             watches,
             report_at: None,
             has_failed: false,
+            handled: 0,
             unreported: AppliedSlots::default(),
             router,
         }
@@ -122,16 +142,20 @@ impl ApplyActor {
     /// applied.
     fn guard(
         &mut self,
-        context: &mut Context<Self>,
-        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
+        context: &mut Context<ApplyActor>,
+        step: impl FnOnce(&mut Self, &mut Context<ApplyActor>) -> Result<(), ApplyError>,
     ) {
         if !self.has_failed
             && let Err(error) = step(self, context).and_then(|()| self.check_database())
         {
-            self.has_failed = true;
-            self.router.fail(error.into());
+            self.fail(error);
             context.stop();
         }
+    }
+
+    fn fail(&mut self, error: ApplyError) {
+        self.has_failed = true;
+        self.router.fail(error.into());
     }
 
     fn check_database(&mut self) -> Result<(), ApplyError> {
@@ -151,12 +175,13 @@ impl ApplyActor {
     fn on_message(
         &mut self,
         size: usize,
-        context: &mut Context<Self>,
-        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
+        context: &mut Context<ApplyActor>,
+        step: impl FnOnce(&mut Self, &mut Context<ApplyActor>) -> Result<(), ApplyError>,
     ) {
+        self.handled += 1;
         self.router.load.applying.fetch_sub(size, Ordering::Relaxed);
         if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.guard(context, |actor, context| actor.monitored(|actor| step(actor, context)));
+            self.guard(context, |it, context| it.monitored(|it| step(it, context)));
             // Timers run only when the mailbox is empty.
             if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
@@ -167,7 +192,7 @@ impl ApplyActor {
     fn on_input(
         &mut self,
         input: ApplyInput,
-        context: &mut Context<Self>,
+        context: &mut Context<ApplyActor>,
     ) -> Result<(), ApplyError> {
         let mut batches = Vec::new();
         match input {
@@ -189,10 +214,11 @@ impl ApplyActor {
             ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule.on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
                 self.snapshot_schedule.postpone(values);
-                context.run_later(SPACE_RETRY, |actor, _| actor.retry_snapshot());
+                context.run_later(SPACE_RETRY, |actor, _| actor.locked(Self::retry_snapshot));
             }
             ApplyInput::FetchLater(end) => {
-                context.run_later(SPACE_RETRY, move |actor, _| actor.fetch_again(end));
+                context
+                    .run_later(SPACE_RETRY, move |actor, _| actor.locked(|it| it.fetch_again(end)));
             }
             ApplyInput::Shutdown => {}
         }
@@ -203,7 +229,7 @@ impl ApplyActor {
         }
         if self.report_at.is_none() {
             self.report_at = Some(self.router.clock.now().after(PROGRESS_DELAY));
-            context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
+            context.run_later(PROGRESS_DELAY, |actor, _| actor.locked(Self::send_delayed_reports));
         }
         self.answer_ready(context)?;
         self.serve_watchers(Watches::ready)
@@ -240,7 +266,6 @@ impl ApplyActor {
         self.router.load.throughput.lock().commands += commands as u64;
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
-        self.save_if_due()?;
         self.mark_replayed(&mut outcomes);
         let (me, run) = (self.router.me, self.router.incarnation);
         let origin = origin.filter(|origin| origin.node == me && origin.incarnation == run);
@@ -378,6 +403,10 @@ impl ApplyActor {
 
     /// Handles effects of the learner. Returns the results of this node's batches.
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
+        if self.committer.is_none() {
+            // Short calls stop at the slot of a snapshot.
+            self.save_if_due()?;
+        }
         let key_limits = self.replica.key_limits();
         let mut batches = Vec::new();
         while !self.lacks_space()
@@ -395,15 +424,22 @@ impl ApplyActor {
         if self.replica.key_limits() != key_limits {
             self.report_keys();
         }
+        self.record_time();
+        Ok(batches)
+    }
+
+    fn record_time(&mut self) {
         if self.replica.time() != self.advanced.0 {
             self.advanced = (self.replica.time(), self.router.clock.now());
         }
-        Ok(batches)
     }
 
     fn perform_one(&mut self, effect: Effect) -> Result<Option<AppliedBatch>, ApplyError> {
         match effect {
-            Effect::Apply { slot, value } => self.apply(slot, &value),
+            Effect::Apply { slot, value } => {
+                let batch = self.apply(slot, &value)?;
+                self.save_if_due().map(|()| batch)
+            }
             Effect::Restore { next } => self.restore(next).map(|()| None),
             _ => Ok(None),
         }
@@ -423,21 +459,19 @@ impl ApplyActor {
     }
 
     /// Continues what has waited for disk space, and lets the database commit while it is idle.
-    fn watch_database(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
+    fn watch_database(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
         let Some(committer) = &mut self.committer else { return Ok(()) };
         committer.watch_space(&mut *self.replica, &self.router)?;
         match self.held.is_empty() {
             true => self.save_if_due(),
-            false => {
-                self.monitored(|actor| actor.on_input(ApplyInput::Effects(Vec::new()), context))
-            }
+            false => self.monitored(|it| it.on_input(ApplyInput::Effects(Vec::new()), context)),
         }
     }
 
     fn query(
         &mut self,
         request: QueryGroup,
-        context: &mut Context<Self>,
+        context: &mut Context<ApplyActor>,
     ) -> Result<(), ApplyError> {
         if request.next <= self.replica.next() {
             return self.answer_all(vec![request], context);
@@ -450,15 +484,15 @@ impl ApplyActor {
     fn answer_all(
         &mut self,
         requests: Vec<QueryGroup>,
-        context: &mut Context<Self>,
+        context: &mut Context<ApplyActor>,
     ) -> Result<(), ApplyError> {
         let (Some(pool), Some(committer)) = (&mut self.pool, &mut self.committer) else {
-            return requests.into_iter().try_for_each(|request| self.answer(request));
+            return requests.into_iter().try_for_each(|request| self.answer(&request));
         };
         let (replica, router) = (&mut *self.replica, &self.router);
         if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
             if committer.lacks_room(router) {
-                return requests.into_iter().try_for_each(|request| self.answer(request));
+                return requests.into_iter().try_for_each(|request| self.answer(&request));
             }
             if let Some(later) = committer.commit_for_queries(replica, router)? {
                 self.answer_later(requests, later, context);
@@ -466,7 +500,7 @@ impl ApplyActor {
             }
         }
         let Some(reader) = database_of(replica).reader() else {
-            return requests.into_iter().try_for_each(|request| self.answer(request));
+            return requests.into_iter().try_for_each(|request| self.answer(&request));
         };
         let (time, reached) = self.advanced;
         let now = time.after(router.clock.now().since(reached));
@@ -484,17 +518,24 @@ impl ApplyActor {
         Ok(())
     }
 
-    fn answer_later(&mut self, requests: Vec<QueryGroup>, at: Time, context: &mut Context<Self>) {
+    fn answer_later(
+        &mut self,
+        requests: Vec<QueryGroup>,
+        at: Time,
+        context: &mut Context<ApplyActor>,
+    ) {
         self.waiting.entry(self.replica.next()).or_default().extend(requests);
         if !std::mem::replace(&mut self.will_answer, true) {
             context.run_later(at.since(self.router.clock.now()), |actor, context| {
-                actor.will_answer = false;
-                actor.guard(context, Self::answer_ready);
+                actor.locked(|applier| {
+                    applier.will_answer = false;
+                    applier.guard(context, Self::answer_ready);
+                });
             });
         }
     }
 
-    fn answer(&mut self, request: QueryGroup) -> Result<(), ApplyError> {
+    fn answer(&mut self, request: &QueryGroup) -> Result<(), ApplyError> {
         let (ticket, next) = (request.ticket, self.replica.next());
         let mut since = self.router.clock.now();
         if request.until <= since {
@@ -518,13 +559,18 @@ impl ApplyActor {
         Ok(())
     }
 
-    fn answer_ready(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
-        let later = self.waiting.split_off(&self.replica.next().next());
-        let ready = std::mem::replace(&mut self.waiting, later);
+    fn answer_ready(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
+        let ready = self.take_ready();
         match ready.is_empty() {
             true => Ok(()),
-            false => self.answer_all(ready.into_values().flatten().collect(), context),
+            false => self.answer_all(ready, context),
         }
+    }
+
+    /// Takes the waiting queries whose slots are applied.
+    fn take_ready(&mut self) -> Vec<QueryGroup> {
+        let later = self.waiting.split_off(&self.replica.next().next());
+        std::mem::replace(&mut self.waiting, later).into_values().flatten().collect()
     }
 
     fn remove_expired(&mut self) {
@@ -537,29 +583,37 @@ impl ApplyActor {
             !requests.is_empty()
         });
     }
+
+    fn start(&mut self, context: &mut Context<ApplyActor>) {
+        self.guard(context, |it, _| it.save_if_due().map(|()| it.report_deadline()));
+        self.router.load.throughput.lock().sample(self.router.clock.now());
+        context.run_interval(CLEANUP_INTERVAL, |actor, context| {
+            actor.locked(|applier| applier.clean_up(context));
+        });
+    }
+
+    fn clean_up(&mut self, context: &mut Context<ApplyActor>) {
+        self.remove_expired();
+        self.report_keys();
+        self.router.load.throughput.lock().sample(self.router.clock.now());
+        // Ticks continue when a full disk has space again.
+        self.guard(context, |applier, context| {
+            applier.report_deadline();
+            applier.monitored(|it| it.serve_watchers(Watches::revoked))?;
+            applier.watch_database(context)
+        });
+    }
 }
 
 impl Actor for ApplyActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.guard(context, |actor, _| actor.save_if_due().map(|()| actor.report_deadline()));
-        self.router.load.throughput.lock().sample(self.router.clock.now());
-        context.run_interval(CLEANUP_INTERVAL, |actor, context| {
-            actor.remove_expired();
-            actor.report_keys();
-            actor.router.load.throughput.lock().sample(actor.router.clock.now());
-            // Ticks continue when a full disk has space again.
-            actor.guard(context, |actor, context| {
-                actor.report_deadline();
-                actor.monitored(|actor| actor.serve_watchers(Watches::revoked))?;
-                actor.watch_database(context)
-            });
-        });
+        self.locked(|applier| applier.start(context));
     }
 }
 
-impl Drop for ApplyActor {
+impl Drop for Applier {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("state machine"));
         // A view keeps its database open, and the router can outlive the node.
@@ -576,7 +630,9 @@ impl Handler<ApplyInput> for ApplyActor {
         if matches!(input, ApplyInput::Shutdown) {
             return context.stop();
         }
-        self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
+        self.locked(|applier| {
+            applier.on_message(input.size(), context, |it, context| it.on_input(input, context));
+        });
     }
 }
 
@@ -584,6 +640,8 @@ impl Handler<QueryGroup> for ApplyActor {
     type Result = ();
 
     fn handle(&mut self, queries: QueryGroup, context: &mut Context<Self>) {
-        self.on_message(queries.size(), context, |actor, context| actor.query(queries, context));
+        self.locked(|applier| {
+            applier.on_message(queries.size(), context, |it, context| it.query(queries, context));
+        });
     }
 }

@@ -35,6 +35,7 @@ pub(crate) struct AnyService {
     pub(crate) version: u32,
     /// The version to which the node lets its cluster rise.
     pub(crate) offered: u32,
+    pub(crate) has_short_calls: bool,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
@@ -50,6 +51,7 @@ impl AnyService {
             name: S::NAME,
             version: S::VERSION,
             offered: S::VERSION,
+            has_short_calls: S::HAS_SHORT_CALLS,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
             check_command: |command, version| {
@@ -76,7 +78,9 @@ impl AnyService {
                 AnyService::of::<S>()
             }
         }
-        AnyService { offered: S::VERSION, ..S::with_newest(Erase) }
+        let newest = S::with_newest(Erase);
+        let has_short_calls = S::HAS_SHORT_CALLS && newest.has_short_calls;
+        AnyService { offered: S::VERSION, has_short_calls, ..newest }
     }
 
     /// The replica with which a node starts. If another program has written the snapshot, the error
@@ -161,6 +165,9 @@ pub(crate) trait AnyReplica: Send {
     fn replayed(&self) -> &[usize];
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
     fn report_deadline(&mut self) -> Option<LocalMessage>;
+    fn runs_only_commands(&self, value: &Value) -> bool;
+    /// True for bytes that are no query: their error takes no time.
+    fn is_short_query(&self, query: &[u8]) -> bool;
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError>;
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError>;
     fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
@@ -244,6 +251,15 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn report_deadline(&mut self) -> Option<LocalMessage> {
         Replica::report_deadline(self)
+    }
+
+    fn runs_only_commands(&self, value: &Value) -> bool {
+        Replica::runs_only_commands(self, value)
+    }
+
+    fn is_short_query(&self, query: &[u8]) -> bool {
+        let is_short = || decode_request::<S, _>(query).ok().as_ref().is_none_or(S::is_short_query);
+        panics::catch(is_short).unwrap_or(false)
     }
 
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError> {

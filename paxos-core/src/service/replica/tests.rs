@@ -329,3 +329,19 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn a_slot_in_which_sessions_or_many_keys_may_expire_runs_more_than_its_commands() {
+    let is_short_after = |replica: &Replica<Sum>, time| {
+        replica.runs_only_commands(&batch(Time(1).after(time).0, Vec::new()))
+    };
+    let mut replica = new();
+    replica.apply(Slot(1), &batch(1, vec![Operation::Open])).unwrap();
+    assert!(is_short_after(&replica, 2 * SMALL_TIME_STEP));
+    assert!(!is_short_after(&replica, genesis().at(Slot(1)).sessions.idle));
+
+    let (key, command) = (IdempotencyKey::new("k1", b"add 5"), encode(&5u64));
+    replica.apply(Slot(2), &batch(1, vec![Operation::RunOnce { key, command }])).unwrap();
+    assert!(is_short_after(&replica, SMALL_TIME_STEP));
+    assert!(!is_short_after(&replica, 2 * SMALL_TIME_STEP));
+}
