@@ -9,8 +9,10 @@
 mod compat;
 mod load_test;
 pub mod machine;
+mod short_counters;
 
 pub use machine::{Answer, Command, CounterCommand, CounterError, CounterService, Counters, Query};
+pub use short_counters::ShortCounters;
 
 #[doc(hidden)]
 pub use crate::compat::*;

@@ -10,7 +10,7 @@ use clap::Subcommand;
 use paxos_actors::http::Routes;
 use paxos_app::Program;
 
-use counter::CounterService;
+use counter::{CounterService, ShortCounters};
 use load::bench::Bench;
 use load::padded::{self, Padded};
 use load::torture::Torture;
@@ -49,10 +49,10 @@ enum Command {
     Demo(CounterDemo),
 }
 
-fn program() -> Program<CounterService> {
+fn program() -> Program<ShortCounters> {
     let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
     match padded::is_enabled() {
-        true => program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE)),
+        true => program.serve_with(|serve| serve.run::<Padded<ShortCounters>>(Routes::NONE)),
         false => program,
     }
 }
@@ -98,6 +98,7 @@ mod tests {
             "counter torture --clients 8 --ops 10000 --kill-leader-every 2s --history h.jsonl",
             "counter torture --cluster D/cluster.toml --until-stdin-closes",
             "counter bench --clients 64 --connections 2 --duration 10s --payload 100 -o json",
+            "counter bench --no-short-calls",
             "counter status -o json",
             "counter members list --cluster D/cluster.toml -o json",
             "counter members add h4:7400 --role voter --identity D/admin",

@@ -92,6 +92,11 @@ pub struct Bench {
     #[arg(value_parser = clap::value_parser!(u64).range(0..=256))]
     name_bytes: u64,
 
+    /// Run all calls on the thread of the state machine, as for a service that does not declare
+    /// them short; not available with --cluster
+    #[arg(long)]
+    no_short_calls: bool,
+
     #[command(flatten)]
     common: Common,
 }
@@ -161,6 +166,10 @@ impl Bench {
         if self.nodes.is_some() && self.common.names_cluster() {
             return Err(Fault::usage("--nodes starts a temporary cluster: omit --cluster").into());
         }
+        if self.no_short_calls && self.common.names_cluster() {
+            let message = "--no-short-calls needs nodes that this command starts: omit --cluster";
+            return Err(Fault::usage(message).into());
+        }
         if self.payload > 0 && !padded::is_enabled() {
             if self.common.names_cluster() {
                 let message = "--payload needs nodes that this command starts: omit --cluster";
@@ -174,7 +183,8 @@ impl Bench {
     async fn measure<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
         let layout = Layout { voters: self.nodes.unwrap_or(3).into(), ..Layout::THREE_VOTERS };
         let policy = PolicyOptions::default();
-        let cluster = TestCluster::open_with::<S>(&self.common, &policy, layout).await?;
+        let settings = self.no_short_calls.then_some("short_calls = false");
+        let cluster = TestCluster::open_with::<S>(&self.common, &policy, layout, settings).await?;
         let connections = self.connections();
         let sessions_max = self.clients.div_ceil(connections) as usize;
         // Each connection has a socket of its own, which is faster than a shared one.

@@ -24,6 +24,7 @@ pub struct Padded<S>(S);
 impl<S: StateMachine> StateMachine for Padded<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
+    const HAS_SHORT_CALLS: bool = S::HAS_SHORT_CALLS;
     type Command = (S::Command, Bytes);
     type Reply = S::Reply;
     type Query = S::Query;
@@ -31,6 +32,10 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
     fn introduced_in((command, _): &Self::Command) -> u32 {
         S::introduced_in(command)
+    }
+
+    fn is_short_query(query: &S::Query) -> bool {
+        S::is_short_query(query)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, (command, _): Self::Command) -> S::Reply {

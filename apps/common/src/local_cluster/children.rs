@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use paxos_actors::{CLUSTER_FILE, ClusterFile};
-use paxos_actors::{InitOptions, Preset};
+use paxos_actors::{CLUSTER_FILE, ClusterFile, NodeSettings};
+use paxos_actors::{InitOptions, Preset, node_folder};
 use paxos_core::{NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClusterStatus};
 use paxos_net::credentials::Credentials;
@@ -91,6 +91,19 @@ impl Children {
         layout: Layout,
         preset: Preset,
     ) -> anyhow::Result<Self> {
+        Self::start_with_settings::<S>(program, layout, preset, None).await
+    }
+
+    /// Like [`Children::start`]. `settings` is the text of the `settings.toml` of each node.
+    ///
+    /// # Errors
+    /// As for [`Children::start`].
+    pub async fn start_with_settings<S: StateMachine>(
+        program: PathBuf,
+        layout: Layout,
+        preset: Preset,
+        settings: Option<&str>,
+    ) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("paxos-")
             .tempdir()
@@ -121,6 +134,10 @@ impl Children {
             children.set_cluster(cluster)?;
         }
         for node in children.nodes() {
+            if let Some(settings) = settings {
+                let path = node_folder(children.folder.path(), node).join(NodeSettings::FILE);
+                fs::write(path, settings).context("cannot write the settings of a node")?;
+            }
             children.start_node(node).await?;
         }
         Ok(children)
