@@ -11,7 +11,7 @@ use quinn::congestion::{BbrConfig, Controller, ControllerFactory, CubicConfig, N
 use quinn_proto::RttEstimator;
 use serde::Deserialize;
 
-use crate::transport::round_trips::RoundTrips;
+use crate::transport::round_trips::{QuicEstimate, RoundTrips};
 
 /// One lost byte is tolerated for this many acknowledged ones.
 const ACKED_PER_LOST: u64 = 32;
@@ -65,6 +65,7 @@ pub(crate) fn measure(connection: &Connection) -> LinkMeasurement {
     let controller = connection.congestion_state();
     link.window_bytes = controller.window();
     if let Ok(controller) = controller.into_any().downcast::<MeasuringController>() {
+        link.round_trip = controller.trips.mean().unwrap_or(link.round_trip);
         link.variation = controller.trips.variation();
         link.base = controller.trips.base().min(link.round_trip);
     }
@@ -99,7 +100,8 @@ impl Controller for MeasuringController {
         is_idle: bool,
         rtt: &RttEstimator,
     ) {
-        self.trips.on_ack(now, sent, rtt.get());
+        let quic = QuicEstimate { smoothed: rtt.get(), min: rtt.min(), latest: rtt.conservative() };
+        self.trips.on_ack(now, sent, quic);
         if let Some(tolerance) = &mut self.tolerance {
             let limit = TOLERANCE_BYTES.max(self.inner.window() / ACKED_PER_LOST);
             *tolerance = limit.min(*tolerance + bytes / ACKED_PER_LOST);

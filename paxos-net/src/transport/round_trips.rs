@@ -6,12 +6,32 @@ use std::time::{Duration, Instant};
 /// it follows a new route, but not a queue that fills.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// The variation and the recent minimum of the round trips on one path.
+/// The longest time for which a peer holds an acknowledgement.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(25);
+
+/// A sample is computed from two rounded estimates.
+const ROUNDING: Duration = Duration::from_nanos(100);
+
+/// What QUIC knows of the round trips when an acknowledgement arrives, without that one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuicEstimate {
+    pub(crate) smoothed: Duration,
+    /// The shortest time until an acknowledgement, including the time for which the peer held it.
+    pub(crate) min: Duration,
+    /// The last such time, but at least `smoothed`.
+    pub(crate) latest: Duration,
+}
+
+/// The mean, the variation and the recent minimum of the round trips on one path.
 #[derive(Clone, Debug)]
 pub(crate) struct RoundTrips {
     last_ack: Option<Instant>,
+    /// How long the last acknowledged packet has waited for that.
+    last_wait: Duration,
     /// QUIC's estimate. Until the second acknowledgement, it is only a guess.
     smoothed: Option<Duration>,
+    /// The same without the time for which the peer held its acknowledgements.
+    mean: Option<Duration>,
     variation: Duration,
     period_began: Instant,
     /// The minimum of the previous period and of the current one.
@@ -22,28 +42,36 @@ impl RoundTrips {
     pub(crate) fn new(now: Instant) -> Self {
         RoundTrips {
             last_ack: None,
+            last_wait: Duration::ZERO,
             smoothed: None,
+            mean: None,
             variation: Duration::ZERO,
             period_began: now,
             minima: [Duration::MAX; 2],
         }
     }
 
-    /// A packet is acknowledged. `smoothed` does not contain this acknowledgement yet.
-    pub(crate) fn on_ack(&mut self, now: Instant, sent: Instant, smoothed: Duration) {
-        if self.last_ack.replace(now).is_some_and(|last| last != now) {
-            // Each sample moves the estimate by an eighth of its deviation (RFC 9002, section 5.3).
-            // Unlike `now - sent`, the samples exclude the time for which the peer held the ack.
-            let deviation = 8 * smoothed.abs_diff(self.smoothed.unwrap_or(smoothed));
-            self.variation = (3 * self.variation + deviation) / 4;
-            self.smoothed = Some(smoothed);
+    /// A packet is acknowledged.
+    pub(crate) fn on_ack(&mut self, now: Instant, sent: Instant, quic: QuicEstimate) {
+        let is_later = self.last_ack.replace(now).is_some_and(|last| last != now);
+        if is_later || self.smoothed.is_some_and(|before| before != quic.smoothed) {
+            let sample = self.last_sample(quic);
+            let mean = self.mean.unwrap_or(sample);
+            self.variation = (3 * self.variation + mean.abs_diff(sample)) / 4;
+            self.mean = Some((7 * mean + sample) / 8);
+            self.smoothed = Some(quic.smoothed);
             if now.duration_since(self.period_began) >= PERIOD {
                 self.period_began = now;
-                self.minima = [self.minima[1], smoothed];
+                self.minima = [self.minima[1], quic.smoothed];
             }
-            self.minima[1] = self.minima[1].min(smoothed);
+            self.minima[1] = self.minima[1].min(quic.smoothed);
         }
-        self.minima[1] = self.minima[1].min(now.duration_since(sent));
+        self.last_wait = now.duration_since(sent);
+        self.minima[1] = self.minima[1].min(self.last_wait);
+    }
+
+    pub(crate) fn mean(&self) -> Option<Duration> {
+        self.mean
     }
 
     pub(crate) fn last_ack(&self) -> Option<Instant> {
@@ -64,6 +92,20 @@ impl RoundTrips {
         let waiting = self.smoothed.unwrap_or_default().saturating_sub(self.base());
         waiting > self.base() / 4 + Duration::from_millis(2)
     }
+
+    /// The round trip of the previous acknowledgement. It has moved QUIC's estimate by an eighth
+    /// of its deviation (RFC 9002, section 5.3).
+    ///
+    /// QUIC subtracts the time for which the peer held the acknowledgement, unless the rest is
+    /// below its minimum. So the fastest round trips of a calm link seem to be the slowest ones.
+    /// Such a sample counts as the minimum.
+    fn last_sample(&self, quic: QuicEstimate) -> Duration {
+        let before = self.smoothed.unwrap_or(quic.smoothed);
+        let sample = (8 * quic.smoothed).saturating_sub(7 * before);
+        let is_whole = |wait: Duration| wait.abs_diff(sample) < ROUNDING;
+        let is_whole = is_whole(self.last_wait) || (sample > before && is_whole(quic.latest));
+        if is_whole && sample < quic.min + ACK_DELAY_MAX { quic.min } else { sample }
+    }
 }
 
 #[cfg(test)]
@@ -72,17 +114,30 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// The statistics after these round trips in ms, one every 50 ms, with acks held for 25 ms.
+    /// The statistics after these round trips in ms, one every 50 ms. The peer holds all acks
+    /// except the first one.
     fn after(samples: &[u32]) -> RoundTrips {
         let start = Instant::now();
         let mut trips = RoundTrips::new(start);
-        let mut smoothed = None;
-        for (index, sample) in (20..).zip(samples) {
+        let exactly = |time| QuicEstimate { smoothed: time, min: time, latest: time };
+        let mut quic = exactly(samples[0] * MS);
+        trips.on_ack(start + quic.min, start, exactly(100 * MS));
+        for (index, sample) in (20..).zip(&samples[1..]) {
             let (now, sample) = (start + 50 * index * MS, *sample * MS);
-            trips.on_ack(now, now - sample - 25 * MS, smoothed.unwrap_or(100 * MS));
-            smoothed = Some((7 * smoothed.unwrap_or(sample) + sample) / 8);
+            let wait = sample + ACK_DELAY_MAX;
+            trips.on_ack(now, now - wait, quic);
+            quic.min = quic.min.min(wait);
+            quic.smoothed = (7 * quic.smoothed + if sample < quic.min { wait } else { sample }) / 8;
+            quic.latest = wait.max(quic.smoothed);
         }
         trips
+    }
+
+    #[test]
+    fn a_held_ack_does_not_count_after_a_round_trip_below_the_first_one() {
+        let trips = after(&[80, 79].repeat(50));
+        assert!(trips.smoothed.unwrap() > 90 * MS);
+        assert!(trips.mean().unwrap().abs_diff(80 * MS) < MS && trips.variation() < MS);
     }
 
     #[test]
