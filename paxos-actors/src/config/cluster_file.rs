@@ -240,6 +240,7 @@ codec = "{codec}"
 
 [election]
 # One of: {}. Must be the same on every node.
+# The first three have aliases, which programs before 0.3.0 need: heartbeat, phi, fixed.
 policy = "{}"{}
 # Time between two heartbeats.
 heartbeat_interval = "{}"
@@ -280,7 +281,7 @@ requests_per_connection = {}
 lane_bytes = {}
 values_lane_bytes = {}
 "#,
-            ElectionPolicy::ALL.map(|policy| policy.name()).join(", "),
+            ElectionPolicy::ALL.map(ElectionPolicy::full_name).join(", "),
             election.policy,
             phi_line(&election.phi),
             format_duration(election.heartbeat_interval),

@@ -22,7 +22,9 @@ pub fn policy_parser(
 ) -> impl TypedValueParser<Value = ElectionPolicy> {
     let possible = |policy: ElectionPolicy| {
         let old = OLD_NAMES.into_iter().filter(|(_, named)| *named == policy);
-        PossibleValue::new(policy.name()).aliases(old.map(|(name, _)| name))
+        PossibleValue::new(policy.full_name())
+            .alias(policy.name())
+            .aliases(old.map(|(name, _)| name))
     };
     PossibleValuesParser::new(policies.into_iter().map(possible)).map(move |name| {
         let is_named = |policy: &ElectionPolicy| possible(*policy).matches(&name, false);
@@ -47,7 +49,7 @@ impl PolicyOptions {
 /// The flags as given. The derive of clap cannot make one flag depend on the value of another.
 #[derive(Args)]
 struct Flags {
-    /// How nodes detect a failed leader [default: fixed]
+    /// How nodes detect a failed leader [default: heartbeat-ranked]
     #[arg(long, value_name = "POLICY", value_parser = policy_parser(ElectionPolicy::built_in()))]
     policy: Option<ElectionPolicy>,
 
@@ -101,6 +103,17 @@ mod tests {
     #[test]
     fn a_new_cluster_campaigns_in_the_order_of_rank() {
         assert_eq!(PolicyOptions::default().preset().election.policy, ElectionPolicy::Fixed);
+    }
+
+    #[test]
+    fn both_names_select_a_policy_in_a_flag_and_in_a_file() {
+        for wanted in ElectionPolicy::built_in() {
+            for name in [wanted.full_name(), wanted.name()] {
+                assert_eq!(policy(&format!("--policy {name}")), Some(wanted));
+                assert_eq!(serde_json::from_value(name.into()).ok(), Some(wanted));
+            }
+            assert_eq!(serde_json::to_value(wanted).unwrap(), wanted.name());
+        }
     }
 
     #[test]

@@ -105,7 +105,7 @@ async fn switch_policy(children: &mut Children) -> anyhow::Result<String> {
     let policies: Vec<_> = ElectionPolicy::built_in().collect();
     let current = policies.iter().position(|policy| *policy == cluster.election.policy);
     cluster.election.policy = policies[current.map_or(0, |current| (current + 1) % policies.len())];
-    let policy = cluster.election.policy.name();
+    let policy = cluster.election.policy.full_name();
     children.set_cluster(cluster)?;
     let leader = children.leader().await;
     let mut nodes = children.nodes();

@@ -33,12 +33,14 @@ fn add(config: &mut ServiceConfig) {
 #[derive(Serialize)]
 struct DemoState {
     policy: &'static str,
+    full_name: &'static str,
 }
 
 /// The election policy of the demo.
 #[utoipa::path(get, path = "/v1/demo", responses((status = 200)))]
 async fn show() -> HttpResponse {
-    answer(DemoState { policy: POLICY.get().copied().unwrap_or_default().name() })
+    let policy = POLICY.get().copied().unwrap_or_default();
+    answer(DemoState { policy: policy.name(), full_name: policy.full_name() })
 }
 
 /// Asks the demo for a fault or a repair. It happens soon after the answer.

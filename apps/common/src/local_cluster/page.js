@@ -37,4 +37,4 @@ onStatus(({ nodes }) => {
   }
 });
 
-get("/v1/demo").then((demo) => (policy.textContent = `Election policy: ${demo.policy} (switch)`));
+get("/v1/demo").then((demo) => (policy.textContent = `Election policy: ${demo.full_name} (switch)`));

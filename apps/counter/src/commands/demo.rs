@@ -36,7 +36,7 @@ const DONE: &str = "acknowledged";
 const EXAMPLES: &str = "\
 Examples:
   counter demo
-  counter demo --policy phi
+  counter demo --policy phi-ranked
   counter demo -o json    (print the result only)";
 
 /// Show that a cluster loses no increment when its leader is killed

@@ -23,9 +23,16 @@ pub const POLICY_NAMES: [(&str, &str, CampaignOrder); 3] = [
     ("failure-detector", "phi", Ranked),
 ];
 
+/// The same for their full names. A detector that a program adds takes precedence over these.
+const FULL_NAMES: [(&str, &str, CampaignOrder); 3] = [
+    ("heartbeat-random", "adaptive", Random),
+    ("heartbeat-ranked", "adaptive", Ranked),
+    ("phi-ranked", "phi", Ranked),
+];
+
 const EXAMPLES: &str = "\
 Examples:
-  leadership run leader-crash heartbeat 7
+  leadership run leader-crash heartbeat-random 7
   leadership run loss phi 0 --suspect-after-ms 100
   leadership run short-pauses chen 3 --campaigns random --network three-regions";
 
@@ -40,7 +47,7 @@ pub struct RunTrial {
     #[arg(value_enum)]
     scenario: Scenario,
     /// The detector: adaptive, fixed, phi, chen, oracle (also: external), or one that this program
-    /// adds; heartbeat is the policy of that name, with random campaigns
+    /// adds; or a policy: heartbeat-random, heartbeat-ranked, phi-ranked
     policy: String,
     /// The seed for network, faults and load
     seed: u64,
@@ -65,8 +72,9 @@ impl RunTrial {
     pub fn run(&self, families: &[Family]) -> anyhow::Result<Exit> {
         let RunTrial { settings, scenario, seed, .. } = *self;
         let (mut policy, network) = (self.policy(families)?, &self.network.one()?);
-        // As in `compare`, this policy has fixed timers on the plain network.
-        if self.policy == "heartbeat" && network.is_plain() {
+        // As in `compare`, these policies have fixed timers on the plain network.
+        let is_policy = self.policy != Family::Adaptive.name();
+        if is_policy && policy.detector.family == Family::Adaptive && network.is_plain() {
             policy.detector.family = Family::Fixed;
         }
         match (Trial { policy, network, settings, scenario, seed }).run(Printed::Events) {
@@ -82,7 +90,9 @@ impl RunTrial {
     }
 
     fn policy(&self, families: &[Family]) -> Result<Policy, Fault> {
-        let known = POLICY_NAMES.into_iter().find(|(name, ..)| *name == self.policy);
+        let is_detector = families.iter().any(|family| family.name() == self.policy);
+        let mut names = POLICY_NAMES.into_iter().chain(FULL_NAMES);
+        let known = names.find(|(name, ..)| *name == self.policy && !is_detector);
         let (_, detector, order) = known.unwrap_or(("", &self.policy, Ranked));
         let (family, interval) = (super::family(detector, families)?, synthetic::interval());
         let values = family.values(interval, Duration::ZERO);

@@ -29,7 +29,7 @@ pub fn outage_parts(summaries: &[CellSummary]) -> anyhow::Result<String> {
     let mut shown: Vec<_> = summaries.iter().filter(shown).collect();
     shown.sort_by_key(|summary| summary.scenario);
     let bar = |summary: &CellSummary| Bar {
-        title: format!("{} {}", short_name(summary.scenario), summary.tuned.policy),
+        title: format!("{} {}", short_name(summary.scenario), summary.tuned.policy.full_name()),
         parts: summary.parts.map(|part| part.map_or(0.0, |part| part.value)),
     };
     let bars: Vec<_> = shown.into_iter().map(bar).collect();
@@ -165,7 +165,7 @@ where
     };
     chart
         .draw_series(points.iter().map(marker))?
-        .label(policy.to_string())
+        .label(policy.full_name())
         .legend(move |(x, y)| EmptyElement::at((x + 10, y)) + Marker(policy).element());
     Ok(())
 }

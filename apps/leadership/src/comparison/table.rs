@@ -72,22 +72,25 @@ fn answers(summaries: &[CellSummary]) -> Vec<String> {
         |scenario: Scenario| summaries.iter().filter(move |summary| is_in_table(summary, scenario));
     let mut fastest: Vec<_> = of(Scenario::LeaderCrash).collect();
     fastest.sort_by(|one, other| one.median.value.total_cmp(&other.median.value));
-    let outages = fastest.iter().map(|it| format!("{} {:.0} ms", it.tuned.policy, it.median.value));
+    let outages = fastest
+        .iter()
+        .map(|it| format!("{} {:.0} ms", it.tuned.policy.full_name(), it.median.value));
     let shares = fastest.iter().map(|it| {
         let part = |index: usize| it.parts[index].map_or(0.0, |part| part.value);
         let share = part(0) / (0..5).map(part).sum::<f64>().max(1.0);
-        format!("{} {:.0} %", it.tuned.policy, 100.0 * share)
+        format!("{} {:.0} %", it.tuned.policy.full_name(), 100.0 * share)
     });
     let detections = of(Scenario::VaryingDelay).filter_map(|it| {
         let detection = it.parts[0]?.value;
-        Some(format!("{} {detection:.0} ms", it.tuned.policy))
+        Some(format!("{} {detection:.0} ms", it.tuned.policy.full_name()))
     });
     let replaces = ElectionPolicy::ALL.into_iter().filter_map(|policy| {
         let replaced = |it: &&CellSummary| {
             it.tuned == TunedPolicy::matched(policy) && it.false_changes.value > 0.0
         };
         let scenarios = summaries.iter().filter(replaced).count();
-        (scenarios > 0).then(|| format!("{policy} in {scenarios} of {} scenarios", SCENARIOS.len()))
+        let policy = policy.full_name();
+        (scenarios > 0).then(|| format!("{policy} in {scenarios} of {}", SCENARIOS.len()))
     });
     let replaces = Some(join(replaces)).filter(|found| !found.is_empty());
     vec![
@@ -95,7 +98,7 @@ fn answers(summaries: &[CellSummary]) -> Vec<String> {
         format!("How much of that time is detection?\n  {}", join(shares)),
         format!("How long does detection take after delays have varied?\n  {}", join(detections)),
         format!(
-            "Which policies replace healthy leaders?\n  {}",
+            "In how many scenarios does a policy replace healthy leaders?\n  {}",
             replaces.unwrap_or_else(|| "none in these runs".to_owned())
         ),
     ]
@@ -106,8 +109,8 @@ fn join(parts: impl Iterator<Item = String>) -> String {
 }
 
 const HEADER: &str = "
-                   outage, ms              parts of the outage, ms                 false, per hour
-  policy      median [95 %]       p95   detect  lease  elect  commit  client   suspicions  changes
+                        outage, ms            parts of the outage, ms              false, per hour
+  policy           median [95 %]       p95 detect  lease  elect  commit  client suspicions changes
 ";
 
 fn line(summary: &CellSummary) -> String {
@@ -120,14 +123,14 @@ fn line(summary: &CellSummary) -> String {
     let [detect, lease, elect, commit, client] =
         parts.map(|part| part.map_or("-".to_owned(), |part| format!("{:.0}", part.value)));
     let censored = if summary.censored > 0 { " *" } else { "" };
-    let policy = summary.tuned.policy;
-    let outage = format!("{policy:<10}  {median:<16} {p95:>6}");
+    let policy = summary.tuned.policy.full_name();
+    let outage = format!("{policy:<16} {median:<17} {p95:>5}");
     let parts = format!("{detect:>6} {lease:>6} {elect:>6} {commit:>7} {client:>7}");
     let [suspicions, changes] = [false_suspicions, false_changes].map(|rate| match rate.value {
         0.0 => format!("< {:.0}", rate.high.ceil()),
         value => format!("{value:.0}"),
     });
-    format!("  {outage}   {parts}   {suspicions:>10} {changes:>8}{censored}")
+    format!("  {outage} {parts} {suspicions:>10} {changes:>7}{censored}")
 }
 
 const LEGEND: &str = "

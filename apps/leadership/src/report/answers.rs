@@ -118,13 +118,13 @@ fn against_heartbeat(results: &NetworkResults<'_>, chosen: &PolicyResults) -> St
     let (outage, messages) = (mean(&chosen.outages()), chosen.election_messages());
     if chosen.policy.is_heartbeat() {
         return format!(
-            "That is the policy heartbeat. A crash of the leader stops the service for {outage:.0} \
-             ms, at {messages:.0} election messages per second."
+            "That is the policy heartbeat-random. A crash of the leader stops the service for \
+             {outage:.0} ms, at {messages:.0} election messages per second."
         );
     }
     format!(
         "A crash of the leader stops the service for {outage:.0} ms, which is {} with the policy \
-         heartbeat. It costs {messages:.1} election messages per second, against {:.1}.",
+         heartbeat-random. It costs {messages:.1} election messages per second, against {:.1}.",
         longer(chosen.outage_against(results.heartbeat())),
         results.heartbeat().election_messages(),
     )

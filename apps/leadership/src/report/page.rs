@@ -56,9 +56,9 @@ fn violations(violations: &[String]) -> Markup {
 fn answers_section(study: &Study<'_>, answers: &[Answer]) -> Markup {
     html! {
         p.note {
-            "A policy is a failure detector and an order of campaigns. The policy heartbeat is the \
-             adaptive detector with random campaigns, and the policy fixed is the same detector \
-             with ranked ones. Brackets hold 95 % intervals."
+            "A policy is a failure detector and an order of campaigns. The policy heartbeat-random \
+             is the adaptive detector with random campaigns, and heartbeat-ranked is the same \
+             detector with ranked ones. Brackets hold 95 % intervals."
         }
         @for (results, answer) in study.networks.iter().zip(answers) {
             h3 { (results.network.name) }

@@ -37,7 +37,7 @@ pub fn policies(results: &NetworkResults<'_>) -> Table {
         "detection, ms",
         "mistakes per hour",
         "outage, ms",
-        "against heartbeat, ms",
+        "against heartbeat-random, ms",
         "election messages/s",
         "needless changes per hour",
     ];

@@ -72,8 +72,9 @@ impl Policy {
     pub fn configuration(&self) -> String {
         let ElectionOptions { policy, heartbeat_interval, suspect_after, phi, .. } = self.options();
         let mut text = format!(
-            "# In the cluster file of every node\n[election]\npolicy = \"{policy}\"\n\
+            "# In the cluster file of every node\n[election]\npolicy = \"{}\"\n\
              heartbeat_interval = \"{}\"\nsuspect_after = \"{}\"\n",
+            policy.full_name(),
             format_duration(heartbeat_interval),
             format_duration(suspect_after),
         );

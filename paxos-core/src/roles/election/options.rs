@@ -29,15 +29,17 @@ use crate::base::ids::{NodeId, Time};
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum ElectionPolicy {
-    /// A leader that was silent for a fixed time has failed. Each node campaigns after a random
-    /// delay.
+    /// `heartbeat-random`: a leader has failed after a silence of `suspect_after`, or a longer one
+    /// on a slow link. Each node campaigns after a random delay.
     #[default]
+    #[serde(alias = "heartbeat-random")]
     Heartbeat,
-    /// The failure detector [`Phi`](super::detector::phi::Phi) suspects a leader if its silence is
-    /// unlikely, compared with its earlier heartbeats.
+    /// `phi-ranked`: the failure detector [`Phi`](super::detector::phi::Phi) suspects a leader if
+    /// its silence is unlikely, compared with its earlier heartbeats.
+    #[serde(alias = "phi-ranked")]
     Phi,
-    /// The failure detector [`Fixed`](super::detector::fixed::Fixed) suspects a leader that was
-    /// silent for a fixed time.
+    /// `heartbeat-ranked`: the detector of `Heartbeat`, with campaigns in the order of rank.
+    #[serde(alias = "heartbeat-ranked")]
     Fixed,
     /// A program outside the node decides: [`External`](super::detector::external::External).
     External,
@@ -57,7 +59,18 @@ impl ElectionPolicy {
         Self::ALL.into_iter().filter(|policy| *policy != ElectionPolicy::External)
     }
 
-    /// Its name in a cluster file and on the command line.
+    /// Its name for people. No detector has the same one.
+    pub fn full_name(self) -> &'static str {
+        match self {
+            ElectionPolicy::Heartbeat => "heartbeat-random",
+            ElectionPolicy::Phi => "phi-ranked",
+            ElectionPolicy::Fixed => "heartbeat-ranked",
+            ElectionPolicy::External => "external",
+        }
+    }
+
+    /// Its name in JSON, CSV and new cluster files, which programs of earlier releases read too.
+    /// Cluster files and command lines accept both names.
     pub fn name(self) -> &'static str {
         match self {
             ElectionPolicy::Heartbeat => "heartbeat",
@@ -122,7 +135,7 @@ impl Default for ElectionOptions {
 impl fmt::Display for ElectionOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let every = duration::format_duration(self.heartbeat_interval);
-        write!(f, "{}; heartbeats every {every}", self.policy)?;
+        write!(f, "{}; heartbeats every {every}", self.policy.full_name())?;
         match self.policy {
             ElectionPolicy::Heartbeat | ElectionPolicy::Fixed => {
                 write!(f, ", suspects after {}", duration::format_duration(self.suspect_after))?;

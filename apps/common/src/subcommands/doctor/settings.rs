@@ -103,7 +103,7 @@ fn compared(network: &NetworkDetails) -> BTreeMap<String, String> {
     let election = &network.election;
     let timers = if network.has_fixed_timers { "fixed" } else { "adaptive" };
     add("timers", format!("\"{timers}\""));
-    add("election.policy", format!("\"{}\"", election.policy));
+    add("election.policy", format!("\"{}\"", election.policy.full_name()));
     add("election.heartbeat_interval", quoted(election.heartbeat_interval));
     add("election.suspect_after", quoted(election.suspect_after));
     add("election.spread", quoted(election.spread));
