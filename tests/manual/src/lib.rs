@@ -86,6 +86,8 @@ mod pages {
     mod databases {}
     #[doc = include_str!("../../../docs/build/embedding.md")]
     mod embedding {}
+    #[doc = include_str!("../../../docs/build/other-databases.md")]
+    mod other_databases {}
     #[doc = include_str!("../../../docs/build/programs.md")]
     mod programs {}
     #[doc = include_str!("../../../docs/build/routes.md")]
@@ -96,6 +98,10 @@ mod pages {
     mod services {}
     #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
+    #[doc = include_str!("../../../docs/reference/elections.md")]
+    mod elections {}
     #[doc = include_str!("../../../docs/reference/first-release.md")]
     mod first_release {}
+    #[doc = include_str!("../../../docs/reference/stores.md")]
+    mod stores {}
 }

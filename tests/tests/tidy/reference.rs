@@ -39,7 +39,7 @@ fn the_variables_are_those_of_the_apps() {
 #[test]
 fn the_metrics_are_those_of_a_node() {
     let metrics = literals("paxos-actors/src/http", "paxos_");
-    assert_eq!(documented("docs/operate/monitoring.md", "metric"), metrics);
+    assert_eq!(documented("docs/reference/health.md", "metric"), metrics);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn the_alerts_are_those_of_the_rules() {
     let rules = read("apps/monitoring/alerts.yml");
     let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     assert_eq!(
-        documented("docs/operate/monitoring.md", "alert"),
+        documented("docs/reference/health.md", "alert"),
         alerts.map(str::to_owned).collect()
     );
 }
