@@ -16,7 +16,8 @@ pub struct GatewayOptions {
     /// are answered "busy". Default: 32,768.
     #[serde(skip)]
     pub requests_max: usize,
-    /// Maximum payload of all waiting requests in bytes, as above. Default: 64 MiB.
+    /// Maximum payload of all waiting requests in bytes, as above. Further large commands can wait
+    /// in twice this memory. Default: 64 MiB.
     #[serde(skip)]
     pub bytes_max: usize,
     /// Maximum number of read confirmations in flight for each read level. Default: 2.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_core::Time;
 
 use super::fair_queue::FairQueue;
-use super::pending::Pending;
+use super::pending::{Admission, Pending};
 
 /// After a batch of large commands, the next one waits this many times as long as the batch took.
 const PAUSE_FACTOR: u32 = 24;
@@ -34,6 +34,8 @@ pub(super) struct CommandQueue {
     small_until: Time,
     /// The end of the pause of the large commands.
     paused_until: Time,
+    /// The commit time of the last batch of large commands, until [`Self::take_late`] has used it.
+    large_commit: Option<Duration>,
 }
 
 impl CommandQueue {
@@ -75,9 +77,21 @@ impl CommandQueue {
     /// A batch was applied, this long after it was proposed.
     pub(super) fn applied(&mut self, now: Time, large: bool, took: Duration) {
         match large {
-            true => self.paused_until = now.after((took * PAUSE_FACTOR).min(PAUSE_MAX)),
+            true => {
+                self.paused_until = now.after((took * PAUSE_FACTOR).min(PAUSE_MAX));
+                self.large_commit = Some(took);
+            }
             false => self.small_until = now.after(SMALL_GAP),
         }
+    }
+
+    /// Takes the commands of the overflow that have less than two commit times left. They would use
+    /// the log, and expire there with an unknown outcome.
+    pub(super) fn take_late(&mut self, now: Time) -> Vec<Pending> {
+        let Some(took) = self.large_commit.take() else { return Vec::new() };
+        let needed = now.after(2 * took);
+        let is_late = |it: &Pending| it.admission == Admission::Overflow && it.deadline < needed;
+        if self.large.iter().any(is_late) { self.large.remove(is_late) } else { Vec::new() }
     }
 
     /// Takes the commands to relay: all small ones, and large ones within the limit.

@@ -27,6 +27,17 @@ pub(super) enum Connection {
     Relayed(NodeId, u64),
 }
 
+/// On which terms a request waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// Within the share of its identity.
+    Ordinary,
+    /// A large command beyond that share.
+    Overflow,
+    /// A request for a session that had to wait for a turn.
+    Paced,
+}
+
 /// A request that waits for its response.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
@@ -36,6 +47,7 @@ pub(super) struct Pending {
     pub(super) identity: Arc<str>,
     pub(super) call: Call,
     pub(super) deadline: Time,
+    pub(super) admission: Admission,
     /// The request may have been logged, although its outcome is not known here.
     pub(super) may_be_logged: bool,
 }
@@ -86,12 +98,21 @@ impl Pending {
     /// commands at a time. If the leader refused them, they would have been sent for nothing.
     pub(super) fn share_size(&self) -> usize {
         let is_limited_by_peer = self.is_from_peer() && self.is_large_command();
-        if is_limited_by_peer { 0 } else { self.call.size() }
+        if is_limited_by_peer || self.admission == Admission::Overflow {
+            0
+        } else {
+            self.call.size()
+        }
     }
 
     /// Whether it is a command that could delay small ones.
     pub(super) fn is_large_command(&self) -> bool {
         self.call.is_logged() && is_large(self.call.size())
+    }
+
+    /// Whether the leader lets it wait for the requests of other clients.
+    pub(super) fn has_low_priority(&self) -> bool {
+        self.is_large_command() || self.admission == Admission::Paced
     }
 
     /// Whether the client of this node that sent the request has disconnected.

@@ -9,6 +9,7 @@ mod batches;
 mod freshness;
 mod guard;
 mod leader_view;
+mod overflow;
 mod paths;
 mod proposals;
 mod queues;
@@ -16,6 +17,7 @@ mod quota;
 mod readiness;
 mod reads;
 mod relays;
+mod session_pacer;
 mod transfers;
 
 use std::sync::Arc;
@@ -32,7 +34,7 @@ use paxos_net::protocol::{
     Call, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response, Unavailable,
 };
 
-use super::pending::{Connection, Pending, Source};
+use super::pending::{Admission, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use crate::runtime::router::LogCapacity;
@@ -408,8 +410,16 @@ impl RequestTable {
             return self.reply(source, id, Response::Refused(Refused::TooLarge { size, limit }));
         }
         let deadline = now.after(Duration::from_millis(timeout_ms.min(TIMEOUT_MAX_MS)));
-        let mut pending =
-            Pending { source, connection, id, identity, call, deadline, may_be_logged: false };
+        let mut pending = Pending {
+            source,
+            connection,
+            id,
+            identity,
+            call,
+            deadline,
+            admission: Admission::Ordinary,
+            may_be_logged: false,
+        };
         pending.recognise_rejoin();
         match pending.call {
             Call::Ping => return self.answer(pending, Response::Pong),
@@ -447,7 +457,7 @@ impl RequestTable {
             }
             _ => {}
         }
-        if !self.quota.try_add(&pending) {
+        if !self.quota.try_add(&mut pending) {
             return self.answer(pending, Response::Refused(Refused::Busy));
         }
         self.expires = Some(self.expires.map_or(deadline, |known| known.min(deadline)));
@@ -456,7 +466,7 @@ impl RequestTable {
             self.actions.push(GatewayAction::Query(self.reads.add_stale(ticket, next, pending)));
             self.ask_progress(now);
         } else {
-            self.queues.push(pending);
+            self.queues.admit(now, pending);
         }
     }
 
@@ -475,6 +485,7 @@ impl RequestTable {
             self.refuse_expired(now);
         }
         let Some(leader) = self.leader.node() else { return };
+        self.queues.release_paced(now);
         self.start_transfers(leader);
         if leader == self.me {
             self.propose(now);
@@ -517,6 +528,9 @@ impl RequestTable {
         }
         if !self.proposals.is_log_open() {
             return;
+        }
+        for pending in self.queues.commands().take_late(now) {
+            self.finish(pending, Response::Refused(Refused::Busy));
         }
         while let Some(queue) = self.batches.next_queue(now, self.queues.commands()) {
             let ticket = self.last_ticket + 1;
@@ -689,8 +703,8 @@ impl RequestTable {
     fn refuse_removed(&mut self, removed: Vec<Pending>) {
         self.expires = self.earliest_deadline();
         for pending in removed {
-            // A large command waited for small ones. Another node could not help.
-            let is_busy = self.leader.node() == Some(self.me) && pending.is_large_command();
+            // It waited for other clients. Another node could not help.
+            let is_busy = self.leader.node() == Some(self.me) && pending.has_low_priority();
             let why =
                 if is_busy { Refused::Busy } else { Refused::Unavailable(self.leader.reach()) };
             self.finish(pending, Response::Refused(why));
@@ -739,6 +753,9 @@ impl RequestTable {
     /// Answers a request that counts towards the quota.
     fn finish(&mut self, pending: Pending, response: Response) {
         let response = pending.certain_response(response, self.leader.reach());
+        if matches!(response, Response::Done(Outcome::Opened(_))) {
+            self.queues.on_opened(pending.connection);
+        }
         self.quota.remove(&pending);
         self.answer(pending, response);
     }

@@ -25,6 +25,7 @@ pub(crate) mod sum;
 
 use sum::Sum;
 
+mod admission;
 mod alone;
 mod large_commands;
 mod log_capacity;

@@ -2,8 +2,11 @@
 
 use std::collections::VecDeque;
 
+use paxos_core::Time;
+
+use super::session_pacer::SessionPacer;
 use crate::actors::gateway::command_queue::CommandQueue;
-use crate::actors::gateway::pending::Pending;
+use crate::actors::gateway::pending::{Connection, Pending};
 
 /// The waiting requests, by what they need next.
 #[derive(Debug, Default)]
@@ -13,9 +16,30 @@ pub(super) struct RequestQueues {
     changes: VecDeque<Pending>,
     /// Reads, and requests for a leadership transfer.
     queries: VecDeque<Pending>,
+    pacer: SessionPacer,
 }
 
 impl RequestQueues {
+    /// Adds a request that has just arrived.
+    pub(super) fn admit(&mut self, now: Time, pending: Pending) {
+        match self.pacer.on_request(now, &pending) {
+            true => self.pacer.hold(pending),
+            false => self.push(pending),
+        }
+    }
+
+    /// A connection has received a session.
+    pub(super) fn on_opened(&mut self, connection: Connection) {
+        self.pacer.on_opened(connection);
+    }
+
+    /// Moves the requests for sessions whose turn has come to the commands.
+    pub(super) fn release_paced(&mut self, now: Time) {
+        while let Some(due) = self.pacer.take_due(now) {
+            due.into_iter().for_each(|pending| self.commands.push_back(pending));
+        }
+    }
+
     /// Adds a request at the end of its queue.
     pub(super) fn push(&mut self, pending: Pending) {
         match pending.call.is_logged() {
@@ -62,16 +86,17 @@ impl RequestQueues {
     pub(super) fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
         let mut removed = self.commands.remove(&selected);
         removed.extend(remove_from(&mut self.changes, &selected));
+        removed.extend(self.pacer.remove(&selected));
         removed.extend(self.remove_queries(selected));
         removed
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.commands.is_empty() && self.changes.is_empty() && self.queries.is_empty()
+        self.iter().next().is_none()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
-        self.commands.iter().chain(&self.changes).chain(&self.queries)
+        self.commands.iter().chain(&self.changes).chain(&self.queries).chain(self.pacer.iter())
     }
 }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use paxos_core::NodeId;
 
-use crate::actors::gateway::pending::{Pending, Source};
+use super::overflow::Overflow;
+use crate::actors::gateway::pending::{Admission, Pending, Source};
 
 /// Counts each request from its admission to its response, wherever it waits.
 #[derive(Debug)]
 pub(super) struct RequestQuota {
     limit: Usage,
+    /// Its bytes exclude those of the overflow.
     total: Usage,
+    overflow: Overflow,
     by_identity: BTreeMap<Arc<str>, Usage>,
     /// Requests relayed by other gateways: the node, and the id that it gave the request.
     relayed_by_peers: BTreeSet<(NodeId, u64)>,
@@ -28,6 +31,7 @@ impl RequestQuota {
         RequestQuota {
             limit: Usage { requests: requests_max, bytes: bytes_max },
             total: Usage::default(),
+            overflow: Overflow::new(bytes_max.saturating_mul(2)),
             by_identity: BTreeMap::new(),
             relayed_by_peers: BTreeSet::new(),
         }
@@ -44,17 +48,27 @@ impl RequestQuota {
     }
 
     /// Counts a new request. Returns false instead if it exceeds a limit.
-    pub(super) fn try_add(&mut self, pending: &Pending) -> bool {
-        let size = pending.call.size();
+    pub(super) fn try_add(&mut self, pending: &mut Pending) -> bool {
+        let mut size = pending.call.size();
         let share = self.by_identity.get(&pending.identity).copied().unwrap_or_default();
         // Large commands leave half of the share to small ones.
         let share_max = self.limit.bytes / if pending.is_large_command() { 8 } else { 4 };
         if self.total.requests >= self.limit.requests
             || share.requests >= self.limit.requests.div_ceil(4)
-            || self.total.bytes + size > self.limit.bytes
-            || share.bytes + pending.share_size() > share_max
         {
             return false;
+        }
+        if self.total.bytes + size > self.limit.bytes
+            || share.bytes + pending.share_size() > share_max
+        {
+            if !paxos_net::design!("overflow")
+                || !pending.is_large_command()
+                || !self.overflow.try_add(pending.connection, size)
+            {
+                return false;
+            }
+            pending.admission = Admission::Overflow;
+            size = 0;
         }
         if let Source::Peer(peer) = pending.source {
             self.relayed_by_peers.insert((peer, pending.id));
@@ -75,7 +89,12 @@ impl RequestQuota {
         if let Source::Peer(peer) = pending.source {
             self.relayed_by_peers.remove(&(peer, pending.id));
         }
-        self.total.remove(pending.call.size());
+        let mut size = pending.call.size();
+        if pending.admission == Admission::Overflow {
+            self.overflow.remove(pending.connection, size);
+            size = 0;
+        }
+        self.total.remove(size);
     }
 }
 

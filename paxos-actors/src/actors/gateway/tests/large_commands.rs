@@ -7,7 +7,7 @@ use super::*;
 /// The size of a large command in bytes.
 const SIZE: usize = 1 << 20;
 
-fn command(id: u64, size: usize) -> ClientRequest {
+pub(super) fn command(id: u64, size: usize) -> ClientRequest {
     let command = Bytes::from(vec![0; size]);
     let operation = Operation::Run { session: SessionId(1), sequence: id, command };
     ClientRequest { id, timeout_ms: 5000, call: Call::Operate(operation) }
@@ -17,7 +17,7 @@ fn large(id: u64) -> ClientRequest {
     command(id, SIZE)
 }
 
-fn ms(ms: u64) -> Time {
+pub(super) fn ms(ms: u64) -> Time {
     Time(0).after(Duration::from_millis(ms))
 }
 
@@ -28,7 +28,12 @@ fn leading(options: GatewayOptions) -> RequestTable {
 }
 
 /// All commands of a batch are applied.
-fn apply(table: &mut RequestTable, at: Time, (ticket, commands): (u64, usize), slot: u64) {
+pub(super) fn apply(
+    table: &mut RequestTable,
+    at: Time,
+    (ticket, commands): (u64, usize),
+    slot: u64,
+) {
     let outcomes = vec![Outcome::Replied(Bytes::new()); commands];
     table.applied(at, applied(ticket, outcomes), Slot(slot));
 }
