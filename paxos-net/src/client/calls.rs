@@ -155,6 +155,11 @@ impl Client {
                 Step::Failed(ClientError::Unreachable { .. }) if attempt_deadline < deadline => {}
                 Step::Failed(error) => return Err(FailedCall { error, doubt }),
                 Step::NotOpened => continue,
+                Step::Refused(ClientError::Busy)
+                    if doubt.is_none() && self.ends_when_busy(call) =>
+                {
+                    return Err(FailedCall { error: ClientError::Busy, doubt });
+                }
                 Step::Refused(why) => {
                     if matches!(why, ClientError::Busy) {
                         pause = pause.max(busy_delay(call, attempts.took));

@@ -64,6 +64,12 @@ impl<S: StateMachine> ClientOf<S> {
         ClientOf { client: self.client.with_adaptive_timeout(round_trips), ..self }
     }
 
+    /// See [`Client::with_call_limit`].
+    #[must_use]
+    pub fn with_call_limit(self, calls: usize) -> Self {
+        ClientOf { client: self.client.with_call_limit(calls), ..self }
+    }
+
     /// A client of the same node in this process, with another identity and sessions of its own.
     ///
     /// # Errors

@@ -15,7 +15,8 @@ pub enum ClientError {
     /// The session or the command was rejected.
     #[error(transparent)]
     Rejected(Rejection),
-    /// The cluster was busy until the deadline.
+    /// The cluster was busy until the deadline. A client with a
+    /// [call limit](crate::Client::with_call_limit) does not wait for it.
     #[error(
         "the cluster was busy until the deadline: send fewer requests at once, or allow more time"
     )]

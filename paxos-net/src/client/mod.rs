@@ -3,6 +3,7 @@
 //! only a tokio runtime.
 
 mod backup;
+mod call_limit;
 mod calls;
 mod client_of;
 mod cluster;
@@ -45,6 +46,7 @@ use paxos_core::{
     ClusterId, IdempotencyKey, NodeId, Operation, Outcome, ReadLevel, Rejection, SessionId, Slot,
 };
 use quinn::TokioRuntime;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
@@ -158,6 +160,8 @@ pub struct Client {
     inner: Arc<Inner>,
     /// See [`Client::with_adaptive_timeout`].
     timeout_round_trips: u32,
+    /// See [`Client::with_call_limit`].
+    call_limit: Option<Arc<Semaphore>>,
 }
 
 struct Inner {
@@ -269,7 +273,7 @@ impl Client {
         if credentials.are_stored() {
             tokio::spawn(renewal::watch(Arc::downgrade(&inner), credentials));
         }
-        Ok(Client { inner, timeout_round_trips: 0 })
+        Ok(Client { inner, timeout_round_trips: 0, call_limit: None })
     }
 
     /// A client that shares the configuration of this one, with another identity at the node in
@@ -287,7 +291,7 @@ impl Client {
             newest_read: AtomicU64::new(0),
             closed: closed.clone(),
         };
-        Client { inner: Arc::new(inner), timeout_round_trips: self.timeout_round_trips }
+        Client { inner: Arc::new(inner), ..self.clone() }
     }
 
     /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of
@@ -327,6 +331,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`], and [`ClientError::certainly_not_applied`].
     pub async fn execute(&self, command: Bytes) -> Result<Bytes, ClientError> {
+        let _call = self.begin_call()?;
         let window = self.inner.windows.of_size(command.len());
         let deadline = self.deadline();
         let limit = || self.extended(self.postponed(window, deadline));
@@ -383,6 +388,7 @@ impl Client {
         sequence: u64,
         command: Bytes,
     ) -> Result<Bytes, ClientError> {
+        let _call = self.begin_call()?;
         let done = self.run(session, sequence, &command, self.deadline()).await;
         done.map_err(|error| error_of_repeat(error, session, sequence))
     }
@@ -404,6 +410,7 @@ impl Client {
 
     /// The reply may be marked as replayed.
     async fn run_once(&self, key: IdempotencyKey, command: Bytes) -> Result<Bytes, ClientError> {
+        let _call = self.begin_call()?;
         let operation = Operation::RunOnce { key, command };
         self.operate(operation, self.deadline(), ClientError::KeyedOutcomeUnknown).await
     }
@@ -414,6 +421,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. A query never has an effect.
     pub async fn query(&self, query: Bytes, level: ReadLevel) -> Result<Read<Bytes>, ClientError> {
+        let _call = self.begin_call()?;
         let next = Slot(self.inner.newest_read.load(Ordering::Relaxed));
         let mut call = Call::Query { query, level, next };
         let deadline = self.deadline();

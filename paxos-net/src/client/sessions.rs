@@ -9,6 +9,10 @@ use tokio::time::Instant;
 
 use crate::client::delays::within_moving;
 
+/// A command stops waiting for a session when one of this many parts of its time is left. Otherwise
+/// all commands of a long queue would start too late, and end with an unknown outcome.
+const TIME_PARTS: u32 = 8;
+
 /// The sessions of a client. Each session has at most one command outstanding, so the number of
 /// sessions limits the number of commands in flight.
 pub(crate) struct SessionPool {
@@ -35,7 +39,7 @@ impl SessionPool {
         Arc::new(SessionPool { idle: Mutex::default(), permits })
     }
 
-    /// Waits for a permit. Returns `None` if there is none before the deadline.
+    /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
     pub(crate) async fn reserve(
         self: &Arc<Self>,
         deadline: impl Fn() -> Instant,
@@ -43,7 +47,11 @@ impl SessionPool {
         let permits = || self.permits.clone();
         let permit = match permits().try_acquire_owned() {
             Ok(permit) => permit,
-            Err(_) => Box::pin(within_moving(deadline, permits().acquire_owned())).await?.ok()?,
+            Err(_) => {
+                let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
+                let last_start = move || deadline() - answer_time;
+                Box::pin(within_moving(last_start, permits().acquire_owned())).await?.ok()?
+            }
         };
         Some(SessionPermit { sessions: self.clone(), _permit: permit })
     }

@@ -11,6 +11,7 @@ mod lock_expiry;
 mod model;
 mod old_disks;
 mod operators;
+mod overload;
 mod planned_steps;
 mod rejoins;
 mod rights;
