@@ -67,31 +67,28 @@ async def measure(
     clients = connect(workload, endpoints)
     await asyncio.gather(*(client.operate(KEY_FIELD) for client in clients))
     micros: list[float] = []
+    failed: list[float] = []
     start = time.monotonic()
 
-    async def work(client: Client) -> int:
-        failed = 0
+    async def work(client: Client) -> None:
         while (sent := time.monotonic()) < start + workload.seconds and len(micros) < limit:
-            if not await client.operate(client.request):
-                failed += 1
-                continue
-            micros.append((time.monotonic() - sent) * 1e6)
-            if history:
+            succeeded = await client.operate(client.request)
+            (micros if succeeded else failed).append((time.monotonic() - sent) * 1e6)
+            if history and succeeded:
                 line = {"type": "ok", "time": time.monotonic_ns() - origin}
                 print(json.dumps(line), file=history)
-        return failed
 
-    failed = sum(await asyncio.gather(*map(work, clients)))
+    await asyncio.gather(*map(work, clients))
     if history:
         history.close()
-    ordered = sorted(micros) or [0]
+    ordered = sorted(micros + failed) or [0]
     return {
         "operations": len(micros),
         "throughput": len(micros) / (time.monotonic() - start),
         "p50_us": ordered[len(ordered) // 2],
         "p99_us": ordered[len(ordered) * 99 // 100],
         "max_us": ordered[-1],
-        "failed": failed,
+        "failed": len(failed),
     }
 
 

@@ -21,10 +21,11 @@ use paxos_core::{ReadLevel, parse_duration};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep;
 
 use crate::CountingService;
 use crate::latency::{Latency, LatencySummary, Quantiles, table};
+use crate::pace::Pace;
 use crate::padded::{self, Padded};
 use crate::test_cluster::TestCluster;
 
@@ -74,6 +75,10 @@ pub struct Bench {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
     duration: Duration,
 
+    /// How long the load runs before the measurement
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    warm_up: Option<Duration>,
+
     /// Bytes of padding in each command; not available with --cluster
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     payload: usize,
@@ -122,6 +127,7 @@ struct BenchReport {
     latency: Quantiles,
     busy: u64,
     failed: u64,
+    unsent: u64,
 }
 
 /// The clients of a measurement, which share their connections, and what they observe.
@@ -136,19 +142,12 @@ struct Load {
     observed: Mutex<Observed>,
 }
 
-/// When the clients send their operations.
-#[derive(Clone, Copy)]
-struct Pace {
-    start: Instant,
-    end: Instant,
-    clients: u64,
-    rate: Option<u64>,
-}
-
 #[derive(Default)]
 struct Observed {
-    /// Latency of the successful commands.
+    /// Latency of all operations, including the busy, failed and unsent ones.
     latency: Latency,
+    /// Operations that were due, but still waited for earlier ones at the end.
+    unsent: u64,
     /// Commands rejected because the cluster was busy.
     busy: u64,
     /// Commands that failed for another reason.
@@ -204,12 +203,14 @@ impl Bench {
         for reply in first.collect::<JoinSet<_>>().join_all().await {
             reply?;
         }
+        if let Some(warm_up) = self.warm_up {
+            self.run_clients::<S>(&load, warm_up).await;
+            let mut observed = load.observed();
+            *observed = Observed { failed: observed.failed, ..Observed::default() };
+        }
         let start = Instant::now();
-        let pace =
-            Pace { start, end: start + self.duration, clients: self.clients, rate: self.rate };
-        let working = (0..self.clients).map(|client| load.clone().work::<S>(client, pace));
         tokio::select! {
-            _ = working.collect::<JoinSet<_>>().join_all() => {}
+            () = self.run_clients::<S>(&load, self.duration) => {}
             () = load.show_progress(output) => {}
         }
         let seconds = start.elapsed().as_secs_f64();
@@ -234,6 +235,7 @@ impl Bench {
             latency: quantiles,
             busy: observed.busy,
             failed: observed.failed,
+            unsent: observed.unsent,
         };
         output.result(&report, &report)?;
         match observed.failed {
@@ -242,6 +244,14 @@ impl Bench {
                 Err(Fault::new(Exit::CheckFailed, format!("{failed} operations failed")).into())
             }
         }
+    }
+
+    async fn run_clients<S: CountingService>(&self, load: &Arc<Load>, duration: Duration) {
+        let (start, clients, connections) = (Instant::now(), self.clients, self.connections());
+        let connections = if paxos_net::design!("pace") { connections } else { 1 };
+        let pace = Pace { start, end: start + duration, clients, connections, rate: self.rate };
+        let working = (0..clients).map(|client| load.clone().work::<S>(client, pace));
+        working.collect::<JoinSet<_>>().join_all().await;
     }
 
     fn connections(&self) -> u64 {
@@ -267,25 +277,13 @@ impl fmt::Display for BenchReport {
         if let Some(rate) = self.rate {
             write!(f, " of {rate} offered")?;
         }
+        if self.unsent > 0 {
+            write!(f, ", {} not sent", self.unsent)?;
+        }
         if self.busy + self.failed > 0 {
             write!(f, ", {} busy, {} failed", self.busy, self.failed)?;
         }
         Ok(())
-    }
-}
-
-impl Pace {
-    /// Waits until the operation with this number is due. Returns the start of its latency, or
-    /// `None` at the end. The delay of a late one counts: a real caller would have waited.
-    async fn await_turn(&self, number: u64) -> Option<Instant> {
-        let now = Instant::now();
-        let due = |rate| self.start + Duration::from_secs_f64(number as f64 / rate as f64);
-        let due = self.rate.map_or(now, due);
-        if due <= now {
-            return (now < self.end).then_some(due);
-        }
-        sleep_until(due.min(self.end).into()).await;
-        (due < self.end).then(Instant::now)
     }
 }
 
@@ -304,19 +302,18 @@ impl Load {
 
     /// Sends one operation after the other.
     async fn work<S: CountingService>(self: Arc<Self>, client: u64, pace: Pace) {
-        for number in (client..).step_by(pace.clients as usize) {
-            let Some(start) = pace.await_turn(number).await else { return };
+        let mut pace = pace.of_client(client);
+        while let Some(start) = pace.await_turn().await {
             let reply = self.clone().operate::<S>(client, self.padding.clone()).await;
-            let elapsed = start.elapsed();
-            match reply {
-                Ok(Some(_)) => {
-                    self.observed().latency.record(elapsed);
-                    continue;
-                }
-                Err(ClientError::Busy) => self.observed().busy += 1,
-                Ok(None) | Err(_) => self.observed().failed += 1,
+            self.observed().record(&reply, start.elapsed());
+            if !matches!(reply, Ok(Some(_))) {
+                sleep(REJECTION_DELAY).await;
             }
-            sleep(REJECTION_DELAY).await;
+        }
+        let mut observed = self.observed();
+        for (waited, count) in pace.unsent() {
+            observed.latency.record_uncounted(waited, count);
+            observed.unsent += count;
         }
     }
 
@@ -343,6 +340,17 @@ impl Load {
 
     fn observed(&self) -> MutexGuard<'_, Observed> {
         self.observed.lock()
+    }
+}
+
+impl Observed {
+    fn record(&mut self, reply: &Result<Option<u64>, ClientError>, latency: Duration) {
+        match reply {
+            Ok(Some(_)) => return self.latency.record(latency),
+            Err(ClientError::Busy) => self.busy += 1,
+            Ok(None) | Err(_) => self.failed += 1,
+        }
+        self.latency.record_uncounted(latency, 1);
     }
 }
 
@@ -379,13 +387,15 @@ mod tests {
         assert_eq!(connections(&["--clients", "2", "--connections", "8"]), 2);
     }
 
-    #[tokio::test]
-    async fn a_late_operation_counts_from_the_time_at_which_it_was_due() {
-        let (start, hour) = (Instant::now(), Duration::from_secs(3600));
-        let pace = Pace { start, end: start + hour, clients: 1, rate: Some(1000) };
-        sleep(Duration::from_millis(3)).await;
-        assert_eq!(pace.await_turn(2).await, Some(start + Duration::from_millis(2)));
-        assert_eq!(Pace { end: start, ..pace }.await_turn(2).await, None);
+    #[test]
+    fn busy_and_failed_operations_count_in_the_latency() {
+        let mut observed = Observed::default();
+        observed.record(&Ok(Some(1)), Duration::from_micros(1));
+        observed.record(&Err(ClientError::Busy), Duration::from_micros(500));
+        observed.record(&Err(ClientError::Closed), Duration::from_micros(900));
+        let Quantiles { p50_us, max_us, .. } = observed.latency.summary().quantiles;
+        assert_eq!((p50_us, max_us), (500, 900));
+        assert_eq!((observed.latency.summary().count, observed.busy, observed.failed), (1, 1, 1));
     }
 
     #[test]
@@ -415,6 +425,7 @@ mod tests {
             latency,
             busy,
             failed,
+            unsent: 0,
         };
         let text = report.to_string();
         let first =

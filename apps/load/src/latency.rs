@@ -9,6 +9,7 @@ use serde::Serialize;
 #[derive(Clone, Debug)]
 pub struct Latency {
     micros: Histogram<u64>,
+    succeeded: u64,
 }
 
 /// Latency quantiles in microseconds.
@@ -27,24 +28,33 @@ pub struct Quantiles {
 /// The number of operations and their latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct LatencySummary {
-    /// The number of operations.
+    /// The number of operations that succeeded.
     pub count: u64,
-    /// Their latency.
+    /// The latency of all operations, including the other ones.
     #[serde(flatten)]
     pub quantiles: Quantiles,
 }
 
 impl Default for Latency {
     fn default() -> Self {
-        Latency { micros: Histogram::new(3).expect("three digits are within its range") }
+        Latency {
+            micros: Histogram::new(3).expect("three digits are within its range"),
+            succeeded: 0,
+        }
     }
 }
 
 impl Latency {
-    /// Records the latency of one operation.
+    /// Records the latency of an operation that succeeded.
     pub fn record(&mut self, duration: Duration) {
+        self.record_uncounted(duration, 1);
+        self.succeeded += 1;
+    }
+
+    /// Adds operations to the quantiles only, as for those that did not succeed.
+    pub(crate) fn record_uncounted(&mut self, duration: Duration, count: u64) {
         // The histogram resizes itself. Recording fails only for durations above 500,000 years.
-        self.micros.record(duration.as_micros() as u64).ok();
+        self.micros.record_n(duration.as_micros() as u64, count).ok();
     }
 
     /// The number and the quantiles of all recorded latencies.
@@ -55,7 +65,7 @@ impl Latency {
             p999_us: self.micros.value_at_quantile(0.999),
             max_us: self.micros.max(),
         };
-        LatencySummary { count: self.micros.len(), quantiles }
+        LatencySummary { count: self.succeeded, quantiles }
     }
 }
 

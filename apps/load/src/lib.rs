@@ -17,6 +17,7 @@ pub mod clients;
 pub mod count_check;
 pub mod latency;
 pub mod leader_killer;
+mod pace;
 pub mod padded;
 pub mod recorder;
 pub mod test_cluster;

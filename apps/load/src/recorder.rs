@@ -113,6 +113,12 @@ impl Recorder {
             }
             (Phase::Ok, Action::Get) => totals.read_latency.record(latency),
         }
+        if matches!(phase, Phase::Fail | Phase::Info) {
+            match action {
+                Action::Incr => totals.increment_latency.record_uncounted(latency, 1),
+                Action::Get => totals.read_latency.record_uncounted(latency, 1),
+            }
+        }
         if phase == Phase::Ok {
             let gap = totals.last_reply.replace(now).map_or(Duration::ZERO, |last| now - last);
             totals.longest_gap = totals.longest_gap.max(gap);
@@ -177,5 +183,6 @@ mod tests {
         assert_eq!((totals.unknown, totals.failed), (1, 1));
         assert_eq!(totals.increment_latency.summary().count, 2);
         assert_eq!(totals.read_latency.summary().count, 1);
+        assert_eq!(totals.read_latency.summary().quantiles.max_us, 1000, "the failed read");
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
+use tempfile::TempDir;
 
 use crate::http;
-use crate::load::{Measurement, Operation, Process, Workload, free_ports};
+use crate::load::{Measurement, Operation, Process, WARM_UP, Workload, free_ports};
 
 /// An increment without padding has about this many bytes.
 const INCREMENT_BYTES: usize = 8;
@@ -19,10 +20,21 @@ struct Report {
     p50_us: f64,
     p99_us: f64,
     busy: u64,
+    failed: u64,
+}
+
+/// Nodes of the counter, which also serve HTTP.
+pub struct Cluster {
+    _nodes: Vec<Process>,
+    /// It has the cluster file and the certificates.
+    pub folder: TempDir,
+    /// The address of the leader.
+    leader: String,
 }
 
 pub async fn measure(
     program: &Path,
+    short_calls: bool,
     workload: Workload,
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
@@ -38,19 +50,19 @@ pub async fn measure(
         .args(["bench", "-o", "json", "--quiet"])
         .args(["--clients", &clients.to_string(), "--connections", &connections.to_string()])
         .args(["--nodes", &nodes.to_string()])
+        .arg(format!("--warm-up={}ms", WARM_UP.as_millis()))
+        .args((!short_calls).then_some("--no-short-calls"))
         .args(rate.map(|rate| format!("--rate={rate}")))
         .args(["--duration", &format!("{}s", duration.as_secs()), option, &value]);
-    let report: Report = serde_json::from_slice(&output_of(&mut command)?)?;
-    if report.busy > 0 {
-        println!(
-            "    {workload}: {} calls of the counter ended as busy, and do not count",
-            report.busy
-        );
-    }
+    // After failed calls, the exit code is an error, but the report is complete.
+    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    let report = Report::deserialize(&mut serde_json::Deserializer::from_slice(&output.stdout))
+        .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
     Ok(Measurement {
         per_second: report.throughput,
         p50_ms: report.p50_us / 1000.0,
         p99_ms: report.p99_us / 1000.0,
+        failed: report.busy + report.failed,
     })
 }
 
@@ -59,30 +71,38 @@ async fn measure_http(
     workload: Workload,
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
-    #[derive(Deserialize)]
-    struct Status {
-        leader: usize,
-    }
-    let folder = tempfile::tempdir()?;
-    let program = std::path::absolute(program)?;
-    let counter = |words: &[&str]| {
-        let mut command = Command::new(&program);
-        command.current_dir(folder.path()).args(words).stdout(Stdio::piped());
-        command
-    };
-    let ports = free_ports(workload.nodes)?;
-    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    output_of(&mut counter(&["init", "--nodes", &hosts.join(",")]))?;
-    let serve = |(index, host): (usize, &String)| {
-        let mut node = counter(&["serve", "--node", &(index + 1).to_string(), "--http", host]);
-        node.stderr(Stdio::null()).spawn().map(Process)
-    };
-    let _nodes = hosts.iter().enumerate().map(serve).collect::<Result<Vec<_>, _>>()?;
-    output_of(&mut counter(&["incr", "bench", "--timeout", "20s"]))?;
-    let Status { leader } =
-        serde_json::from_slice(&output_of(&mut counter(&["status", "-ojson"]))?)?;
-    let (host, increment) = (hosts[leader - 1].clone(), r#"{"by":1}"#.to_owned());
+    let cluster = Cluster::start(program, workload.nodes)?;
+    let (host, increment) = (cluster.leader.clone(), r#"{"by":1}"#.to_owned());
     http::measure(workload, duration, host, "/v1/counters/bench/incr", increment).await
+}
+
+impl Cluster {
+    /// Starts the nodes, and waits until they have a leader.
+    pub fn start(program: &Path, nodes: usize) -> anyhow::Result<Self> {
+        #[derive(Deserialize)]
+        struct Status {
+            leader: usize,
+        }
+        let folder = tempfile::tempdir()?;
+        let program = std::path::absolute(program)?;
+        let counter = |words: &[&str]| {
+            let mut command = Command::new(&program);
+            command.current_dir(folder.path()).args(words).stdout(Stdio::piped());
+            command
+        };
+        let ports = free_ports(nodes)?;
+        let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        output_of(&mut counter(&["init", "--nodes", &hosts.join(",")]))?;
+        let serve = |(index, host): (usize, &String)| {
+            let mut node = counter(&["serve", "--node", &(index + 1).to_string(), "--http", host]);
+            node.stderr(Stdio::null()).spawn().map(Process)
+        };
+        let _nodes = hosts.iter().enumerate().map(serve).collect::<Result<Vec<_>, _>>()?;
+        output_of(&mut counter(&["incr", "bench", "--timeout", "20s"]))?;
+        let Status { leader } =
+            serde_json::from_slice(&output_of(&mut counter(&["status", "-ojson"]))?)?;
+        Ok(Cluster { _nodes, folder, leader: hosts[leader - 1].clone() })
+    }
 }
 
 /// The longest time in ms without an answer, in a run that kills at least three leaders.

@@ -1,5 +1,8 @@
 //! Clients that each send one command at a time.
 
+#[path = "../../../apps/load/src/pace.rs"]
+mod pace;
+
 use std::cell::RefCell;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -10,8 +13,13 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use tokio::task::{JoinSet, LocalSet};
 
+use self::pace::Pace;
+
+/// The pause of a client after a failed call, as in `counter bench`.
+const FAILURE_DELAY: Duration = Duration::from_millis(5);
+
 /// For this long, the load runs without being measured.
-const WARM_UP: Duration = Duration::from_millis(500);
+pub const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The operation, the number of clients, and the number of connections that they share.
 #[derive(Clone, Copy)]
@@ -61,12 +69,15 @@ impl fmt::Display for Workload {
     }
 }
 
-/// What the clients measured.
+/// What the clients measured. The latencies include the calls that failed or were never sent.
 #[derive(Clone, Copy)]
 pub struct Measurement {
+    /// The calls that succeeded.
     pub per_second: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
+    /// The calls that failed or ended as busy.
+    pub failed: u64,
 }
 
 /// Runs the clients. `call` sends a command of the client with this number, and waits for the
@@ -89,49 +100,54 @@ async fn run_clients(
 ) -> anyhow::Result<Measurement> {
     let latencies = Rc::new(RefCell::new(Histogram::<u64>::new(3)?));
     let start = Instant::now();
-    let end = start + duration;
+    let pace = Pace {
+        start,
+        end: start + duration,
+        clients: workload.clients as u64,
+        connections: workload.connections as u64,
+        rate: workload.rate,
+    };
     let mut clients = JoinSet::new();
     let set = LocalSet::new();
     for client in 0..workload.clients {
         let (call, latencies) = (call.clone(), latencies.clone());
-        clients.spawn_local_on(
-            async move {
-                for number in (client..).step_by(workload.clients) {
-                    let due = |rate| start + Duration::from_secs_f64(number as f64 / rate as f64);
-                    let Some(sent) = await_turn(workload.rate.map(due), end).await else { break };
-                    call(client).await?;
-                    latencies.borrow_mut().record(sent.elapsed().as_micros() as u64)?;
+        let work = async move {
+            let (mut pace, mut succeeded, mut errors) =
+                (pace.of_client(client as u64), 0u64, vec![]);
+            while let Some(sent) = pace.await_turn().await {
+                let result = call(client).await;
+                latencies.borrow_mut().record(sent.elapsed().as_micros() as u64)?;
+                match result {
+                    Ok(()) => succeeded += 1,
+                    Err(error) => {
+                        errors.push(error);
+                        tokio::time::sleep(FAILURE_DELAY).await;
+                    }
                 }
-                anyhow::Ok(())
-            },
-            &set,
-        );
+            }
+            for (waited, count) in pace.unsent() {
+                latencies.borrow_mut().record_n(waited.as_micros() as u64, count)?;
+            }
+            anyhow::Ok((succeeded, errors))
+        };
+        clients.spawn_local_on(work, &set);
     }
-    set.run_until(async {
-        while let Some(ended) = clients.join_next().await {
-            ended??;
-        }
-        anyhow::Ok(())
-    })
-    .await?;
+    let (mut succeeded, mut errors) = (0, Vec::new());
+    for ended in set.run_until(clients.join_all()).await {
+        let (own_successes, own_errors) = ended?;
+        succeeded += own_successes;
+        errors.extend(own_errors);
+    }
+    let failed = errors.len() as u64;
+    match errors.pop() {
+        Some(error) if succeeded == 0 => return Err(error),
+        Some(error) => eprintln!("{workload}: {failed} calls failed, one of them with: {error}"),
+        None => {}
+    }
     let (latencies, seconds) = (latencies.borrow(), start.elapsed().as_secs_f64());
     let millis = |quantile| latencies.value_at_quantile(quantile) as f64 / 1000.0;
-    let per_second = latencies.len() as f64 / seconds;
-    Ok(Measurement { per_second, p50_ms: millis(0.5), p99_ms: millis(0.99) })
-}
-
-/// Waits until an operation is due. Returns the start of its latency, or `None` after `end`. A late
-/// client counts its delay, because a real one would not have waited for the previous answer.
-async fn await_turn(due: Option<Instant>, end: Instant) -> Option<Instant> {
-    let now = Instant::now();
-    match due.unwrap_or(now) {
-        due if due.max(now) >= end => None,
-        due if due <= now => Some(due),
-        due => {
-            tokio::time::sleep_until(due.into()).await;
-            Some(Instant::now())
-        }
-    }
+    let per_second = succeeded as f64 / seconds;
+    Ok(Measurement { per_second, p50_ms: millis(0.5), p99_ms: millis(0.99), failed })
 }
 
 /// A process that is killed when it is dropped.
@@ -149,4 +165,9 @@ pub fn free_ports(count: usize) -> std::io::Result<Vec<u16>> {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let sockets = (0..count).map(|_| UdpSocket::bind(any)).collect::<Result<Vec<_>, _>>()?;
     sockets.iter().map(|socket| Ok(socket.local_addr()?.port())).collect()
+}
+
+pub fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }

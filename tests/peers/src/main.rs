@@ -13,6 +13,7 @@ mod limit;
 mod load;
 mod omnipaxos;
 mod openraft;
+mod overload;
 mod quic;
 mod raft_rs;
 mod service;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::load::{Measurement, Operation, Workload};
+use crate::load::{Measurement, Operation, Workload, median};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -46,9 +47,12 @@ struct Line {
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Measure only this system, for example to profile it
-    #[arg(long, value_enum)]
-    only: Option<System>,
+    /// Measure only these systems, for example to profile one
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<System>,
+    /// Measure only these rows of the first table
+    #[arg(long, value_delimiter = ',', value_parser = WORKLOADS.map(|(name, _)| name))]
+    rows: Vec<String>,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -64,6 +68,8 @@ enum Command {
     Growth,
     /// Compare the latency at 50 and 90 % of the highest rate of each system
     Latency,
+    /// Offer the counter twice its capacity
+    Overload(overload::Overload),
     /// Compare how long clients wait after the leader was killed
     Failover,
     /// Fill etcd with keys, and print its figures as JSON, for `tests/peers/stores`
@@ -73,17 +79,17 @@ enum Command {
 const SMALL: Operation = Operation::Command { bytes: 64 };
 const LARGE: Operation = Operation::Command { bytes: 64 << 10 };
 
-const WORKLOADS: [Workload; 10] = [
-    Workload::of(SMALL, 1),
-    Workload::of(SMALL, 64),
-    Workload::of(SMALL, 1024),
-    Workload::of(LARGE, 64),
-    Workload::of(Operation::Command { bytes: 1_000_000 }, 64),
-    Workload::of(Operation::LinearizableRead, 64),
-    Workload::of(Operation::LeaseRead, 64),
-    Workload::of(Operation::Http, 64),
-    Workload { nodes: 5, ..Workload::of(SMALL, 64) },
-    Workload { nodes: 7, ..Workload::of(SMALL, 64) },
+const WORKLOADS: [(&str, Workload); 10] = [
+    ("1", Workload::of(SMALL, 1)),
+    ("64", Workload::of(SMALL, 64)),
+    ("1024", Workload::of(SMALL, 1024)),
+    ("64k", Workload::of(LARGE, 64)),
+    ("1m", Workload::of(Operation::Command { bytes: 1_000_000 }, 64)),
+    ("read", Workload::of(Operation::LinearizableRead, 64)),
+    ("lease", Workload::of(Operation::LeaseRead, 64)),
+    ("http", Workload::of(Operation::Http, 64)),
+    ("5-nodes", Workload { nodes: 5, ..Workload::of(SMALL, 64) }),
+    ("7-nodes", Workload { nodes: 7, ..Workload::of(SMALL, 64) }),
 ];
 
 /// Larger commands, and then more clients.
@@ -103,11 +109,17 @@ const COMMANDS_IN_MEMORY: usize = 1_000_000;
 enum System {
     Etcd,
     Counter,
+    /// The counter on a thread of its own
+    NoShortCalls,
     Limit,
 }
 
-const SYSTEMS: [(System, &str); 3] =
-    [(System::Etcd, "etcd"), (System::Counter, "counter"), (System::Limit, "practical limit")];
+const SYSTEMS: [(System, &str); 4] = [
+    (System::Etcd, "etcd"),
+    (System::Counter, "counter"),
+    (System::NoShortCalls, "no short calls"),
+    (System::Limit, "practical limit"),
+];
 
 fn main() -> anyhow::Result<()> {
     let line = Line::parse();
@@ -117,6 +129,10 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Memory) => line.compare_in_memory(),
         Some(Command::Growth) => runtime.block_on(line.compare(&GROWTH)),
         Some(Command::Latency) => runtime.block_on(line.compare_latency()),
+        Some(Command::Overload(overload)) => {
+            let duration = Duration::from_secs(line.seconds);
+            runtime.block_on(overload.run(&line.counter, line.rounds, duration))
+        }
         Some(Command::Failover) => runtime.block_on(line.compare_failover()),
         Some(Command::Store { keys, fill_bytes, get_seconds }) => {
             let durations = [*get_seconds, line.seconds].map(Duration::from_secs);
@@ -127,8 +143,9 @@ fn main() -> anyhow::Result<()> {
             println!("{}", serde_json::Value::from_iter(figures));
             Ok(())
         }
+        None if !line.rows.is_empty() => runtime.block_on(line.compare(&line.workloads())),
         None => {
-            runtime.block_on(line.compare(&WORKLOADS))?;
+            runtime.block_on(line.compare(&line.workloads()))?;
             runtime.block_on(line.compare_latency())?;
             line.compare_in_memory()
         }
@@ -136,9 +153,14 @@ fn main() -> anyhow::Result<()> {
 }
 
 impl Line {
+    fn workloads(&self) -> Vec<Workload> {
+        let is_chosen = |name: &str| self.rows.is_empty() || self.rows.iter().any(|it| it == name);
+        WORKLOADS.into_iter().filter(|(name, _)| is_chosen(name)).map(|(_, it)| it).collect()
+    }
+
     fn systems(&self) -> Vec<(System, &'static str)> {
         let mut systems = SYSTEMS.to_vec();
-        systems.retain(|(system, _)| self.only.is_none_or(|only| *system == only));
+        systems.retain(|(system, _)| self.only.is_empty() || self.only.contains(system));
         systems.retain(|(system, _)| *system != System::Etcd || etcd::version().is_some());
         systems
     }
@@ -147,14 +169,18 @@ impl Line {
         let systems = self.systems();
         let missing = "etcd is not installed (Debian package etcd-server): it is left out";
         println!("{}", etcd::version().as_deref().unwrap_or(missing));
-        println!("medians of {} rounds [range]\n", self.rounds);
         println!(
-            "clients x connections    system           operations/s               p50 ms  p99 ms"
+            "medians of {} rounds [range]; failed and busy calls of all rounds\n",
+            self.rounds
+        );
+        println!(
+            "clients x connections    system           operations/s               p50 ms  p99 ms  \
+             failed"
         );
         for &workload in workloads {
             let mut systems = systems.clone();
             if workload.operation == Operation::Http {
-                systems.retain(|(system, _)| *system != System::Limit);
+                systems.retain(|(system, _)| matches!(system, System::Etcd | System::Counter));
             }
             let mut measured = vec![Vec::new(); systems.len()];
             for _ in 0..self.rounds {
@@ -170,54 +196,47 @@ impl Line {
                     (rates.clone().fold(f64::MAX, f64::min), rates.fold(0.0, f64::max));
                 let rate = format!("{:.0} [{low:.0}, {high:.0}]", median.per_second);
                 println!(
-                    "{:<24} {name:<16} {rate:<26} {:>6.2} {:>7.2}",
+                    "{:<24} {name:<16} {rate:<26} {:>6.2} {:>7.2} {:>7}",
                     workload.to_string(),
                     median.p50_ms,
-                    median.p99_ms
+                    median.p99_ms,
+                    median.failed
                 );
             }
-            let of = |wanted: System| {
-                let place = systems.iter().position(|(system, _)| *system == wanted)?;
-                Some(medians[place])
-            };
-            for (other, name) in [(System::Etcd, "etcd"), (System::Limit, "the limit")] {
-                if let (Some(counter), Some(other)) = (of(System::Counter), of(other)) {
-                    println!(
-                        "    counter / {name}: {:.2} x throughput, {:.2} x p50, {:.2} x p99",
-                        counter.per_second / other.per_second,
-                        counter.p50_ms / other.p50_ms,
-                        counter.p99_ms / other.p99_ms
-                    );
+            print_ratios(&systems, &medians);
+        }
+        Ok(())
+    }
+
+    /// The speed of the machine varies, so each rate follows from the capacity just before it.
+    async fn compare_latency(&self) -> anyhow::Result<()> {
+        const PERCENTS: [u64; 3] = [100, 90, 50];
+        let (systems, full) = (self.systems(), Workload::of(SMALL, 1024));
+        let mut measured = PERCENTS.map(|_| vec![Vec::new(); systems.len()]);
+        for _ in 0..self.rounds {
+            for (place, (system, _)) in systems.iter().enumerate() {
+                let capacity = self.measure(*system, full).await?;
+                measured[0][place].push(capacity);
+                for (results, percent) in measured.iter_mut().zip(PERCENTS).skip(1) {
+                    let rate = Some(capacity.per_second as u64 * percent / 100);
+                    results[place].push(self.measure(*system, Workload { rate, ..full }).await?);
                 }
             }
         }
-        Ok(())
-    }
-
-    async fn compare_latency(&self) -> anyhow::Result<()> {
-        println!("\n1024 x 64, 64 B   share  offered/s  reached/s  p50 ms  p99 ms");
-        let full = Workload::of(SMALL, 1024);
-        for (system, name) in self.systems() {
-            let capacity = self.median_of(system, full).await?.per_second;
-            for percent in [50, 90] {
-                let rate = capacity as u64 * percent / 100;
-                let Measurement { per_second, p50_ms, p99_ms } =
-                    self.median_of(system, Workload { rate: Some(rate), ..full }).await?;
+        println!("\n1024 x 64, 64 B   share  offered/s  reached/s  p50 ms  p99 ms  failed");
+        let measured = measured.map(|share| Vec::from_iter(share.iter().map(|it| medians(it))));
+        for (results, percent) in measured.iter().zip(PERCENTS) {
+            for (((_, name), result), capacity) in systems.iter().zip(results).zip(&measured[0]) {
+                let rate = capacity.per_second as u64 * percent / 100;
+                let Measurement { per_second, p50_ms, p99_ms, failed } = result;
                 println!(
                     "{name:<17} {percent:>3} % {rate:>10} {per_second:>10.0} {p50_ms:>7.2} \
-                     {p99_ms:>7.2}"
+                     {p99_ms:>7.2} {failed:>7}"
                 );
             }
+            print_ratios(&systems, results);
         }
         Ok(())
-    }
-
-    async fn median_of(&self, system: System, workload: Workload) -> anyhow::Result<Measurement> {
-        let mut results = Vec::new();
-        for _ in 0..self.rounds {
-            results.push(self.measure(system, workload).await?);
-        }
-        Ok(medians(&results))
     }
 
     /// Kills the leader under load, and compares the longest time without an answer to any client.
@@ -260,8 +279,28 @@ impl Line {
         let duration = Duration::from_secs(self.seconds);
         match system {
             System::Etcd => etcd::measure(workload, duration).await,
-            System::Counter => counter::measure(&self.counter, workload, duration).await,
+            System::Counter | System::NoShortCalls => {
+                counter::measure(&self.counter, system == System::Counter, workload, duration).await
+            }
             System::Limit => limit::measure(workload, duration).await,
+        }
+    }
+}
+
+/// Compares the counter with the other systems.
+fn print_ratios(systems: &[(System, &str)], results: &[Measurement]) {
+    let (counters, others): (Vec<_>, Vec<_>) = systems
+        .iter()
+        .zip(results)
+        .partition(|((system, _), _)| matches!(system, System::Counter | System::NoShortCalls));
+    for ((_, name), counter) in counters {
+        for ((_, other_name), other) in &others {
+            println!(
+                "    {name} / {other_name}: {:.2} x throughput, {:.2} x p50, {:.2} x p99",
+                counter.per_second / other.per_second,
+                counter.p50_ms / other.p50_ms,
+                counter.p99_ms / other.p99_ms
+            );
         }
     }
 }
@@ -273,17 +312,13 @@ fn version_of(name: &str) -> &'static str {
     found.and_then(|(_, rest)| rest.split('"').next()).expect("the crate is a dependency")
 }
 
-/// The median of each figure.
+/// The median of each figure, and the sum of the failed calls.
 fn medians(results: &[Measurement]) -> Measurement {
     let of = |figure: fn(&Measurement) -> f64| median(results.iter().map(figure).collect());
     Measurement {
         per_second: of(|it| it.per_second),
         p50_ms: of(|it| it.p50_ms),
         p99_ms: of(|it| it.p99_ms),
+        failed: results.iter().map(|it| it.failed).sum(),
     }
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }

@@ -54,6 +54,7 @@ struct Arguments {
 struct Measured {
     throughput: f64,
     p99_us: f64,
+    busy: u64,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -77,6 +78,9 @@ async fn main() {
                 beside.p99_us / control.p99_us,
                 share * 100.0,
             );
+            if beside.busy > 0 {
+                println!("    {} calls beside the crowd ended as busy", beside.busy);
+            }
         }
     }
 }
