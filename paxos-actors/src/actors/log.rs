@@ -36,6 +36,13 @@ const LOG_TARGET: &str = "paxos_actors::log_actor";
 /// A group accepts no further jobs once it has this many bytes of payload.
 const GROUP_BYTES: usize = 4 << 20;
 
+/// The record that a slot is chosen waits up to this long for the next job. It needs no sync and no
+/// message depends on it, so it is not worth a wake-up of the thread and a write.
+const LINGER: Duration = Duration::from_millis(20);
+
+/// The most records that wait in this way.
+const LINGERING_MAX: usize = 64;
+
 /// The log is idle after this long without a write.
 const IDLE: Duration = Duration::from_millis(500);
 
@@ -57,6 +64,10 @@ pub struct LogActor {
     reads: Option<SegmentReads>,
     router: SharedRouter,
     progress: Progress,
+    /// Records of chosen slots that wait for the next job; see [`LINGER`].
+    lingering: Vec<Record>,
+    /// Whether a timer will submit them.
+    has_linger_timer: bool,
 }
 
 enum Writer {
@@ -141,7 +152,53 @@ impl LogActor {
                 Writer::Thread { jobs: Some(jobs), thread: Some(thread) }
             }
         };
-        Ok(LogActor { writer, reads, router, progress })
+        Ok(LogActor {
+            writer,
+            reads,
+            router,
+            progress,
+            lingering: Vec::new(),
+            has_linger_timer: false,
+        })
+    }
+
+    /// Keeps the records of a job for the next one, if nothing waits for them.
+    fn try_linger(&mut self, job: &mut Job, context: &mut Context<Self>) -> bool {
+        let may_linger = job.then.is_empty()
+            && paxos_net::design!("lazy")
+            && job.done.is_none()
+            && self.lingering.len() + job.records.len() <= LINGERING_MAX
+            && job.records.iter().all(|it| matches!(it, Record::Chosen { value: None, .. }));
+        if !may_linger {
+            return false;
+        }
+        self.lingering.append(&mut job.records);
+        if !std::mem::replace(&mut self.has_linger_timer, true) {
+            context.run_later(LINGER, |actor, context| {
+                actor.has_linger_timer = false;
+                actor.submit_lingering(context);
+            });
+        }
+        true
+    }
+
+    fn submit_lingering(&mut self, context: &mut Context<Self>) {
+        if !self.lingering.is_empty() {
+            self.submit_records(Job::default(), context);
+        }
+    }
+
+    /// Submits a job with the lingering records before its own.
+    fn submit_records(&mut self, mut job: Job, context: &mut Context<Self>) {
+        job.records.splice(..0, self.lingering.drain(..));
+        if self.router.log_capacity() == LogCapacity::Full {
+            // No message depends on records of chosen slots, and a restarted node fetches these
+            // slots from its peers. The remaining space is reserved for promises.
+            job.records.retain(Record::needs_sync);
+        }
+        job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
+        self.router.load.writing.fetch_add(job.bytes, Ordering::Relaxed);
+        self.submit(job, context);
     }
 
     fn submit(&mut self, job: Job, context: &mut Context<Self>) {
@@ -287,7 +344,10 @@ impl Handler<LogInput> for LogActor {
     fn handle(&mut self, input: LogInput, context: &mut Context<Self>) {
         let mut job = Job::default();
         match input {
-            LogInput::Shutdown => return context.stop(),
+            LogInput::Shutdown => {
+                self.submit_lingering(context);
+                return context.stop();
+            }
             LogInput::Persist(persists) => {
                 for persist in persists {
                     job.records.extend(persist.records);
@@ -299,14 +359,15 @@ impl Handler<LogInput> for LogActor {
                 job.done = Some(done);
             }
         }
-        if self.router.log_capacity() == LogCapacity::Full {
-            // No message depends on records of chosen slots, and a restarted node fetches these
-            // slots from its peers. The remaining space is reserved for promises.
-            job.records.retain(Record::needs_sync);
+        if paxos_net::parameter!("late", 0) == 1
+            && job.then.first().is_some_and(|it| it.to == self.router.me)
+        {
+            use actix::{ActorFutureExt, WrapFuture};
+            let later = tokio::task::yield_now().into_actor(self);
+            context.wait(later.map(|(), actor, context| actor.submit_records(job, context)));
+        } else if !self.try_linger(&mut job, context) {
+            self.submit_records(job, context);
         }
-        job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
-        self.router.load.writing.fetch_add(job.bytes, Ordering::Relaxed);
-        self.submit(job, context);
     }
 }
 

@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use paxos_core::routing::Lane;
 use paxos_core::service::limits::RESULT_MAX;
 use paxos_core::{
-    FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId, VersionEnvelope,
+    AcceptorMessage, FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId,
+    VersionEnvelope,
 };
 use quinn::Connection;
 use serde::Serialize;
@@ -62,7 +63,7 @@ pub(super) struct LinkState {
     outboxes: [Outbox; 4],
     ledgers: Mutex<[Ledger; 4]>,
     /// See [`LINGER`].
-    lingering: Mutex<Vec<Message>>,
+    lingering: Mutex<Vec<(Instant, Message)>>,
     began_to_linger: Notify,
     gauge: Mutex<Gauge>,
     pub(super) sent: AtomicU64,
@@ -125,7 +126,10 @@ impl LinkState {
             }
             Lane::Control if self.try_linger(message) => return,
             Lane::Control => CONTROL,
-            Lane::Values => VALUES,
+            Lane::Values => {
+                self.queue_lingering_before(message);
+                VALUES
+            }
             Lane::Snapshots => SNAPSHOTS,
         };
         self.queue(lane, message, CopyKey::of_message(message));
@@ -177,13 +181,38 @@ impl LinkState {
     pub(super) async fn limit_lingering<T>(&self) -> T {
         loop {
             self.began_to_linger.notified().await;
-            sleep(LINGER).await;
-            self.queue_lingering();
+            if !crate::design!("age") {
+                sleep(LINGER).await;
+                self.queue_lingering();
+                continue;
+            }
+            let linger = LINGER * crate::parameter!("linger", 1) as u32;
+            let end = || self.lingering.lock().first().map(|(since, _)| *since + linger);
+            while let Some(end) = end() {
+                match end <= Instant::now() {
+                    true => self.queue_lingering(),
+                    false => tokio::time::sleep_until(end).await,
+                }
+            }
+        }
+    }
+
+    /// `Chosen` takes the lane of the `Accept` for the next slot, so that one task at each end
+    /// handles both. The values before it on that lane are those that the peer must apply first.
+    fn queue_lingering_before(&self, next: &Message) {
+        let Message::Acceptor(AcceptorMessage::Accept { slot: next, .. }) = next else { return };
+        let mut lingering = self.lingering.lock();
+        if let [(_, message @ Message::Learner(LearnerMessage::Chosen { slot, .. }))] = &**lingering
+            && slot.next() == *next
+            && crate::design!("lane")
+        {
+            self.push(VALUES, message, None);
+            lingering.clear();
         }
     }
 
     pub(super) fn queue_lingering(&self) {
-        for message in self.lingering.lock().drain(..) {
+        for (_, message) in self.lingering.lock().drain(..) {
             self.push(CONTROL, &message, None);
         }
     }
@@ -196,7 +225,7 @@ impl LinkState {
         let mut lingering = self.lingering.lock();
         let has_room = lingering.len() < LINGERING_MAX;
         if has_room {
-            lingering.push(message.clone());
+            lingering.push((Instant::now(), message.clone()));
             self.began_to_linger.notify_one();
         }
         has_room
