@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::{ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId, Slot};
 use quinn::{Connection, SendStream};
@@ -326,7 +327,13 @@ impl Wire {
         let sent = self.calls.register(id, can_move, matches!(call, Call::Watch { .. }))?;
         let request = ClientRequest { id, timeout_ms: timeout.as_millis() as u64, call };
         match &self.transport {
-            Transport::Quic(quic) => quic.send(request)?,
+            Transport::Quic(quic) => {
+                let command = match &request.call {
+                    Call::Operate(operation) => operation.command(),
+                    _ => None,
+                };
+                quic.send(&request, command)?;
+            }
             Transport::Local(local) => local.send(request)?,
         }
         Ok(sent)
@@ -372,7 +379,7 @@ impl Wire {
         let (response, receiver) = oneshot::channel();
         calls.open()?.extended.insert(id, response);
         let _pending = PendingCall { calls: calls.clone(), id };
-        quic.send(ExtendedFrame::wrap(id, &call))?;
+        quic.send(ExtendedFrame::wrap(id, &call), None)?;
         let response = receiver.await.map_err(|_| calls.lost())?;
         response.ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
     }
@@ -426,9 +433,9 @@ impl Drop for PendingCall {
 }
 
 impl QuicConnection {
-    fn send(&self, request: impl Serialize) -> Result<(), NoResponse> {
-        let queued = self.outbox.push(self.codec, &[request], CLIENT_FRAME_MAX);
-        queued.map_err(|error| match error {
+    fn send(&self, request: impl Serialize, command: Option<&Bytes>) -> Result<(), NoResponse> {
+        let queued = self.outbox.push_sharing(self.codec, &request, command, CLIENT_FRAME_MAX);
+        queued.map(drop).map_err(|error| match error {
             NotQueued::Full => NoResponse::NotSent("the send queue is full".to_owned()),
             NotQueued::TooLarge => NoResponse::TooLarge,
         })

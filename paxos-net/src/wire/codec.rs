@@ -1,8 +1,15 @@
 //! The two encodings of messages: a compact binary one, and JSON for debugging.
 
+use std::io;
+
+use bytes::Bytes;
+use paxos_core::payload::decode_sharing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
+
+/// From this size on, a payload and its frame share their memory. Smaller ones are copied.
+pub(crate) const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// The encoding of messages. The dialing side chooses it through the protocol name in TLS, and the
 /// other side accepts both.
@@ -82,6 +89,24 @@ impl Codec {
         }
     }
 
+    /// Like [`Codec::decode`], for a received frame. A large payload is not copied.
+    pub(crate) fn decode_frame<T: DeserializeOwned>(self, frame: &Bytes) -> Result<T, DecodeError> {
+        match frame.len() >= SHARED_BYTES_MIN && crate::design!("share-in") {
+            true => decode_sharing(frame, |bytes| self.decode(bytes)),
+            false => self.decode(frame),
+        }
+    }
+
+    /// The encoding of a value up to `payload`; `None` unless that is large, and ends the encoding.
+    pub(crate) fn encode_before(self, value: &impl Serialize, payload: &[u8]) -> Option<Vec<u8>> {
+        if self != Codec::Binary || payload.len() < SHARED_BYTES_MIN {
+            return None;
+        }
+        let start = BeforePayload { bytes: Vec::with_capacity(64), payload, is_complete: false };
+        let start = postcard::to_io(value, start).ok()?;
+        start.is_complete.then_some(start.bytes)
+    }
+
     /// Decodes the first fields of a struct, and ignores the others.
     pub(crate) fn decode_start<T: DeserializeOwned>(self, bytes: &[u8]) -> Option<T> {
         match self {
@@ -102,5 +127,29 @@ impl Protocol {
     pub fn of_alpn(name: &[u8]) -> Option<(Protocol, Codec)> {
         let found = ALPNS.iter().find(|(alpn, ..)| alpn.as_bytes() == name);
         found.map(|(_, protocol, codec)| (*protocol, *codec))
+    }
+}
+
+/// Collects the bytes before a payload, which it recognises by its address. Later bytes fail.
+struct BeforePayload<'a> {
+    bytes: Vec<u8>,
+    payload: &'a [u8],
+    is_complete: bool,
+}
+
+impl io::Write for BeforePayload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.is_complete {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        self.is_complete = std::ptr::eq(bytes, self.payload);
+        if !self.is_complete {
+            self.bytes.extend_from_slice(bytes);
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Frames on a QUIC stream: their format, the reader, and the queue of frames to write. Each frame
 //! is a length of 4 bytes, little-endian, and that number of bytes.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::wire::codec::Codec;
+use crate::wire::codec::{Codec, SHARED_BYTES_MIN};
 use crate::wire::large_frames::{LargeFrames, LargeTotal};
 use crate::wire::receipts::ReadBytes;
 
@@ -84,12 +85,19 @@ pub fn append<T: Serialize>(
     Ok(HEADER + length)
 }
 
+/// A large frame gets its memory once this fraction of it has arrived.
+const ARRIVED_ONE_IN: usize = 8;
+
 /// Splits received bytes into frames.
 ///
 /// Invariant: its memory is at most a small multiple of the received bytes that were not taken out
 /// yet. A length alone allocates nothing.
+///
+/// Invariant: a frame of 16 KiB or more has its own memory, so its payload can keep it.
 #[derive(Debug)]
 pub struct FrameDecoder {
+    /// The start of a large frame, and its length. It precedes `received`.
+    large: Option<(Vec<u8>, usize)>,
     received: BytesMut,
     limit: usize,
 }
@@ -97,11 +105,16 @@ pub struct FrameDecoder {
 impl FrameDecoder {
     /// A decoder that rejects frames longer than `limit`.
     pub fn new(limit: usize) -> Self {
-        FrameDecoder { received: BytesMut::new(), limit }
+        FrameDecoder { large: None, received: BytesMut::new(), limit }
     }
 
     /// Adds received bytes.
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub fn push(&mut self, mut bytes: &[u8]) {
+        if let Some((frame, length)) = &mut self.large {
+            let (own, later) = bytes.split_at(bytes.len().min(*length - frame.len()));
+            frame.extend_from_slice(own);
+            bytes = later;
+        }
         self.received.extend_from_slice(bytes);
     }
 
@@ -111,21 +124,43 @@ impl FrameDecoder {
     /// [`FrameTooLarge`]. The stream must then be closed, because the start of the next frame is
     /// unknown.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameTooLarge> {
+        if self.large.is_some() {
+            return Ok(self.take_large());
+        }
         let Some(header) = self.received.first_chunk::<HEADER>() else { return Ok(None) };
         let length = u32::from_le_bytes(*header) as usize;
         if length > self.limit {
             return Err(FrameTooLarge { length, limit: self.limit });
         }
-        if self.received.len() < HEADER + length {
+        let arrived = length.min(self.received.len() - HEADER);
+        if length >= SHARED_BYTES_MIN
+            && arrived >= length / ARRIVED_ONE_IN
+            && crate::design!("share-in")
+        {
+            let mut frame = Vec::with_capacity(length);
+            frame.extend_from_slice(&self.received[HEADER..][..arrived]);
+            self.large = Some((frame, length));
+            self.received.advance(HEADER + arrived);
+            if length > PEER_FRAME_MAX {
+                // Otherwise the connection would keep memory in proportion to its largest frame.
+                self.received = BytesMut::from(&self.received[..]);
+            }
+            return Ok(self.take_large());
+        }
+        if arrived < length {
             return Ok(None);
         }
         self.received.advance(HEADER);
-        let frame = self.received.split_to(length).freeze();
-        if length > PEER_FRAME_MAX {
-            // Otherwise the connection would keep the memory of its largest frame.
-            self.received = BytesMut::from(&self.received[..]);
-        }
-        Ok(Some(frame))
+        Ok(Some(self.received.split_to(length).freeze()))
+    }
+
+    fn take_large(&mut self) -> Option<Bytes> {
+        self.large.take_if(|(frame, length)| frame.len() == *length).map(|(frame, _)| frame.into())
+    }
+
+    /// The received bytes that were not taken out yet.
+    fn size(&self) -> usize {
+        self.received.len() + self.large.as_ref().map_or(0, |(frame, _)| HEADER + frame.len())
     }
 }
 
@@ -137,6 +172,8 @@ pub(crate) struct FrameReader {
     stream: RecvStream,
     decoder: FrameDecoder,
     chunks: Vec<Bytes>,
+    /// The chunks that the decoder does not have yet.
+    unread: Range<usize>,
     incomplete: Option<IncompleteFrame>,
     /// Where the bytes are counted, and as which lane.
     counted: Option<(Arc<ReadBytes>, u8)>,
@@ -161,7 +198,7 @@ impl FrameReader {
     pub(crate) fn new(stream: RecvStream, limit: usize) -> Self {
         let decoder = FrameDecoder::new(limit);
         let chunks = vec![Bytes::new(); CHUNKS_MAX];
-        FrameReader { stream, decoder, chunks, incomplete: None, counted: None }
+        FrameReader { stream, decoder, chunks, unread: 0..0, incomplete: None, counted: None }
     }
 
     /// Counts all following bytes for the receipts of this lane.
@@ -179,10 +216,10 @@ impl FrameReader {
     pub(crate) async fn next(&mut self) -> Result<Bytes, Ended> {
         let mut deadline = None;
         loop {
-            if let Some(frame) = self.decoder.next_frame().map_err(Ended::TooLarge)? {
+            if let Some(frame) = self.next_arrived().map_err(Ended::TooLarge)? {
                 return Ok(frame);
             }
-            let received = self.decoder.received.len();
+            let received = self.decoder.size();
             if self.incomplete.as_mut().is_some_and(|frame| !frame.update(received)) {
                 return Err(Ended::Overloaded);
             }
@@ -201,10 +238,21 @@ impl FrameReader {
         let mut frames = vec![self.next().await?];
         // A frame that is too large is reported by the next call, after these frames were
         // processed.
-        while let Ok(Some(frame)) = self.decoder.next_frame() {
+        while let Ok(Some(frame)) = self.next_arrived() {
             frames.push(frame);
         }
         Ok(frames)
+    }
+
+    /// The decoder gets one chunk at a time, so that most of a large frame is copied only once.
+    fn next_arrived(&mut self) -> Result<Option<Bytes>, FrameTooLarge> {
+        loop {
+            if let Some(frame) = self.decoder.next_frame()? {
+                return Ok(Some(frame));
+            }
+            let Some(index) = self.unread.next() else { return Ok(None) };
+            self.decoder.push(&std::mem::take(&mut self.chunks[index]));
+        }
     }
 
     async fn read_more(&mut self) -> Result<(), Ended> {
@@ -213,9 +261,7 @@ impl FrameReader {
         if let Some((read, lane)) = &self.counted {
             read.add(*lane, self.chunks[..count].iter().map(Bytes::len).sum());
         }
-        for chunk in &mut self.chunks[..count] {
-            self.decoder.push(&std::mem::take(chunk));
-        }
+        self.unread = 0..count;
         Ok(())
     }
 }
@@ -273,10 +319,13 @@ impl Drop for IncompleteFrame {
     }
 }
 
-/// Frames that wait to be written, stored as one run of bytes. Frames that are queued during a
-/// write are sent together in the next one.
+/// Frames that wait to be written. Frames that are queued during a write are sent together in the
+/// next one.
 #[derive(Debug)]
 pub(crate) struct Outbox {
+    /// Payloads that were not copied, each after the bytes that precede it. `waiting` follows, and
+    /// is locked first.
+    shared: Mutex<Vec<Bytes>>,
     waiting: Mutex<Vec<u8>>,
     /// They count neither towards `bytes` nor towards `limit`.
     large: Mutex<LargeFrames>,
@@ -327,10 +376,10 @@ impl Outbox {
 
     /// An empty queue for up to `limit` bytes that counts towards a total.
     pub(crate) fn within(limit: usize, total: &Arc<OutboxTotal>) -> Self {
-        let waiting = Mutex::new(Vec::new());
+        let (shared, waiting) = Default::default();
         let bytes = AtomicUsize::new(0);
         let large = Mutex::new(LargeFrames::new(total.large.clone()));
-        Outbox { waiting, large, wake: Notify::new(), limit, bytes, total: total.clone() }
+        Outbox { shared, waiting, large, wake: Notify::new(), limit, bytes, total: total.clone() }
     }
 
     /// Queues the frames of several values: all or none. An empty queue accepts one frame above its
@@ -365,11 +414,39 @@ impl Outbox {
             };
             added += result.inspect_err(|_| waiting.truncate(before))?;
         }
-        self.bytes.fetch_add(added, Ordering::Relaxed);
-        self.total.bytes.fetch_add(added, Ordering::Relaxed);
-        if self.total.is_exceeded() {
-            self.total.exceeded.notify_one();
+        self.add(added);
+        drop(waiting);
+        self.wake.notify_one();
+        Ok(added)
+    }
+
+    /// Like [`Outbox::push_counted`] for one value. If `payload` is large and its last field, QUIC
+    /// gets it without a copy.
+    pub(crate) fn push_sharing(
+        &self,
+        codec: Codec,
+        value: &impl Serialize,
+        payload: Option<&Bytes>,
+        frame_max: usize,
+    ) -> Result<usize, NotQueued> {
+        let payload = payload.filter(|_| crate::design!("share-out"));
+        let start = payload.and_then(|payload| codec.encode_before(value, payload));
+        let Some((start, payload)) = start.zip(payload) else {
+            return self.push_counted(codec, &[value], frame_max);
+        };
+        let length = start.len() + payload.len();
+        if length > frame_max {
+            return Err(NotQueued::TooLarge);
         }
+        let mut waiting = self.waiting.lock();
+        let (bytes, added) = (self.size(), HEADER + length);
+        if bytes > 0 && bytes + added > self.limit {
+            return Err(NotQueued::Full);
+        }
+        waiting.extend_from_slice(&(length as u32).to_le_bytes());
+        waiting.extend_from_slice(&start);
+        self.shared.lock().extend([std::mem::take(&mut *waiting).into(), payload.clone()]);
+        self.add(added);
         drop(waiting);
         self.wake.notify_one();
         Ok(added)
@@ -412,8 +489,17 @@ impl Outbox {
     pub(crate) fn clear(&self) {
         let mut waiting = self.waiting.lock();
         waiting.clear();
+        self.shared.lock().clear();
         self.large.lock().clear();
         self.remove(self.size());
+    }
+
+    fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.total.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if self.total.is_exceeded() {
+            self.total.exceeded.notify_one();
+        }
     }
 
     fn remove(&self, bytes: usize) {
@@ -421,13 +507,18 @@ impl Outbox {
         self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Takes all small frames and returns the oldest large one. Waits until there is a frame.
-    async fn take(&self) -> (Bytes, Option<Bytes>) {
+    /// Moves all small frames to `small`, and returns the oldest large one. Waits for a frame.
+    async fn take(&self, small: &mut Vec<Bytes>) -> Option<Bytes> {
         loop {
-            let waiting = std::mem::take(&mut *self.waiting.lock());
+            {
+                let mut waiting = self.waiting.lock();
+                small.append(&mut self.shared.lock());
+                let last = std::mem::take(&mut *waiting);
+                small.extend((!last.is_empty()).then(|| last.into()));
+            }
             let large = self.large.lock().oldest();
-            if !waiting.is_empty() || large.is_some() {
-                return (Bytes::from(waiting), large);
+            if !small.is_empty() || large.is_some() {
+                return large;
             }
             self.wake.notified().await;
         }
@@ -441,15 +532,17 @@ impl Outbox {
         stream: &mut SendStream,
         patience: Duration,
     ) -> Result<(), WriteError> {
+        let mut small = Vec::new();
         loop {
-            let (small, large) = self.take().await;
-            let mut bytes = [small];
-            while !bytes[0].is_empty() {
-                let Ok(written) = timeout(patience, stream.write_chunks(&mut bytes)).await else {
+            let large = self.take(&mut small).await;
+            while !small.is_empty() {
+                let Ok(written) = timeout(patience, stream.write_chunks(&mut small)).await else {
                     return Ok(());
                 };
-                self.remove(written?.bytes);
-                if !bytes[0].is_empty() && self.large.lock().blocks_others(patience) {
+                let written = written?;
+                self.remove(written.bytes);
+                small.drain(..written.chunks);
+                if !small.is_empty() && self.large.lock().blocks_others(patience) {
                     return Ok(());
                 }
             }
@@ -552,7 +645,7 @@ mod tests {
         let outbox = Outbox::new(16);
         outbox.push(Codec::Binary, &["a text longer than that"], 100).unwrap();
         // The connection is lost while these bytes are written.
-        drop(outbox.take().await);
+        outbox.take(&mut Vec::new()).await;
         assert_eq!(outbox.push(Codec::Binary, &["b"], 100), Err(NotQueued::Full));
         outbox.clear();
         assert_eq!((outbox.size(), outbox.push(Codec::Binary, &["b"], 100)), (0, Ok(())));

@@ -161,7 +161,7 @@ fn accept_requests(
     let mut accepted = Vec::with_capacity(frames.len());
     let mut answered = Vec::new();
     for frame in frames {
-        let mut request: ClientRequest = match client.codec.decode(frame) {
+        let mut request: ClientRequest = match client.codec.decode_frame(frame) {
             Ok(request) => request,
             Err(_) if answer_other_call(shared, client, caller, frame) => continue,
             Err(error) => {

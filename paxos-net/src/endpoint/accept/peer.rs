@@ -231,7 +231,7 @@ impl Inbound {
     fn decode<T: DeserializeOwned>(&self, frames: &[Bytes]) -> Vec<T> {
         let mut decoded = Vec::with_capacity(frames.len());
         for frame in frames {
-            match self.codec.decode(frame) {
+            match self.codec.decode_frame(frame) {
                 Ok(value) => decoded.push(value),
                 Err(_) if self.deliver_extended(frame) => {}
                 Err(error) => {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use paxos_core::routing::Lane;
 use paxos_core::service::limits::RESULT_MAX;
 use paxos_core::{
-    AcceptorMessage, FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId,
+    AcceptorMessage, FrameworkVersion, LearnerMessage, LinkMeasurement, Message, NodeId, Value,
     VersionEnvelope,
 };
 use quinn::Connection;
@@ -132,7 +132,8 @@ impl LinkState {
             }
             Lane::Snapshots => SNAPSHOTS,
         };
-        self.queue(lane, message, CopyKey::of_message(message));
+        self.queue_lingering();
+        self.push(lane, message, batch_of(message), CopyKey::of_message(message));
     }
 
     /// Queues a message for the gateway of the peer. Returns false if it is lost.
@@ -174,7 +175,7 @@ impl LinkState {
     /// Queues a frame, unless a copy is under way. Returns false if the frame is lost.
     fn queue(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
         self.queue_lingering();
-        self.push(lane, frame, key)
+        self.push(lane, frame, None, key)
     }
 
     /// Queues the lingering messages if no other frame does so. It never returns.
@@ -213,7 +214,7 @@ impl LinkState {
 
     pub(super) fn queue_lingering(&self) {
         for (_, message) in self.lingering.lock().drain(..) {
-            self.push(CONTROL, &message, None);
+            self.push(CONTROL, &message, None, None);
         }
     }
 
@@ -231,14 +232,20 @@ impl LinkState {
         has_room
     }
 
-    fn push(&self, lane: u8, frame: &impl Serialize, key: Option<CopyKey>) -> bool {
+    fn push(
+        &self,
+        lane: u8,
+        frame: &impl Serialize,
+        batch: Option<&Bytes>,
+        key: Option<CopyKey>,
+    ) -> bool {
         // The lock keeps the frame and its entry on the same connection.
         let up = self.up.lock();
         if up.is_none() {
             self.count(false);
             return false;
         }
-        self.push_once(lane, key, |it| it.push_counted(self.codec, &[frame], PEER_FRAME_MAX))
+        self.push_once(lane, key, |it| it.push_sharing(self.codec, frame, batch, PEER_FRAME_MAX))
     }
 
     /// Calls `push` unless a copy is under way. The caller holds the lock of the connection.
@@ -307,5 +314,16 @@ impl LinkState {
         self.outboxes.iter().for_each(Outbox::clear);
         *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
+    }
+}
+
+/// The batch with which a message ends. All links share it.
+fn batch_of(message: &Message) -> Option<&Bytes> {
+    match message {
+        Message::Acceptor(AcceptorMessage::Accept { value: Value::Commands(batch), .. })
+        | Message::Learner(LearnerMessage::Chosen {
+            value: Some(Value::Commands(batch)), ..
+        }) => Some(&batch.bytes),
+        _ => None,
     }
 }
