@@ -60,7 +60,9 @@ impl NodeTasks {
 
 /// Adjusts the process for running nodes.
 pub(super) fn prepare_process() {
-    system::disable_huge_pages();
+    if paxos_net::design!("small-pages") {
+        system::disable_huge_pages();
+    }
     // The usual soft limit of 1,024 files allows few HTTP connections.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).ok();
