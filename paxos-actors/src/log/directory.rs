@@ -14,11 +14,14 @@ use rustix::fs::OFlags;
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
 use super::own_files::{IDENTITY, OwnFiles};
 use super::segment::{self, SEGMENT_BYTES_MAX};
-use super::{snapshot_file, system};
+use super::{parallel, snapshot_file, system};
 
 /// The maximum number of open files: the current segment, the previous one, the prepared one, and
 /// one more.
 const OPEN_MAX: usize = 4;
+
+/// Threads share the reading of a whole file in chunks of this many bytes.
+const READ_CHUNK: usize = 512 << 10;
 
 /// Files are filled with zeros, and synced, in chunks of this many bytes.
 const ZERO_CHUNK: usize = 4 << 20;
@@ -267,16 +270,20 @@ impl Disk for Directory {
     fn read_into(&mut self, name: &str, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
         let path = self.join(name);
         let mut read = || {
-            let mut file = open(OpenOptions::new().read(true), &path)?;
+            let file = open(OpenOptions::new().read(true), &path)?;
             let size = file.metadata()?.len();
             if segment::number(name).is_some() && size > 2 * SEGMENT_BYTES_MAX {
                 return Err(io::Error::other("it is larger than any segment, so it is damaged"));
             }
-            bytes.clear();
-            bytes.reserve_exact(size as usize);
-            file.read_to_end(bytes)
+            if bytes.len() != size as usize {
+                *bytes = vec![0; size as usize];
+            }
+            let chunks = bytes.chunks_mut(READ_CHUNK).zip((0..size).step_by(READ_CHUNK));
+            parallel::map(size as usize, chunks, |(chunk, at)| file.read_exact_at(chunk, at))
+                .into_iter()
+                .collect::<io::Result<()>>()
         };
-        read().map(|_| ()).map_err(|source| DiskError::new(DiskOperation::Read, &path, source))
+        read().map_err(|source| DiskError::new(DiskOperation::Read, &path, source))
     }
 
     fn read_at(&mut self, name: &str, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {

@@ -24,6 +24,7 @@ mod inspection;
 mod lock;
 mod memory;
 mod own_files;
+mod parallel;
 mod partial;
 mod pending_syncs;
 mod read_check;

@@ -10,9 +10,9 @@ pub struct ReadTimes {
     pub bytes: u64,
     /// Time to read the bytes from the disk.
     pub read: Duration,
-    /// Time to check them: checksums, group numbers, and the bytes after the last frame.
+    /// Time to check them: checksums, and the bytes after the last frame.
     pub checked: Duration,
-    /// Time to decode the records.
+    /// Time to decode the records, and to join them in the order of their groups.
     pub decoded: Duration,
 }
 

@@ -8,7 +8,8 @@ use paxos_core::{Record, Recovered, Slot};
 
 use super::disk::Disk;
 use super::error::OpenError;
-use super::frame::{self, Checksum, FrameError, HEADER};
+use super::frame::{self, Checksum, FrameError, HEADER, Header};
+use super::parallel;
 use super::read_times::{ReadTimes, timed};
 use super::salvage::hidden_release;
 use super::segment::{self, Extent, FRAMES_FROM};
@@ -87,13 +88,8 @@ fn first_segment(
     let mut written = 1;
     for number in present.iter().rev() {
         disk.read_into(&segment::name(*number), bytes)?;
-        let mut offset = FRAMES_FROM.min(bytes.len());
-        let mut first = None;
-        while let Ok((header, body)) = frame::parse(checksum, *number, bytes, offset) {
-            first = first.max(Some(header.first));
-            offset += HEADER + body.len();
-        }
-        if let Some(first) = first {
+        let (frames, _) = checked_frames(checksum, *number, bytes);
+        if let Some(first) = frames.iter().map(|frame| frame.header.first).max() {
             return Ok(first);
         }
         if !is_zero(bytes) {
@@ -101,6 +97,38 @@ fn first_segment(
         }
     }
     Ok(written)
+}
+
+/// A frame with a valid checksum.
+struct CheckedFrame<'a> {
+    offset: usize,
+    header: Header,
+    body: &'a [u8],
+}
+
+/// The frames of a segment before the first invalid one, and the offset and the fault of that one.
+fn checked_frames(
+    checksum: Checksum,
+    number: u32,
+    bytes: &[u8],
+) -> (Vec<CheckedFrame<'_>>, (usize, FrameError)) {
+    // These lengths are unchecked. After a wrong one, the results are ignored.
+    let (mut offsets, mut end) = (Vec::new(), FRAMES_FROM.min(bytes.len()));
+    while let Some(size) = frame::size(&bytes[end..])
+        && (HEADER + 1..=bytes.len() - end).contains(&size)
+    {
+        offsets.push(end);
+        end += size;
+    }
+    let check = |offset| match frame::parse(checksum, number, bytes, offset) {
+        Ok((header, body)) => Ok(CheckedFrame { offset, header, body }),
+        Err(trouble) => Err((offset, trouble)),
+    };
+    let mut frames = Vec::with_capacity(offsets.len());
+    let invalid = parallel::map(end, offsets.into_iter().chain([end]), check)
+        .into_iter()
+        .try_for_each(|checked| checked.map(|frame| frames.push(frame)));
+    (frames, invalid.expect_err("the length at the last offset is invalid"))
 }
 
 /// Decodes the records in the body of a frame.
@@ -257,31 +285,29 @@ impl Reader {
 
     /// Processes frames up to the first invalid one.
     fn frames(&mut self, bytes: &[u8], report: &mut SegmentReport) -> (usize, FrameError) {
-        let mut offset = FRAMES_FROM.min(bytes.len());
-        loop {
-            match self.frame(bytes, offset, report) {
-                Ok(end) => offset = end,
-                Err(trouble) => return (offset, trouble),
-            }
-        }
+        let (frames, (end, trouble)) = checked_frames(self.checksum, report.number, bytes);
+        let (started, decode) = (Instant::now(), self.decode);
+        let decoded = parallel::map(end, frames.iter(), |frame| decode(frame.body));
+        let rejected = frames.iter().zip(decoded).find_map(|(frame, records)| {
+            Some((frame.offset, self.frame(frame, records, report).err()?))
+        });
+        self.read_times.decoded += started.elapsed();
+        rejected.unwrap_or((end, trouble))
     }
 
     fn frame(
         &mut self,
-        bytes: &[u8],
-        offset: usize,
+        &CheckedFrame { offset, header, .. }: &CheckedFrame<'_>,
+        records: Result<Vec<Record>, FrameError>,
         report: &mut SegmentReport,
-    ) -> Result<usize, FrameError> {
-        let number = report.number;
-        let (header, body) = frame::parse(self.checksum, number, bytes, offset)?;
+    ) -> Result<(), FrameError> {
         // If the first segments were released, the log can start with any group number.
         let released = self.group == 0 && self.first > 1;
         let expected = self.group + 1;
         if header.group != expected && !released {
             return Err(FrameError::Order { found: header.group, expected });
         }
-        let started = Instant::now();
-        let records = (self.decode)(body)?;
+        let records = records?;
         self.group = header.group;
         self.mark = self.mark.max(header.mark);
         self.unmarked.push_back((header.group, offset));
@@ -297,8 +323,7 @@ impl Reader {
             }
             self.recovered.absorb(record);
         }
-        self.read_times.decoded += started.elapsed();
-        Ok(offset + HEADER + body.len())
+        Ok(())
     }
 
     /// Searches for valid frames from `from` on. It tries every offset, because the damaged byte
