@@ -37,7 +37,7 @@ impl Default for GatewayOptions {
             batch_bytes: if paxos_net::design!("batch-256") { 256 << 10 } else { 1 << 20 },
             requests_max: 32_768,
             bytes_max: 64 << 20,
-            reads_in_flight: 2,
+            reads_in_flight: paxos_net::parameter!("reads", 2),
             leader_timeout: Duration::from_millis(500),
         }
     }
