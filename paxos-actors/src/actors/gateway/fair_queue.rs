@@ -22,6 +22,9 @@ pub(super) struct FairQueue {
     returned: VecDeque<Pending>,
     turns: Turns<Arc<str>>,
     identities: BTreeMap<Arc<str>, Connections>,
+    /// Commands without a turn, in the order of their arrival. They need none if one batch takes
+    /// them all.
+    arrived: Vec<Pending>,
 }
 
 /// The connections of one identity.
@@ -111,15 +114,20 @@ const IDLE_MIN: usize = 64;
 impl FairQueue {
     /// Adds a command.
     pub(super) fn push_back(&mut self, pending: Pending) {
-        let connections = self.identities.entry(pending.identity.clone()).or_default();
-        if connections.commands.is_empty() {
-            self.turns.join(pending.identity.clone());
+        if !paxos_net::design!("arrivals") {
+            return self.assign_turn(pending);
         }
-        let commands = connections.commands.entry(pending.connection).or_default();
-        if commands.is_empty() {
-            connections.turns.join(pending.connection);
-        }
-        commands.push_back(pending);
+        self.arrived.push(pending);
+    }
+
+    /// Takes all commands in the order of their arrival, if none has a turn yet and each one
+    /// `fits`. The commands of a connection then stay together, and so do their responses.
+    pub(super) fn take_all(&mut self, fits: impl FnMut(&Pending) -> bool) -> Option<Vec<Pending>> {
+        let is_all = self.returned.is_empty() && self.identities.is_empty();
+        (is_all && self.arrived.iter().all(fits)).then(|| {
+            let next = Vec::with_capacity(self.arrived.len());
+            std::mem::replace(&mut self.arrived, next)
+        })
     }
 
     /// Returns a command to the front of the queue.
@@ -128,7 +136,8 @@ impl FairQueue {
     }
 
     /// The next command.
-    pub(super) fn front(&self) -> Option<&Pending> {
+    pub(super) fn front(&mut self) -> Option<&Pending> {
+        self.assign_turns();
         self.returned.front().or_else(|| {
             let connections = self.identities.get(self.turns.next()?)?;
             connections.commands.get(connections.turns.next()?)?.front()
@@ -137,6 +146,7 @@ impl FairQueue {
 
     /// Removes the next command.
     pub(super) fn pop_front(&mut self) -> Option<Pending> {
+        self.assign_turns();
         if let Some(pending) = self.returned.pop_front() {
             return Some(pending);
         }
@@ -175,19 +185,36 @@ impl FairQueue {
             !commands.is_empty()
         });
         self.turns.retain(|identity| self.identities.contains_key(identity));
+        removed.extend(self.arrived.extract_if(.., |pending| selected(pending)));
         removed
     }
 
     /// Whether there are no commands.
     pub(super) fn is_empty(&self) -> bool {
-        self.returned.is_empty() && self.identities.is_empty()
+        self.returned.is_empty() && self.identities.is_empty() && self.arrived.is_empty()
     }
 
     /// All commands, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
         let identities = self.identities.values();
         let commands = identities.flat_map(|connections| connections.commands.values().flatten());
-        self.returned.iter().chain(commands)
+        self.returned.iter().chain(commands).chain(&self.arrived)
+    }
+
+    fn assign_turns(&mut self) {
+        std::mem::take(&mut self.arrived).into_iter().for_each(|it| self.assign_turn(it));
+    }
+
+    fn assign_turn(&mut self, pending: Pending) {
+        let connections = self.identities.entry(pending.identity.clone()).or_default();
+        if connections.commands.is_empty() {
+            self.turns.join(pending.identity.clone());
+        }
+        let commands = connections.commands.entry(pending.connection).or_default();
+        if commands.is_empty() {
+            connections.turns.join(pending.connection);
+        }
+        commands.push_back(pending);
     }
 }
 

@@ -185,7 +185,8 @@ impl GatewayActor {
         let mut peers: Vec<(NodeId, Vec<ClientResponse>)> = Vec::new();
         let commit_times = self.request_table.commit_times();
         commit_times.into_iter().for_each(|took| self.router.load.add_commit(took));
-        for action in self.request_table.actions() {
+        let mut actions = self.request_table.actions().into_iter();
+        while let Some(action) = actions.next() {
             match action {
                 GatewayAction::Send(message) => self.router.send_local(message),
                 GatewayAction::Query(query) => {
@@ -203,7 +204,12 @@ impl GatewayActor {
                 GatewayAction::Reply(Source::Client(caller), response) => {
                     match clients.last_mut() {
                         Some((last, batch)) if Arc::ptr_eq(last, &caller) => batch.push(response),
-                        _ => clients.push((caller, vec![response])),
+                        _ => {
+                            let mut batch =
+                                Vec::with_capacity(1 + replies_to(&caller, actions.as_slice()));
+                            batch.push(response);
+                            clients.push((caller, batch));
+                        }
                     }
                 }
                 GatewayAction::Reply(Source::Peer(peer), response) => match peers.last_mut() {
@@ -387,6 +393,15 @@ async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
         }
     }
     status
+}
+
+/// The number of responses to this caller with which the actions begin.
+fn replies_to(caller: &Arc<Caller>, actions: &[GatewayAction]) -> usize {
+    let is_reply = |action: &&GatewayAction| match action {
+        GatewayAction::Reply(Source::Client(to), _) => Arc::ptr_eq(to, caller),
+        _ => false,
+    };
+    actions.iter().take_while(is_reply).count()
 }
 
 impl Actor for GatewayActor {

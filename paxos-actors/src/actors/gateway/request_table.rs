@@ -282,6 +282,8 @@ impl RequestTable {
         self.freshness.applied(next);
         for AppliedBatch { origin, outcomes } in applied {
             let requests = self.batches.take_applied(now, origin.number, self.queues.commands());
+            // One more for the proposal that follows.
+            self.actions.reserve(requests.len() + 1);
             for (pending, outcome) in requests.into_iter().zip(outcomes) {
                 let Some(pending) = pending else { continue };
                 let response = match outcome {

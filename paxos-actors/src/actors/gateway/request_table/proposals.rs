@@ -63,7 +63,9 @@ impl ProposalBuilder {
         self.adds_data = adds_data;
     }
 
-    fn check(&self, command: &[u8]) -> Result<(), Refused> {
+    fn check(&self, call: &Call) -> Result<(), Refused> {
+        let Call::Operate(operation) = call else { return Ok(()) };
+        let Some(command) = operation.command() else { return Ok(()) };
         self.encodings
             .map_or(Ok(()), |accepted| accepted.check(command, self.service_version))
             .and_then(|()| (self.check_command)(command, self.service_version))
@@ -109,6 +111,20 @@ impl ProposalBuilder {
         origin: Origin,
         rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
+        let mut size = BatchSize::default();
+        let fits = |next: &Pending| {
+            matches!(next.call, Call::Operate(_)) && size.add(next, self.batch_bytes)
+        };
+        if let Some(all) = waiting.take_all(fits) {
+            let mut pending: Vec<_> = all.into_iter().map(Some).collect();
+            pending.retain_mut(|place| {
+                if let Some(Err(why)) = place.as_ref().map(|next| self.check(&next.call)) {
+                    rejected.extend(place.take().map(|next| (next, why)));
+                }
+                place.is_some()
+            });
+            return (!pending.is_empty()).then(|| (encode(origin, &pending), pending));
+        }
         if let call @ Call::Reconfigure { .. } = &waiting.front()?.call
             && let Call::Reconfigure { base, membership } = call.clone().without_force()
         {
@@ -118,18 +134,13 @@ impl ProposalBuilder {
             return Some((Proposal::Reconfigure(Box::new(change)), vec![Some(first)]));
         }
         let mut pending = Vec::new();
-        let (mut bytes, mut names) = (0, 0);
-        while let Some(next) = waiting.front() {
-            let Call::Operate(operation) = &next.call else { break };
-            if let Some(command) = operation.command()
-                && let Err(why) = self.check(command)
-            {
+        let mut size = BatchSize::default();
+        while let Some(next @ Pending { call: Call::Operate(_), .. }) = waiting.front() {
+            if let Err(why) = self.check(&next.call) {
                 rejected.extend(waiting.pop_front().map(|pending| (pending, why)));
                 continue;
             }
-            bytes += next.call.size();
-            names += next.identity.len() + NAME_BYTES;
-            if !pending.is_empty() && (bytes > self.batch_bytes || bytes + names > BATCH_MAX) {
+            if !size.add(next, self.batch_bytes) && !pending.is_empty() {
                 break;
             }
             pending.push(waiting.pop_front());
@@ -138,17 +149,37 @@ impl ProposalBuilder {
             // All were rejected. Only a membership change can follow them.
             return self.gather(waiting, origin, rejected);
         }
-        let mut identities = Vec::new();
-        let entries = pending.iter().flatten().filter_map(|pending| {
-            let Call::Operate(operation) = &pending.call else { return None };
-            let identity = identity_index(&mut identities, &pending.identity);
-            Some(Entry { identity, operation: operation.borrowed() })
-        });
-        let entries = entries.collect();
-        let identities = identities.iter().map(ToString::to_string).collect();
-        let commands = Commands { origin, identities, entries };
-        Some((Proposal::Commands(commands.encode()), pending))
+        Some((encode(origin, &pending), pending))
     }
+}
+
+/// The size of a batch in bytes.
+#[derive(Default)]
+struct BatchSize {
+    commands: usize,
+    names: usize,
+}
+
+impl BatchSize {
+    /// Adds a command, and returns whether the batch is still within its limits.
+    fn add(&mut self, pending: &Pending, batch_bytes: usize) -> bool {
+        self.commands += pending.call.size();
+        self.names += pending.identity.len() + NAME_BYTES;
+        self.commands <= batch_bytes && self.commands + self.names <= BATCH_MAX
+    }
+}
+
+fn encode(origin: Origin, pending: &[Option<Pending>]) -> Proposal {
+    let mut identities = Vec::new();
+    let mut entries = Vec::with_capacity(pending.len());
+    entries.extend(pending.iter().flatten().filter_map(|pending| {
+        let Call::Operate(operation) = &pending.call else { return None };
+        let identity = identity_index(&mut identities, &pending.identity);
+        Some(Entry { identity, operation: operation.borrowed() })
+    }));
+    let identities = identities.iter().map(ToString::to_string).collect();
+    let commands = Commands { origin, identities, entries };
+    Proposal::Commands(commands.encode())
 }
 
 fn identity_index(identities: &mut Vec<Arc<str>>, identity: &Arc<str>) -> u32 {

@@ -50,7 +50,8 @@ impl RequestQuota {
     /// Counts a new request. Returns false instead if it exceeds a limit.
     pub(super) fn try_add(&mut self, pending: &mut Pending) -> bool {
         let mut size = pending.call.size();
-        let share = self.by_identity.get(&pending.identity).copied().unwrap_or_default();
+        let known = self.by_identity.get_mut(&pending.identity);
+        let mut share = known.as_deref().copied().unwrap_or_default();
         // Large commands leave half of the share to small ones.
         let share_max = self.limit.bytes / if pending.is_large_command() { 8 } else { 4 };
         if self.total.requests >= self.limit.requests
@@ -73,7 +74,11 @@ impl RequestQuota {
         if let Source::Peer(peer) = pending.source {
             self.relayed_by_peers.insert((peer, pending.id));
         }
-        self.by_identity.entry(pending.identity.clone()).or_default().add(pending.share_size());
+        share.add(pending.share_size());
+        match known {
+            Some(known) => *known = share,
+            None => self.by_identity.extend([(pending.identity.clone(), share)]),
+        }
         self.total.add(size);
         true
     }
