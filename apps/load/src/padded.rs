@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::LazyLock;
 use std::{env, io};
 
 use bytes::Bytes;
@@ -78,7 +79,8 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
 /// Whether this process uses padded commands.
 pub fn is_enabled() -> bool {
-    env::var_os(VARIABLE).is_some()
+    static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| env::var_os(VARIABLE).is_some());
+    *IS_ENABLED
 }
 
 /// Replaces this process by one with the same command line that uses padded commands.
