@@ -17,10 +17,11 @@ use paxos_core::{FrameworkVersion, NodeId, Operation, Outcome, SessionId, Slot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::call_table::SentCall;
 use super::delays::within_moving;
 use super::error::{ClientError, NoResponse};
 use super::window::{Window, is_large};
-use super::wire::{SentCall, Wire};
+use super::wire::{RequestPermit, Wire};
 use super::{Client, rejected, unexpected};
 use crate::transport::dial::DialError;
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
@@ -62,6 +63,16 @@ pub(super) struct FailedCall {
     pub(super) doubt: Option<String>,
 }
 
+/// The response to a call, and why an earlier attempt may have had an effect.
+type CallResult = Result<(Response, Option<String>), FailedCall>;
+
+/// An attempt that waits for its response.
+struct Attempt {
+    sent: SentCall,
+    permit: RequestPermit,
+    began: Instant,
+}
+
 /// The result of one attempt.
 enum Step {
     /// The call is complete.
@@ -101,21 +112,65 @@ impl Attempts {
 }
 
 impl Client {
-    /// Retries a call until there is an answer or the deadline has passed. The second value says
-    /// why an earlier attempt may have had an effect.
-    pub(super) fn ask<'a>(
+    /// Retries a call until there is an answer or the deadline has passed.
+    ///
+    /// Most calls succeed at their first attempt. They never create the large future for retries.
+    pub(super) async fn ask(&self, call: &Call, deadline: Instant) -> CallResult {
+        let mut first = self.send_at_once(call, deadline);
+        if let Some(attempt) = &mut first {
+            timeout_at(deadline, attempt.sent.ready()).await.ok();
+            if let Some(response) = self.take_success(call, attempt) {
+                return Ok((response, None));
+            }
+        }
+        self.boxed_repeat(call, deadline, first).await
+    }
+
+    /// Begins an attempt, unless the call has to wait for a window, a connection or a permit.
+    fn send_at_once(&self, call: &Call, deadline: Instant) -> Option<Attempt> {
+        if !crate::design!("first-attempt") {
+            return None;
+        }
+        if self.inner.windows.of(call).is_some() || self.inner.closed.load(Ordering::Relaxed) {
+            return None;
+        }
+        let began = Some(Instant::now()).filter(|now| *now < deadline)?;
+        let permit = self.inner.nodes.current_wire()?.try_reserve()?;
+        let sent = self.send(permit.wire(), call, self.extended(deadline) - began).ok()?;
+        Some(Attempt { sent, permit, began })
+    }
+
+    /// The outcome of a command or the answer to a query, if it has arrived.
+    fn take_success(&self, call: &Call, attempt: &mut Attempt) -> Option<Response> {
+        let is_success = |it: &Response| matches!(it, Response::Done(_) | Response::Answer { .. });
+        let answer = attempt.sent.take_if(is_success)?;
+        self.inner.nodes.set_leader(answer.leader);
+        if matches!(call, Call::Operate(_)) {
+            self.record_commit(attempt.began.elapsed(), attempt.permit.wire().round_trip());
+        }
+        Some(answer.response)
+    }
+
+    fn record_commit(&self, took: Duration, round_trip: Duration) {
+        self.inner.nodes.dialer().delays.record_commit(took.saturating_sub(round_trip));
+    }
+
+    fn boxed_repeat<'a>(
         &'a self,
         call: &'a Call,
         deadline: Instant,
-    ) -> Boxed<'a, Result<(Response, Option<String>), FailedCall>> {
-        Box::pin(self.repeat(call, deadline))
+        first: Option<Attempt>,
+    ) -> Boxed<'a, CallResult> {
+        Box::pin(self.repeat(call, deadline, first))
     }
 
+    /// Invariant: the `first` attempt may have an effect, so no error precedes its result.
     async fn repeat(
         &self,
         call: &Call,
         deadline: Instant,
-    ) -> Result<(Response, Option<String>), FailedCall> {
+        mut first: Option<Attempt>,
+    ) -> CallResult {
         let mut share = None;
         if let Some(window) = self.inner.windows.of(call) {
             let limit = || self.limit(call, deadline);
@@ -129,8 +184,8 @@ impl Client {
         let mut pause = RETRY_DELAY_MIN;
         // The start of the first attempt that may have run a command with a key.
         let mut key_sent = None;
-        while Instant::now() < self.limit(call, deadline) {
-            if self.inner.closed.load(Ordering::Relaxed) {
+        while first.is_some() || Instant::now() < self.limit(call, deadline) {
+            if first.is_none() && self.inner.closed.load(Ordering::Relaxed) {
                 return Err(FailedCall { error: ClientError::Closed, doubt });
             }
             let mut attempt_deadline = deadline;
@@ -141,13 +196,16 @@ impl Client {
                     None => return Err(FailedCall { error, doubt: Some(KEY_TOO_OLD.to_owned()) }),
                 }
             }
-            match self.ask_once(call, attempt_deadline, &mut attempts).await {
+            let step = match first.take() {
+                Some(first) => self.finish(call, deadline, first, &mut attempts).await,
+                None => self.ask_once(call, attempt_deadline, &mut attempts).await,
+            };
+            match step {
                 Step::Answered(response) => {
                     if let Some(share) = share {
                         share.answered(attempts.took, self.round_trip());
                     } else if matches!(call, Call::Operate(_)) {
-                        let commit = attempts.took.saturating_sub(attempts.round_trip);
-                        self.inner.nodes.dialer().delays.record_commit(commit);
+                        self.record_commit(attempts.took, attempts.round_trip);
                     }
                     return Ok((response, doubt));
                 }
@@ -206,8 +264,7 @@ impl Client {
     }
 
     async fn ask_once(&self, call: &Call, deadline: Instant, attempts: &mut Attempts) -> Step {
-        let nodes = &self.inner.nodes;
-        let wire = match nodes.current_wire() {
+        let wire = match self.inner.nodes.current_wire() {
             Some(wire) => wire,
             // This future is large and rarely needed. Boxing it saves memory in every call.
             None => match Box::pin(self.find_wire(call, deadline)).await {
@@ -215,19 +272,34 @@ impl Client {
                 Err(error) => return Step::Failed(error),
             },
         };
-        let node = wire.welcome().node;
-        let limit = || self.limit(call, deadline);
-        let patience = || attempt_time(call, time_until(limit()), self.round_trip());
-        let Some(_permit) = wire.reserve(patience).await else {
+        let patience =
+            attempt_time(call, time_until(self.limit(call, deadline)), self.round_trip());
+        let Some(permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
         };
-        let began = *attempts.began.insert(Instant::now());
-        let left = limit().saturating_duration_since(began);
-        let sent = attempts.resume(&wire).map_or_else(|| self.send(&wire, call, left), Ok);
-        let mut sent = match sent {
-            Ok(sent) => sent,
-            Err(error) => return without_response(node, call, error),
-        };
+        let (wire, began) = (permit.wire(), Instant::now());
+        let left = self.limit(call, deadline).saturating_duration_since(began);
+        match attempts.resume(wire).map_or_else(|| self.send(wire, call, left), Ok) {
+            Ok(sent) => {
+                self.finish(call, deadline, Attempt { sent, permit, began }, attempts).await
+            }
+            Err(error) => without_response(wire.welcome().node, call, error),
+        }
+    }
+
+    /// Waits for the result of an attempt.
+    async fn finish(
+        &self,
+        call: &Call,
+        deadline: Instant,
+        attempt: Attempt,
+        attempts: &mut Attempts,
+    ) -> Step {
+        let Attempt { mut sent, permit, began } = attempt;
+        let wire = permit.wire();
+        let node = wire.welcome().node;
+        let limit = || self.limit(call, deadline);
+        attempts.began = Some(began);
         let answer = within_moving(limit, self.response_unless_silent(call, &mut sent)).await;
         attempts.took = began.elapsed();
         attempts.round_trip = wire.round_trip();
@@ -239,7 +311,7 @@ impl Client {
                 no_answer(node, "the node sends no packets".to_owned())
             }
             None => {
-                nodes.avoid(node);
+                self.inner.nodes.avoid(node);
                 no_answer(node, no_answer_in_time(node))
             }
         }
@@ -278,7 +350,7 @@ impl Client {
         }
         let allowed = attempt_time(call, left, self.round_trip());
         let has_guard = wire.welcome().version >= FrameworkVersion::V3.protocol();
-        let call = if has_guard { call.clone() } else { call.clone().without_force() };
+        let call = if has_guard { call } else { &call.clone().without_force() };
         wire.send(call, node_timeout(allowed, wire.round_trip()), can_move)
     }
 
@@ -350,37 +422,22 @@ impl Client {
         unknown: impl Fn(String) -> ClientError,
     ) -> Result<Bytes, ClientError> {
         let call = Call::Operate(operation);
-        if call.payload_size() > COMMAND_MAX {
-            let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
-            return Err(ClientError::TooLarge { size, limit });
-        }
-        match self.ask(&call, deadline).await {
-            Ok((Response::Done(Outcome::Replied(reply)), _)) => {
-                match (marks::refusal_in(&reply), marks::failure_in(&reply)) {
-                    (Some(reason), _) => Err(ClientError::RefusedByService(reason.to_owned())),
-                    (None, Some(_)) if marks::is_denial(&reply) => Err(ClientError::Denied),
-                    (None, Some(reason)) => Err(ClientError::ReplyLost(reason.to_owned())),
-                    (None, None) => Ok(reply),
-                }
-            }
-            // The command may have run, and the session may have expired before the answer arrived.
-            Ok((Response::Done(Outcome::Rejected(why)), Some(_))) if why.may_have_run() => {
-                Err(unknown(why.to_string()))
-            }
-            Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
-            Ok(_) => Err(unexpected()),
-            Err(FailedCall { doubt: Some(why), .. }) => Err(unknown(why)),
-            Err(FailedCall { error, doubt: None }) => Err(error),
-        }
+        check_size(&call)?;
+        reply_of(self.ask(&call, deadline).await, unknown)
     }
 
-    pub(super) async fn open_until(&self, deadline: Instant) -> Result<SessionId, ClientError> {
-        match self.ask(&Call::Operate(Operation::Open), deadline).await {
-            Ok((Response::Done(Outcome::Opened(session)), _)) => Ok(session),
-            Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
-            Ok(_) => Err(unexpected()),
-            Err(FailedCall { error, .. }) => Err(error),
-        }
+    pub(super) fn open_until(
+        &self,
+        deadline: Instant,
+    ) -> Boxed<'_, Result<SessionId, ClientError>> {
+        Box::pin(async move {
+            match self.ask(&Call::Operate(Operation::Open), deadline).await {
+                Ok((Response::Done(Outcome::Opened(session)), _)) => Ok(session),
+                Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
+                Ok(_) => Err(unexpected()),
+                Err(FailedCall { error, .. }) => Err(error),
+            }
+        })
     }
 
     /// Sends a call to all nodes at once. Each has 2 s to answer, a distant one longer.
@@ -466,6 +523,37 @@ impl Client {
             DialError::OtherService { runs, wanted } => ClientError::OtherService { runs, wanted },
             error => unreachable(node, error.to_string()),
         })
+    }
+}
+
+/// Refuses a command that no node would accept.
+pub(super) fn check_size(call: &Call) -> Result<(), ClientError> {
+    let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
+    if size > limit { Err(ClientError::TooLarge { size, limit }) } else { Ok(()) }
+}
+
+/// The reply to a command. `unknown` makes the error for an unknown outcome.
+pub(super) fn reply_of(
+    result: CallResult,
+    unknown: impl Fn(String) -> ClientError,
+) -> Result<Bytes, ClientError> {
+    match result {
+        Ok((Response::Done(Outcome::Replied(reply)), _)) => {
+            match (marks::refusal_in(&reply), marks::failure_in(&reply)) {
+                (Some(reason), _) => Err(ClientError::RefusedByService(reason.to_owned())),
+                (None, Some(_)) if marks::is_denial(&reply) => Err(ClientError::Denied),
+                (None, Some(reason)) => Err(ClientError::ReplyLost(reason.to_owned())),
+                (None, None) => Ok(reply),
+            }
+        }
+        // The command may have run, and the session may have expired before the answer arrived.
+        Ok((Response::Done(Outcome::Rejected(why)), Some(_))) if why.may_have_run() => {
+            Err(unknown(why.to_string()))
+        }
+        Ok((Response::Done(outcome), _)) => Err(rejected(outcome)),
+        Ok(_) => Err(unexpected()),
+        Err(FailedCall { doubt: Some(why), .. }) => Err(unknown(why)),
+        Err(FailedCall { error, doubt: None }) => Err(error),
     }
 }
 

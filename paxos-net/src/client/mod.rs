@@ -4,6 +4,7 @@
 
 mod backup;
 mod call_limit;
+mod call_table;
 mod calls;
 mod client_of;
 mod cluster;
@@ -59,7 +60,7 @@ use crate::transport::tls::{self, TlsError};
 use crate::wire::codec::{Codec, Protocol};
 use crate::wire::protocol::{Call, Refused, Response};
 
-use self::calls::FailedCall;
+use self::calls::{FailedCall, check_size, reply_of};
 use self::nodes::Nodes;
 use self::sessions::{Session, SessionPool};
 use self::window::Windows;
@@ -167,7 +168,7 @@ pub struct Client {
 struct Inner {
     service: String,
     nodes: Arc<Nodes>,
-    sessions: Arc<SessionPool>,
+    sessions: SessionPool,
     windows: Windows,
     /// The connection of a snapshot download, between two chunks.
     download: Mutex<Option<Wire>>,
@@ -339,12 +340,21 @@ impl Client {
             return Err(ClientError::Busy);
         };
         let deadline = self.postponed(window, deadline);
+        // All sessions use this call, because the first clone of the command would allocate.
+        let mut call =
+            Call::Operate(Operation::Run { session: SessionId(0), sequence: 0, command });
+        check_size(&call)?;
         loop {
             let session = match permit.take() {
                 Some(session) => session,
                 None => Session { id: self.open_until(deadline).await?, next: 1 },
             };
-            let done = self.run(session.id, session.next, &command, deadline).await;
+            session.number(&mut call);
+            let done = reply_of(self.ask(&call, deadline).await, |why| ClientError::Unknown {
+                session: session.id,
+                sequence: session.next,
+                why,
+            });
             match &done {
                 Ok(_)
                 | Err(

@@ -1,13 +1,12 @@
 //! The sessions of a client.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
-use paxos_core::SessionId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use paxos_core::{Operation, SessionId};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::client::delays::within_moving;
+use crate::wire::protocol::Call;
 
 /// A command stops waiting for a session when one of this many parts of its time is left. Otherwise
 /// all commands of a long queue would start too late, and end with an unknown outcome.
@@ -17,7 +16,7 @@ const TIME_PARTS: u32 = 8;
 /// sessions limits the number of commands in flight.
 pub(crate) struct SessionPool {
     idle: Mutex<Vec<Session>>,
-    permits: Arc<Semaphore>,
+    permits: Semaphore,
 }
 
 /// A session and the sequence number of its next command.
@@ -28,32 +27,31 @@ pub(crate) struct Session {
 }
 
 /// Permission to have one command in flight.
-pub(crate) struct SessionPermit {
-    sessions: Arc<SessionPool>,
-    _permit: OwnedSemaphorePermit,
+pub(crate) struct SessionPermit<'a> {
+    sessions: &'a SessionPool,
+    _permit: SemaphorePermit<'a>,
 }
 
 impl SessionPool {
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        let permits = Arc::new(Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS)));
-        Arc::new(SessionPool { idle: Mutex::default(), permits })
+    pub(crate) fn new(max: usize) -> Self {
+        let permits = Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS));
+        SessionPool { idle: Mutex::default(), permits }
     }
 
     /// Waits for a permit. Returns `None` if there is none in time for an answer by the deadline.
     pub(crate) async fn reserve(
-        self: &Arc<Self>,
+        &self,
         deadline: impl Fn() -> Instant,
-    ) -> Option<SessionPermit> {
-        let permits = || self.permits.clone();
-        let permit = match permits().try_acquire_owned() {
+    ) -> Option<SessionPermit<'_>> {
+        let permit = match self.permits.try_acquire() {
             Ok(permit) => permit,
             Err(_) => {
                 let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
                 let last_start = move || deadline() - answer_time;
-                Box::pin(within_moving(last_start, permits().acquire_owned())).await?.ok()?
+                Box::pin(within_moving(last_start, self.permits.acquire())).await?.ok()?
             }
         };
-        Some(SessionPermit { sessions: self.clone(), _permit: permit })
+        Some(SessionPermit { sessions: self, _permit: permit })
     }
 
     /// Takes all idle sessions out of the pool, to close them.
@@ -62,7 +60,16 @@ impl SessionPool {
     }
 }
 
-impl SessionPermit {
+impl Session {
+    /// Makes a command the next one of this session.
+    pub(crate) fn number(self, call: &mut Call) {
+        if let Call::Operate(Operation::Run { session, sequence, .. }) = call {
+            (*session, *sequence) = (self.id, self.next);
+        }
+    }
+}
+
+impl SessionPermit<'_> {
     /// Takes an idle session out of the pool. If the future of a command is dropped, its session
     /// does not return, because the next sequence number is unknown.
     pub(crate) fn take(&self) -> Option<Session> {

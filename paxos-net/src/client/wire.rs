@@ -1,19 +1,18 @@
 //! A connection to one node, shared by many calls.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId, Slot};
+use parking_lot::Mutex;
+use paxos_core::{ClusterId, FrameworkVersion, LinkMeasurement, NodeId, Outcome, SessionId};
 use quinn::{Connection, SendStream};
 use serde::Serialize;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::call_table::{CallTable, Expected, LatestAddresses, SentCall};
 use super::delays::{Delays, SharedDuration};
 use super::error::NoResponse;
 use super::local::{LocalConnection, LocalNode};
@@ -55,7 +54,7 @@ const PING_ID: u64 = NOTIFICATION_ID;
 
 /// A connection. It closes when it is dropped.
 pub(crate) struct Wire {
-    calls: Arc<Calls>,
+    calls: Arc<CallTable>,
     transport: Transport,
     welcome: ClientWelcome,
     /// One permit for each request that the node accepts at the same time.
@@ -74,7 +73,7 @@ enum Transport {
 }
 
 struct QuicConnection {
-    calls: Arc<Calls>,
+    calls: Arc<CallTable>,
     connection: Connection,
     codec: Codec,
     patience: Duration,
@@ -86,40 +85,17 @@ struct QuicConnection {
     changed: Arc<Notify>,
 }
 
-/// The calls of a connection.
-struct Calls {
-    next_id: AtomicU64,
-    waiting: Mutex<Waiting>,
-    latest_addresses: LatestAddresses,
+/// Permission to have one request in progress on a connection.
+pub(crate) struct RequestPermit {
+    wire: Arc<Wire>,
 }
 
-/// A call that waits for its response. It is given up when it is dropped.
-pub(crate) struct SentCall {
-    pending: PendingCall,
-    receiver: oneshot::Receiver<Delivery>,
-}
-
-enum Delivery {
-    Response(ClientResponse),
-    /// The node has fallen silent. If it recovers, the response arrives at this receiver.
-    Silence(oneshot::Receiver<Delivery>),
-}
-
-#[derive(Default)]
-struct Waiting {
-    calls: BTreeMap<u64, WaitingCall>,
-    extended: BTreeMap<u64, oneshot::Sender<Option<ExtendedResponse>>>,
-    /// The node has sent no packets for some time.
-    silent: bool,
-    closed: Option<String>,
-}
-
-struct WaitingCall {
-    response: oneshot::Sender<Delivery>,
-    /// Whether the call moves to another node if this one falls silent.
-    can_move: bool,
-    /// Whether the call waits for events, so that no answer is expected soon.
-    is_watch: bool,
+/// A request that borrows its call. It has the same encoding as [`ClientRequest`].
+#[derive(Serialize)]
+struct BorrowedRequest<'a> {
+    id: u64,
+    timeout_ms: u64,
+    call: &'a Call,
 }
 
 /// Everything that is needed to dial a node.
@@ -143,10 +119,6 @@ pub(crate) struct Dialer {
     pub(crate) changed: Arc<Notify>,
 }
 
-/// The latest addresses of the nodes, and the slot from which their membership governs; `None` once
-/// they have been applied. Shared by all connections of a client.
-pub(crate) type LatestAddresses = Arc<Mutex<(Slot, Option<BTreeMap<NodeId, String>>)>>;
-
 impl Dialer {
     /// Connects to a node and waits until it has accepted the client. A distant node that
     /// completes the handshake by the deadline gets more time for the hello.
@@ -160,11 +132,7 @@ impl Dialer {
         early_open: Option<Duration>,
     ) -> Result<Wire, DialError> {
         let dialed = Instant::now();
-        let calls = Arc::new(Calls {
-            next_id: AtomicU64::new(1),
-            waiting: Mutex::default(),
-            latest_addresses: self.latest_addresses.clone(),
-        });
+        let calls = CallTable::new(self.latest_addresses.clone());
         if let Some(local) = self.local.as_ref().filter(|local| local.node() == node) {
             let (answered, closed) = (calls.clone(), calls.clone());
             let deliver = move |responses: Vec<_>| {
@@ -252,7 +220,7 @@ fn decode_welcome(codec: Codec, frame: &[u8]) -> Result<ClientWelcome, DialError
 
 impl Wire {
     fn new(
-        calls: Arc<Calls>,
+        calls: Arc<CallTable>,
         transport: Transport,
         welcome: ClientWelcome,
         dialed: Instant,
@@ -271,14 +239,14 @@ impl Wire {
     /// Whether calls can still be sent.
     pub(crate) fn is_open(&self) -> bool {
         match &self.transport {
-            Transport::Quic(_) => self.calls.waiting.lock().closed.is_none(),
+            Transport::Quic(_) => self.calls.is_open(),
             Transport::Local(local) => local.is_open(),
         }
     }
 
     /// Whether the node has sent no packets for some time.
     pub(crate) fn is_silent(&self) -> bool {
-        self.calls.waiting.lock().silent
+        self.calls.is_silent()
     }
 
     /// Whether the connection is open and not silent.
@@ -304,37 +272,39 @@ impl Wire {
         }
     }
 
-    /// Waits until the node can take another request on this connection. Usually it can at once,
-    /// and `patience` is not needed.
-    pub(crate) async fn reserve(
-        &self,
-        patience: impl FnOnce() -> Duration,
-    ) -> Option<SemaphorePermit<'_>> {
-        match self.requests.try_acquire() {
-            Ok(permit) => Some(permit),
-            Err(_) => Box::pin(timeout(patience(), self.requests.acquire())).await.ok()?.ok(),
-        }
+    /// Waits until the node can take another request on this connection.
+    pub(crate) async fn reserve(self: Arc<Self>, patience: Duration) -> Option<RequestPermit> {
+        timeout(patience, self.requests.acquire()).await.ok()?.ok()?.forget();
+        Some(RequestPermit { wire: self })
+    }
+
+    /// Like [`Self::reserve`], without waiting.
+    pub(crate) fn try_reserve(self: Arc<Self>) -> Option<RequestPermit> {
+        self.requests.try_acquire().ok()?.forget();
+        Some(RequestPermit { wire: self })
     }
 
     /// Sends a call. If it `can_move` to another node, it learns when this one falls silent.
     pub(crate) fn send(
         &self,
-        call: Call,
+        call: &Call,
         timeout: Duration,
         can_move: bool,
     ) -> Result<SentCall, NoResponse> {
-        let id = self.calls.next_id.fetch_add(1, Ordering::Relaxed);
+        let id = self.calls.next_id();
         let sent = self.calls.register(id, can_move, matches!(call, Call::Watch { .. }))?;
-        let request = ClientRequest { id, timeout_ms: timeout.as_millis() as u64, call };
+        let timeout_ms = timeout.as_millis() as u64;
         match &self.transport {
             Transport::Quic(quic) => {
-                let command = match &request.call {
+                let command = match call {
                     Call::Operate(operation) => operation.command(),
                     _ => None,
                 };
-                quic.send(&request, command)?;
+                quic.send(BorrowedRequest { id, timeout_ms, call }, command)?;
             }
-            Transport::Local(local) => local.send(request)?,
+            Transport::Local(local) => {
+                local.send(ClientRequest { id, timeout_ms, call: call.clone() })?
+            }
         }
         Ok(sent)
     }
@@ -345,7 +315,7 @@ impl Wire {
         call: Call,
         timeout: Duration,
     ) -> Result<ClientResponse, NoResponse> {
-        self.send(call, timeout, false)?.response().await
+        self.send(&call, timeout, false)?.response().await
     }
 
     /// Claims the request for a session that was sent with the hello.
@@ -355,8 +325,7 @@ impl Wire {
 
     /// The session that this request has opened, if no call has claimed it.
     pub(crate) fn take_unused_session(&self) -> Option<SessionId> {
-        let delivery = self.early_open.lock().take()?.receiver.try_recv();
-        let Ok(Delivery::Response(answer)) = delivery else { return None };
+        let answer = self.early_open.lock().take()?.take_if(|_| true)?;
         let Response::Done(Outcome::Opened(session)) = answer.response else { return None };
         Some(session)
     }
@@ -374,14 +343,7 @@ impl Wire {
             Transport::Quic(quic) => quic,
             Transport::Local(local) => return local.call_extended(call),
         };
-        let calls = &self.calls;
-        let id = calls.next_id.fetch_add(1, Ordering::Relaxed);
-        let (response, receiver) = oneshot::channel();
-        calls.open()?.extended.insert(id, response);
-        let _pending = PendingCall { calls: calls.clone(), id };
-        quic.send(ExtendedFrame::wrap(id, &call), None)?;
-        let response = receiver.await.map_err(|_| calls.lost())?;
-        response.ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
+        self.calls.call_extended(|id| quic.send(ExtendedFrame::wrap(id, &call), None)).await
     }
 }
 
@@ -393,42 +355,15 @@ impl Drop for Wire {
     }
 }
 
-impl SentCall {
-    /// Waits for the response. Cancel safe.
-    pub(crate) async fn response(&mut self) -> Result<ClientResponse, NoResponse> {
-        loop {
-            if let Some(response) = self.response_unless_silent().await {
-                return response;
-            }
-        }
-    }
-
-    /// Like [`Self::response`], but returns `None` each time that the node falls silent.
-    pub(crate) async fn response_unless_silent(
-        &mut self,
-    ) -> Option<Result<ClientResponse, NoResponse>> {
-        match (&mut self.receiver).await {
-            Ok(Delivery::Response(response)) => Some(Ok(response)),
-            Ok(Delivery::Silence(receiver)) => {
-                self.receiver = receiver;
-                None
-            }
-            Err(_) => Some(Err(self.pending.calls.lost())),
-        }
+impl RequestPermit {
+    pub(crate) fn wire(&self) -> &Arc<Wire> {
+        &self.wire
     }
 }
 
-/// Removes a call from the pending ones when its future is dropped.
-struct PendingCall {
-    calls: Arc<Calls>,
-    id: u64,
-}
-
-impl Drop for PendingCall {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
-        let mut waiting = self.calls.waiting.lock();
-        waiting.calls.remove(&self.id);
-        waiting.extended.remove(&self.id);
+        self.wire.requests.add_permits(1);
     }
 }
 
@@ -506,7 +441,7 @@ impl QuicConnection {
                 before = now;
                 since = Instant::now();
                 pinged = None;
-                if std::mem::take(&mut self.calls.waiting.lock().silent) {
+                if self.calls.end_silence() {
                     self.changed.notify_waiters();
                 }
                 continue;
@@ -521,7 +456,7 @@ impl QuicConnection {
             if unanswered >= self.patience / 2 && silence >= silent_after {
                 sleep(LATE_PACKETS_TIME).await;
                 if received() == before {
-                    self.report_silence();
+                    self.calls.begin_silence();
                 }
             }
             let ping = ClientRequest { id: PING_ID, timeout_ms: 0, call: Call::Ping };
@@ -532,82 +467,10 @@ impl QuicConnection {
 
     /// Whether packets should arrive, and when to check it.
     fn next_check(&self, distance: Duration) -> (bool, Duration) {
-        let waiting = self.calls.waiting.lock();
-        if waiting.silent || waiting.calls.values().any(|call| !call.is_watch) {
-            (true, self.patience.max(distance) / CHECKS)
-        } else if waiting.calls.is_empty() {
-            (false, self.patience)
-        } else {
-            (true, distance.max(self.patience * CHECKS))
+        match self.calls.expected() {
+            Expected::Answer => (true, self.patience.max(distance) / CHECKS),
+            Expected::Nothing => (false, self.patience),
+            Expected::Events => (true, distance.max(self.patience * CHECKS)),
         }
-    }
-
-    /// Informs the calls that can move to another node, once for each silence.
-    fn report_silence(&self) {
-        let mut waiting = self.calls.waiting.lock();
-        if !std::mem::replace(&mut waiting.silent, true) {
-            for call in waiting.calls.values_mut().filter(|call| call.can_move) {
-                let (later, receiver) = oneshot::channel();
-                std::mem::replace(&mut call.response, later).send(Delivery::Silence(receiver)).ok();
-            }
-        }
-    }
-}
-
-impl Calls {
-    /// Registers a call for its response.
-    fn register(
-        self: &Arc<Self>,
-        id: u64,
-        can_move: bool,
-        is_watch: bool,
-    ) -> Result<SentCall, NoResponse> {
-        let (response, receiver) = oneshot::channel();
-        self.open()?.calls.insert(id, WaitingCall { response, can_move, is_watch });
-        Ok(SentCall { pending: PendingCall { calls: self.clone(), id }, receiver })
-    }
-
-    /// Passes a response to its call.
-    fn complete(&self, response: ClientResponse) {
-        if let Response::AddressesChanged { from, addresses } = response.response {
-            let mut latest = self.latest_addresses.lock();
-            if latest.0 <= from {
-                *latest = (from, Some(addresses));
-            }
-            return;
-        }
-        // The call may have been dropped.
-        if let Some(call) = self.waiting.lock().calls.remove(&response.id) {
-            call.response.send(Delivery::Response(response)).ok();
-        }
-    }
-
-    fn complete_extended(&self, id: u64, response: Option<ExtendedResponse>) {
-        if let Some(call) = self.waiting.lock().extended.remove(&id) {
-            call.send(response).ok();
-        }
-    }
-
-    /// The connection has ended, and no waiting call gets a response.
-    fn close(&self, reason: String) {
-        let mut waiting = self.waiting.lock();
-        waiting.closed = Some(reason);
-        waiting.calls.clear();
-        waiting.extended.clear();
-    }
-
-    /// The waiting calls, unless the connection is closed.
-    fn open(&self) -> Result<MutexGuard<'_, Waiting>, NoResponse> {
-        let waiting = self.waiting.lock();
-        match &waiting.closed {
-            Some(reason) => Err(NoResponse::NotSent(reason.clone())),
-            None => Ok(waiting),
-        }
-    }
-
-    /// The error for a call that was sent on a connection that has ended.
-    fn lost(&self) -> NoResponse {
-        let closed = self.waiting.lock().closed.clone();
-        NoResponse::Lost(closed.unwrap_or_default())
     }
 }

@@ -319,6 +319,9 @@ impl Drop for IncompleteFrame {
     }
 }
 
+/// An outbox keeps a buffer of up to this many bytes. One copy is cheaper than growing a new one.
+const KEPT_BYTES_MAX: usize = 4 << 10;
+
 /// Frames that wait to be written. Frames that are queued during a write are sent together in the
 /// next one.
 #[derive(Debug)]
@@ -513,8 +516,13 @@ impl Outbox {
             {
                 let mut waiting = self.waiting.lock();
                 small.append(&mut self.shared.lock());
-                let last = std::mem::take(&mut *waiting);
-                small.extend((!last.is_empty()).then(|| last.into()));
+                if waiting.capacity() > KEPT_BYTES_MAX {
+                    let last = std::mem::take(&mut *waiting);
+                    small.extend((!last.is_empty()).then(|| last.into()));
+                } else if !waiting.is_empty() {
+                    small.push(Bytes::copy_from_slice(&waiting));
+                    waiting.clear();
+                }
             }
             let large = self.large.lock().oldest();
             if !small.is_empty() || large.is_some() {

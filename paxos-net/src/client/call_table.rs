@@ -1,0 +1,316 @@
+//! The calls that wait for their responses on one connection.
+//!
+//! With many calls in flight, cache misses determine the cost of each. So the calls of a connection
+//! lie side by side in one table, and a call allocates nothing.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
+use paxos_core::{NodeId, Slot};
+use rustc_hash::FxHashMap;
+use slab::Slab;
+use tokio::sync::oneshot;
+
+use super::error::NoResponse;
+use crate::wire::extension::ExtendedResponse;
+use crate::wire::protocol::{ClientResponse, Response};
+
+/// The latest addresses of the nodes, and the slot from which their membership governs; `None` once
+/// they have been applied. Shared by all connections of a client.
+pub(crate) type LatestAddresses = Arc<Mutex<(Slot, Option<BTreeMap<NodeId, String>>)>>;
+
+/// The calls of a connection.
+pub(super) struct CallTable {
+    next_id: AtomicU64,
+    waiting: Mutex<Waiting>,
+    latest_addresses: LatestAddresses,
+}
+
+/// A call that waits for its response. It is given up when it is dropped.
+pub(crate) struct SentCall {
+    table: Arc<CallTable>,
+    key: usize,
+}
+
+/// What a connection expects from its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expected {
+    Nothing,
+    /// Only watches wait, so no answer is due soon.
+    Events,
+    /// An answer, or the end of a silence.
+    Answer,
+}
+
+#[derive(Default)]
+struct Waiting {
+    /// Invariant: each [`SentCall`] has one entry, until it is dropped.
+    calls: Slab<WaitingCall>,
+    /// The keys of the calls without a response, by id. Keys are reused, ids are not.
+    unanswered: FxHashMap<u64, usize>,
+    extended: BTreeMap<u64, oneshot::Sender<Option<ExtendedResponse>>>,
+    /// The node has sent no packets for some time.
+    silent: bool,
+    closed: Option<String>,
+}
+
+#[derive(Default)]
+struct WaitingCall {
+    id: u64,
+    response: Option<ClientResponse>,
+    waker: Option<Waker>,
+    /// Whether the call moves to another node if this one falls silent.
+    can_move: bool,
+    /// The node has fallen silent, and the call has not reacted yet.
+    should_move: bool,
+    is_watch: bool,
+}
+
+/// Removes an extended call from the table when its future is dropped.
+struct SentExtendedCall<'a> {
+    table: &'a CallTable,
+    id: u64,
+}
+
+impl CallTable {
+    pub(super) fn new(latest_addresses: LatestAddresses) -> Arc<Self> {
+        let next_id = AtomicU64::new(1);
+        Arc::new(CallTable { next_id, waiting: Mutex::default(), latest_addresses })
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Registers a call for its response.
+    pub(super) fn register(
+        self: &Arc<Self>,
+        id: u64,
+        can_move: bool,
+        is_watch: bool,
+    ) -> Result<SentCall, NoResponse> {
+        let mut waiting = self.open()?;
+        let call = WaitingCall { id, can_move, is_watch, ..WaitingCall::default() };
+        let key = waiting.calls.insert(call);
+        waiting.unanswered.insert(id, key);
+        Ok(SentCall { table: self.clone(), key })
+    }
+
+    /// Passes a new id to `send`, and waits for the extended response with that id.
+    pub(super) async fn call_extended(
+        &self,
+        send: impl FnOnce(u64) -> Result<(), NoResponse>,
+    ) -> Result<ExtendedResponse, NoResponse> {
+        let id = self.next_id();
+        let (response, receiver) = oneshot::channel();
+        self.open()?.extended.insert(id, response);
+        let _sent = SentExtendedCall { table: self, id };
+        send(id)?;
+        let response = receiver.await.map_err(|_| self.waiting.lock().lost())?;
+        response.ok_or_else(|| NoResponse::Lost("the response is invalid".to_owned()))
+    }
+
+    /// Passes a response to its call.
+    pub(super) fn complete(&self, response: ClientResponse) {
+        if let Response::AddressesChanged { from, addresses } = response.response {
+            let mut latest = self.latest_addresses.lock();
+            if latest.0 <= from {
+                *latest = (from, Some(addresses));
+            }
+            return;
+        }
+        let mut waiting = self.waiting.lock();
+        // The call may have been dropped.
+        let Some(key) = waiting.unanswered.remove(&response.id) else { return };
+        waiting.calls[key].response = Some(response);
+        let waker = waiting.calls[key].waker.take();
+        wake(waiting, waker);
+    }
+
+    pub(super) fn complete_extended(&self, id: u64, response: Option<ExtendedResponse>) {
+        if let Some(call) = self.waiting.lock().extended.remove(&id) {
+            call.send(response).ok();
+        }
+    }
+
+    pub(super) fn expected(&self) -> Expected {
+        let waiting = self.waiting.lock();
+        if waiting.silent || waiting.unanswered.values().any(|key| !waiting.calls[*key].is_watch) {
+            Expected::Answer
+        } else if waiting.unanswered.is_empty() {
+            Expected::Nothing
+        } else {
+            Expected::Events
+        }
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.waiting.lock().silent
+    }
+
+    /// Informs the calls that can move to another node, once for each silence.
+    pub(super) fn begin_silence(&self) {
+        let mut waiting = self.waiting.lock();
+        let mut wakers = Vec::new();
+        if !std::mem::replace(&mut waiting.silent, true) {
+            for (_, call) in waiting.calls.iter_mut().filter(|(_, call)| call.can_move) {
+                call.should_move = true;
+                wakers.extend(call.waker.take());
+            }
+        }
+        wake(waiting, wakers);
+    }
+
+    /// Returns whether the node was silent.
+    pub(super) fn end_silence(&self) -> bool {
+        std::mem::take(&mut self.waiting.lock().silent)
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.waiting.lock().closed.is_none()
+    }
+
+    /// The connection has ended, and no waiting call gets a response.
+    pub(super) fn close(&self, reason: String) {
+        let mut waiting = self.waiting.lock();
+        waiting.closed = Some(reason);
+        waiting.unanswered.clear();
+        waiting.extended.clear();
+        let wakers: Vec<_> = waiting.calls.iter_mut().filter_map(|it| it.1.waker.take()).collect();
+        wake(waiting, wakers);
+    }
+
+    /// The waiting calls, unless the connection is closed.
+    fn open(&self) -> Result<MutexGuard<'_, Waiting>, NoResponse> {
+        let waiting = self.waiting.lock();
+        match &waiting.closed {
+            Some(reason) => Err(NoResponse::NotSent(reason.clone())),
+            None => Ok(waiting),
+        }
+    }
+}
+
+/// Releases the lock first, because a call on another thread needs it at once.
+fn wake(waiting: MutexGuard<'_, Waiting>, wakers: impl IntoIterator<Item = Waker>) {
+    drop(waiting);
+    wakers.into_iter().for_each(Waker::wake);
+}
+
+impl Waiting {
+    /// The error for a call that was sent on a connection that has ended.
+    fn lost(&self) -> NoResponse {
+        NoResponse::Lost(self.closed.clone().unwrap_or_default())
+    }
+}
+
+impl SentCall {
+    /// Waits for the response. Cancel safe.
+    pub(crate) async fn response(&mut self) -> Result<ClientResponse, NoResponse> {
+        loop {
+            if let Some(response) = self.response_unless_silent().await {
+                return response;
+            }
+        }
+    }
+
+    /// Like [`Self::response`], but returns `None` each time that the node falls silent.
+    pub(crate) async fn response_unless_silent(
+        &mut self,
+    ) -> Option<Result<ClientResponse, NoResponse>> {
+        self.ready().await;
+        let mut waiting = self.table.waiting.lock();
+        let call = &mut waiting.calls[self.key];
+        match call.response.take() {
+            Some(response) => Some(Ok(response)),
+            None if std::mem::take(&mut call.should_move) => None,
+            None => Some(Err(waiting.lost())),
+        }
+    }
+
+    /// Waits until [`Self::response_unless_silent`] would return at once.
+    pub(crate) fn ready(&mut self) -> impl Future<Output = ()> {
+        poll_fn(move |context| self.poll_ready(context))
+    }
+
+    /// Takes the response if it has arrived and matches.
+    pub(crate) fn take_if(&mut self, matches: fn(&Response) -> bool) -> Option<ClientResponse> {
+        self.table.waiting.lock().calls[self.key].response.take_if(|it| matches(&it.response))
+    }
+
+    fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
+        let waiting = &mut *self.table.waiting.lock();
+        let call = &mut waiting.calls[self.key];
+        if call.response.is_some() || call.should_move || waiting.closed.is_some() {
+            return Poll::Ready(());
+        }
+        call.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for SentCall {
+    fn drop(&mut self) {
+        let mut waiting = self.table.waiting.lock();
+        let call = waiting.calls.remove(self.key);
+        waiting.unanswered.remove(&call.id);
+    }
+}
+
+impl Drop for SentExtendedCall<'_> {
+    fn drop(&mut self) {
+        self.table.waiting.lock().extended.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn pong(id: u64) -> ClientResponse {
+        ClientResponse { id, leader: None, response: Response::Pong }
+    }
+
+    #[test]
+    fn a_late_response_does_not_reach_the_call_that_reuses_the_entry() {
+        let table = CallTable::new(Arc::default());
+        let dropped_key = table.register(1, true, false).unwrap().key;
+        assert_eq!(table.expected(), Expected::Nothing);
+        let mut next = table.register(2, true, false).unwrap();
+        assert_eq!(next.key, dropped_key);
+        table.complete(pong(1));
+        assert!(next.ready().now_or_never().is_none());
+        table.complete(pong(2));
+        assert_eq!(next.take_if(|_| false), None);
+        assert_eq!(next.take_if(|_| true), Some(pong(2)));
+    }
+
+    #[test]
+    fn a_call_that_can_move_learns_of_each_silence_once() {
+        let table = CallTable::new(Arc::default());
+        let [mut moves, mut stays] = [1, 2].map(|id| table.register(id, id == 1, false).unwrap());
+        for _ in 0..2 {
+            table.begin_silence();
+            assert!(matches!(moves.response_unless_silent().now_or_never(), Some(None)));
+            table.begin_silence();
+            assert_eq!([moves.ready().now_or_never(), stays.ready().now_or_never()], [None; 2]);
+            assert!(table.end_silence());
+        }
+    }
+
+    #[test]
+    fn a_closed_connection_keeps_the_responses_that_have_arrived() {
+        let table = CallTable::new(Arc::default());
+        let [mut answered, mut lost] = [1, 2].map(|id| table.register(id, true, false).unwrap());
+        table.complete(pong(1));
+        table.close("ended".to_owned());
+        assert_eq!(answered.response().now_or_never().unwrap().unwrap(), pong(1));
+        assert!(matches!(lost.response().now_or_never(), Some(Err(NoResponse::Lost(_)))));
+        assert!(matches!(table.register(3, true, false), Err(NoResponse::NotSent(_))));
+    }
+}
