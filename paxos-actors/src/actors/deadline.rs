@@ -1,12 +1,17 @@
 //! The one timer of an actor that runs a pure state machine.
 
+use std::time::Duration;
+
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
 use paxos_core::Time;
 
 use crate::runtime::clock::Clock;
 
-/// Fires no later than a deadline. If it fires too early, the actor sets it again, which is cheaper
-/// than moving it with every message.
+/// A timer that would fire this much too early is moved, so that it does not wake an idle node.
+const EARLY_MAX: Duration = Duration::from_millis(20);
+
+/// Fires no later than a deadline. If it fires a little too early, the actor sets it again, which
+/// is cheaper than moving it with every message.
 #[derive(Default)]
 pub(super) struct DeadlineTimer(Option<(Time, SpawnHandle)>);
 
@@ -20,7 +25,7 @@ impl DeadlineTimer {
         on_timer: fn(&mut A, &mut Context<A>),
     ) {
         if let Some((armed, handle)) = self.0 {
-            if armed <= deadline {
+            if armed <= deadline && deadline < armed.after(EARLY_MAX) {
                 return;
             }
             context.cancel_future(handle);

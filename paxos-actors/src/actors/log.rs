@@ -16,7 +16,10 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, Record, Value};
+use paxos_core::{
+    DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, LocalMessage, Message, Record,
+    Synced, Value,
+};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -68,6 +71,8 @@ pub struct LogActor {
     lingering: Vec<Record>,
     /// Whether a timer will submit them.
     has_linger_timer: bool,
+    /// The last report of the acceptor since the last review.
+    reported: Option<Synced>,
 }
 
 enum Writer {
@@ -159,6 +164,7 @@ impl LogActor {
             progress,
             lingering: Vec::new(),
             has_linger_timer: false,
+            reported: None,
         })
     }
 
@@ -199,6 +205,13 @@ impl LogActor {
         job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
         self.router.load.writing.fetch_add(job.bytes, Ordering::Relaxed);
         self.submit(job, context);
+    }
+
+    /// The acceptor reports its progress with each heartbeat. Without news, that wakes no thread.
+    fn repeats_report(&mut self, job: &Job) -> bool {
+        let ([], [only]) = (&job.records[..], &job.then[..]) else { return false };
+        let Message::Local(LocalMessage::Synced(synced)) = only.message else { return false };
+        self.reported.replace(synced) == Some(synced) && paxos_net::design!("no-reports")
     }
 
     fn submit(&mut self, job: Job, context: &mut Context<Self>) {
@@ -312,6 +325,7 @@ impl Actor for LogActor {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.run_interval(REVIEW_EVERY, |actor, context| {
+            actor.reported = None;
             // Every job ends with a release.
             let is_due = actor.router.chosen_log.retained.pass_time(REVIEW_EVERY);
             if is_due && actor.progress.done.load(Ordering::Relaxed) == actor.progress.submitted {
@@ -352,6 +366,9 @@ impl Handler<LogInput> for LogActor {
                 for persist in persists {
                     job.records.extend(persist.records);
                     job.then.extend(persist.then);
+                }
+                if self.repeats_report(&job) {
+                    return;
                 }
             }
             LogInput::RecordRun { node, run, done } => {
@@ -698,7 +715,7 @@ pub(crate) mod tests {
                 learner: None,
                 disk: nobody.clone().recipient(),
             },
-            extended_roles: Vec::new(),
+            extended_roles: Default::default(),
             lease_store: nobody.clone().recipient(),
             gateway: nobody.recipient(),
             peers: OnceLock::new(),

@@ -13,7 +13,7 @@ use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
 use crate::runtime::router::SharedRouter;
-use crate::runtime::upkeep::{ExtendedRoleInput, StoreLease};
+use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::role";
@@ -63,6 +63,9 @@ impl RoleActor {
             match effect {
                 ExtendedEffect::StoreLease(it) => self.router.lease_store.do_send(StoreLease(it)),
                 ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
+                ExtendedEffect::Beat { punctual } => {
+                    self.router.upkeep.mailbox.do_send(ForUpkeep::Beat { punctual })
+                }
                 _ => {}
             }
         }

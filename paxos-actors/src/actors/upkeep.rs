@@ -2,17 +2,21 @@
 //! contains no rules.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Recipient};
-use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
-use paxos_core::{Effect, ExtendedInput, Measurements, Upkeep, format_duration};
+use actix::{Actor, ActorContext, Context, Handler, Recipient};
+use paxos_core::upkeep::{Paths, Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
+use paxos_core::{
+    Effect, ExtendedEffect, ExtendedInput, Measurements, NodeId, RoleKind, Time, Upkeep,
+    format_duration,
+};
 
 use super::deadline::DeadlineTimer;
 use super::role::MAILBOX;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::GatewayInput;
 use crate::runtime::router::SharedRouter;
-use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, RaiseFormat, SetPaths};
+use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, Measured, RaiseFormat};
 
 // The names of the duties in the log and in `RUST_LOG`.
 const BLOCKED_TARGET: &str = "paxos_actors::actors::gateway::oversight";
@@ -20,34 +24,62 @@ const HASHES_TARGET: &str = "paxos_actors::ingress";
 const LEASE_TARGET: &str = "paxos_actors::actors::gateway::link_monitor";
 const UPGRADES_TARGET: &str = "paxos_actors::upgrades";
 
+/// A deadline that is further away waits for the next measurement, and so shares its wake-up.
+const URGENT: Duration = Duration::from_millis(10);
+
 /// The actor around an [`Upkeep`].
 pub(crate) struct UpkeepActor {
     upkeep: Upkeep,
     router: SharedRouter,
-    gateway: Recipient<SetPaths>,
+    gateway: Recipient<Measured>,
     log: Recipient<RaiseFormat>,
     timer: DeadlineTimer,
     effects: Vec<UpkeepEffect>,
+    /// When the links are measured, unless a beat comes first.
+    measure_at: Time,
+    /// Earlier beats cause no measurement, because heartbeats can be much more frequent.
+    beats_from: Time,
+    /// The result of the current measurement for the gateway.
+    paths: Option<Box<Paths>>,
 }
 
 impl UpkeepActor {
     pub(crate) fn new(
         upkeep: Upkeep,
         router: SharedRouter,
-        gateway: Recipient<SetPaths>,
+        gateway: Recipient<Measured>,
         log: Recipient<RaiseFormat>,
     ) -> Self {
-        let (timer, effects) = Default::default();
-        UpkeepActor { upkeep, router, gateway, log, timer, effects }
+        let (timer, effects, measure_at, beats_from, paths) = Default::default();
+        UpkeepActor { upkeep, router, gateway, log, timer, effects, measure_at, beats_from, paths }
     }
 
-    fn measure(&mut self, context: &mut Context<Self>) {
-        if let Some(peers) = self.router.peers.get().filter(|_| !self.router.clock.is_paused()) {
-            self.input(UpkeepInput::Measured(peers.links.measure()), context);
+    fn on_beat(&mut self, punctual: &[NodeId]) {
+        let router = &self.router;
+        if self.upkeep.status().leader.is_some_and(|ballot| ballot.node == router.me)
+            && let Some(proposer) = router.extended_roles.get(&RoleKind::Proposer)
+        {
+            proposer.try_send(ExtendedRoleInput(Arc::new(ExtendedInput::Beat))).ok();
+        }
+        if let Some(peers) = router.peers.get().filter(|_| paxos_net::design!("no-probes")) {
+            peers.links.set_punctual(punctual);
+        }
+        let now = router.clock.now();
+        if self.beats_from <= now {
+            self.beats_from = now.after(Measurements::INTERVAL * 4 / 5);
+            self.measure(ExtendedEffect::beat_timeout(Measurements::INTERVAL));
         }
     }
 
-    fn input(&mut self, input: UpkeepInput, context: &mut Context<Self>) {
+    fn measure(&mut self, next_in: Duration) {
+        self.measure_at = self.router.clock.now().after(next_in);
+        if let Some(peers) = self.router.peers.get().filter(|_| !self.router.clock.is_paused()) {
+            self.input(UpkeepInput::Measured(peers.links.measure()));
+            self.gateway.do_send(Measured(self.paths.take()));
+        }
+    }
+
+    fn input(&mut self, input: UpkeepInput) {
         let router = &self.router;
         let mut readings = Readings::at(router.clock.now(), router.clock.date());
         readings.is_log_full = !router.accepts_proposals();
@@ -58,12 +90,23 @@ impl UpkeepActor {
         self.publish();
         effects.drain(..).for_each(|effect| self.perform(effect));
         self.effects = effects;
-        self.timer.arm(self.upkeep.next_deadline(), &self.router.clock, context, Self::on_timer);
+    }
+
+    fn arm(&mut self, context: &mut Context<Self>) {
+        let (clock, due) = (&self.router.clock, self.upkeep.next_deadline());
+        let is_urgent = due <= clock.now().after(URGENT);
+        let deadline = if is_urgent { due.min(self.measure_at) } else { self.measure_at };
+        self.timer.arm(deadline, clock, context, Self::on_timer);
     }
 
     fn on_timer(&mut self, context: &mut Context<Self>) {
         self.timer.clear();
-        self.input(UpkeepInput::Timeout, context);
+        if self.measure_at <= self.router.clock.now() {
+            self.measure(Measurements::INTERVAL);
+        } else {
+            self.input(UpkeepInput::Timeout);
+        }
+        self.arm(context);
     }
 
     fn publish(&self) {
@@ -75,7 +118,7 @@ impl UpkeepActor {
         });
     }
 
-    fn perform(&self, effect: UpkeepEffect) {
+    fn perform(&mut self, effect: UpkeepEffect) {
         let router = &self.router;
         let Some(peers) = router.peers.get() else { return };
         match effect {
@@ -89,14 +132,14 @@ impl UpkeepActor {
             }
             UpkeepEffect::RolesIfIdle(input) => {
                 let input = Arc::new(input);
-                for role in &router.extended_roles {
+                for role in router.extended_roles.values() {
                     role.try_send(ExtendedRoleInput(input.clone())).ok();
                 }
             }
             UpkeepEffect::Leader(change) => {
                 router.gateway.do_send(GatewayInput::Effects(vec![Effect::LeaderChanged(change)]));
             }
-            UpkeepEffect::Paths(paths) => self.gateway.do_send(SetPaths(paths)),
+            UpkeepEffect::Paths(paths) => self.paths = Some(paths),
             UpkeepEffect::RaiseFormat(version) => {
                 tracing::info!(
                     target: UPGRADES_TARGET,
@@ -126,8 +169,8 @@ impl Actor for UpkeepActor {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.set_mailbox_capacity(MAILBOX);
-        self.measure(context);
-        context.run_interval(Measurements::INTERVAL, Self::measure);
+        self.measure(Measurements::INTERVAL);
+        self.arm(context);
     }
 }
 
@@ -141,11 +184,15 @@ impl Handler<ForUpkeep> for UpkeepActor {
     type Result = ();
 
     fn handle(&mut self, message: ForUpkeep, context: &mut Context<Self>) {
-        let ForUpkeep::Input(input) = message else { return context.stop() };
-        let is_link_up = matches!(input, UpkeepInput::LinkUp(_));
-        self.input(input, context);
-        if is_link_up {
-            self.measure(context);
+        match message {
+            ForUpkeep::Input(input @ UpkeepInput::LinkUp(_)) => {
+                self.input(input);
+                self.measure(Measurements::INTERVAL);
+            }
+            ForUpkeep::Input(input) => self.input(input),
+            ForUpkeep::Beat { punctual } => self.on_beat(&punctual),
+            ForUpkeep::Shutdown => return context.stop(),
         }
+        self.arm(context);
     }
 }

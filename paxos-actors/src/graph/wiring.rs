@@ -281,7 +281,11 @@ impl Mailboxes {
             clock,
             observer,
             roles: roles.collect(),
-            extended_roles: self.roles.values().map(|role| role.address().recipient()).collect(),
+            extended_roles: self
+                .roles
+                .iter()
+                .map(|(kind, role)| (*kind, role.address().recipient()))
+                .collect(),
             log: self.log.address().recipient(),
             lease_store: self.log.address().recipient(),
             chosen_log: ChosenLog {

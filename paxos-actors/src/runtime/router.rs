@@ -62,7 +62,7 @@ pub struct Router {
     /// The roles that this process hosts.
     pub roles: BTreeMap<RoleKind, Recipient<RoleInput>>,
     /// The same roles, for extended inputs.
-    pub(crate) extended_roles: Vec<Recipient<ExtendedRoleInput>>,
+    pub(crate) extended_roles: BTreeMap<RoleKind, Recipient<ExtendedRoleInput>>,
     /// The log.
     pub log: Recipient<LogInput>,
     /// The log, for the length of leases.
@@ -256,7 +256,9 @@ impl Router {
     /// Sends an input to every role.
     pub(crate) fn send_to_roles(&self, input: ExtendedInput) {
         let input = Arc::new(input);
-        self.extended_roles.iter().for_each(|role| role.do_send(ExtendedRoleInput(input.clone())));
+        self.extended_roles
+            .values()
+            .for_each(|role| role.do_send(ExtendedRoleInput(input.clone())));
     }
 
     /// Passes messages of another node to the roles. If the mailbox of a role is full, its messages

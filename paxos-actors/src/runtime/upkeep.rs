@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
-use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement};
+use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId};
 use tokio::sync::watch;
 
 /// To the upkeep actor.
@@ -14,6 +14,10 @@ use tokio::sync::watch;
 #[rtype(result = "()")]
 pub(crate) enum ForUpkeep {
     Input(UpkeepInput),
+    /// See [`ExtendedEffect::Beat`](paxos_core::ExtendedEffect::Beat).
+    Beat {
+        punctual: Vec<NodeId>,
+    },
     Shutdown,
 }
 
@@ -22,10 +26,10 @@ pub(crate) enum ForUpkeep {
 #[rtype(result = "()")]
 pub(crate) struct ExtendedRoleInput(pub(crate) Arc<ExtendedInput>);
 
-/// To the gateway.
+/// To the gateway, after each measurement of the links. With fixed timers it has no paths.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct SetPaths(pub(crate) Box<Paths>);
+pub(crate) struct Measured(pub(crate) Option<Box<Paths>>);
 
 /// To the log: see [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
 #[derive(Message)]

@@ -90,6 +90,8 @@ pub enum ExtendedInput {
     /// The stored exports after which the disk has the whole log, oldest first. Peers can fetch
     /// them, but unlike [`LocalMessage::SnapshotsStored`] they keep no values in memory.
     Exports(Vec<Manifest>),
+    /// The election role has reported [`ExtendedEffect::Beat`]. Only the proposer needs it.
+    Beat,
 }
 
 /// The effects that were added after [`Effect`] was frozen.
@@ -103,6 +105,19 @@ pub enum ExtendedEffect {
     /// Read chosen values from the log on disk, and send [`LogFetch::answer`]. A busy driver may
     /// drop it. Only a learner [`with_log_on_disk`](crate::Learner::with_log_on_disk) asks.
     ReadLog(LogFetch),
+    /// This node has sent its heartbeats. Periodic work that is done now needs no wake-up and no
+    /// packet of its own. Only a role [`with_beat`](crate::Election::with_beat) reports it.
+    Beat {
+        /// The peers whose heartbeats arrive in time. Until the next beat, they need no probes.
+        punctual: Vec<NodeId>,
+    },
+}
+
+impl ExtendedEffect {
+    /// How long work with this interval waits for the next [`Beat`](Self::Beat).
+    pub fn beat_timeout(interval: Duration) -> Duration {
+        interval.saturating_add(interval / 5)
+    }
 }
 
 /// An input of a role.

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quinn::Connection;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
 
 /// The minimum time between two receipts.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -18,34 +19,38 @@ pub(crate) type LaneBytes = [u64; 4];
 
 /// The bytes that were read from one connection, including those of incomplete frames.
 #[derive(Debug, Default)]
-pub(crate) struct ReadBytes([AtomicU64; 4]);
+pub(crate) struct ReadBytes {
+    lanes: [AtomicU64; 4],
+    needs_receipt: Notify,
+}
 
 impl ReadBytes {
     pub(crate) fn add(&self, lane: u8, bytes: usize) {
-        if let Some(count) = self.0.get(usize::from(lane)) {
+        if let Some(count) = self.lanes.get(usize::from(lane)) {
             count.fetch_add(bytes as u64, Ordering::Relaxed);
+            // Control messages alone need no receipt.
+            if lane > 0 {
+                self.needs_receipt.notify_one();
+            }
         }
     }
 
     pub(crate) fn counts(&self) -> LaneBytes {
-        self.0.each_ref().map(|count| count.load(Ordering::Relaxed))
+        self.lanes.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 }
 
 /// Sends receipts until the connection ends.
 pub(crate) async fn send(connection: &Connection, read: &ReadBytes) {
     let Ok(mut stream) = connection.open_uni().await else { return };
-    let mut reported = LaneBytes::default();
+    let mut earliest = Instant::now();
     loop {
-        sleep(INTERVAL).await;
-        let counts = read.counts();
-        // Control messages alone need no receipt.
-        let has_news = counts[1..] != reported[1..];
-        if has_news && stream.write_all(counts.map(u64::to_le_bytes).as_flattened()).await.is_err()
-        {
+        read.needs_receipt.notified().await;
+        sleep_until(earliest).await;
+        earliest = Instant::now() + INTERVAL;
+        if stream.write_all(read.counts().map(u64::to_le_bytes).as_flattened()).await.is_err() {
             return;
         }
-        reported = counts;
     }
 }
 

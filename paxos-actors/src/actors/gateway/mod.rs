@@ -7,6 +7,7 @@ mod fair_queue;
 mod pending;
 mod quorum_log;
 mod request_table;
+mod schedule;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -14,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, ResponseActFuture,
@@ -36,6 +37,7 @@ pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
 use request_table::{ClusterEvidence, CommandCheck, GatewayAction};
+use schedule::Schedule;
 
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::log::DiskSpace;
@@ -46,26 +48,12 @@ use crate::runtime::messages::{
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
 use crate::runtime::router::SharedRouter;
-use crate::runtime::upkeep::SetPaths;
 
 #[doc(hidden)]
 pub use crate::compat::in_gateway::*;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
-
-/// How often the gateway looks for expired requests.
-const TICK: Duration = Duration::from_millis(10);
-
-/// How often the gateway drops the requests of disconnected clients.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often the gateway asks the election role how many nodes it reaches.
-const REACH_INTERVAL: Duration = Duration::from_millis(200);
-
-/// How often the gateway asks the leader for its latest slot. Without it, a stale read on an idle
-/// cluster could not report its age.
-const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum number of leader changes that a node remembers for status reports.
 pub const CHANGES_MAX: usize = 256;
@@ -78,6 +66,7 @@ pub struct GatewayActor {
     request_table: RequestTable,
     /// Whether [`GatewayActor::run_actions`] will be called.
     will_run_actions: bool,
+    schedule: Schedule,
     router: SharedRouter,
     address: String,
     genesis: Membership,
@@ -112,6 +101,7 @@ impl GatewayActor {
         GatewayActor {
             request_table,
             will_run_actions: false,
+            schedule: Schedule::default(),
             router,
             address,
             genesis,
@@ -225,6 +215,7 @@ impl GatewayActor {
         for (peer, responses) in peers {
             self.send_responses(peer, responses);
         }
+        self.arm(context);
     }
 
     /// Passes a watcher to the state machine, or answers "busy" if its queue is too full.
@@ -410,43 +401,14 @@ impl Actor for GatewayActor {
     fn started(&mut self, context: &mut Context<Self>) {
         context.set_mailbox_capacity(MAILBOX);
         self.update_service_version();
-        context.run_interval(TICK, |actor, context| {
-            actor.request_table.answering(actor.router.load.answering.load(Ordering::Relaxed));
-            let now = actor.router.clock.now();
-            actor.update_service_version();
-            actor.update_request_table(now);
-            if actor.router.upkeep.status().is_blocked {
-                actor.request_table.state_machine_blocked(now);
-            }
-            actor.guard_change(now);
-            actor.request_table.tick(now);
-            actor.run_actions(context);
-        });
-        if self.router.state.is_some() {
-            context.run_interval(IDLE_PROGRESS_INTERVAL, |actor, context| {
-                actor.request_table.ask_progress(actor.router.clock.now());
-                actor.run_actions(context);
-            });
-        }
-        context.run_interval(CLEANUP_INTERVAL, |actor, _| actor.request_table.drop_disconnected());
         context.spawn(self.update_reach());
-        context.run_interval(REACH_INTERVAL, |actor, context| {
-            context.spawn(actor.update_reach());
-        });
+        self.arm(context);
     }
 }
 
 impl Drop for GatewayActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("gateway"));
-    }
-}
-
-impl Handler<SetPaths> for GatewayActor {
-    type Result = ();
-
-    fn handle(&mut self, SetPaths(paths): SetPaths, _: &mut Context<Self>) {
-        self.request_table.set_paths(self.router.clock.now(), *paths);
     }
 }
 
@@ -465,6 +427,9 @@ impl Handler<GatewayInput> for GatewayActor {
 
     fn handle(&mut self, input: GatewayInput, context: &mut Context<Self>) {
         let now = self.router.clock.now();
+        if self.request_table.waiting() == 0 {
+            self.tick_if_due(now);
+        }
         self.update_request_table(now);
         match input {
             GatewayInput::Shutdown => return context.stop(),

@@ -18,6 +18,9 @@ impl Election {
         self.heartbeat_at = now.after(next);
         self.send_heartbeats_to(self.peers.others(now), now, out);
         out.push(self.local(LocalMessage::ReportSynced));
+        if let Some(beat) = &mut self.beat {
+            beat.is_unreported = true;
+        }
     }
 
     fn send_heartbeats_to(&mut self, nodes: Vec<NodeId>, now: Time, out: &mut Vec<Effect>) {
@@ -99,6 +102,9 @@ impl Election {
             self.failures = 0;
             self.leader = Some(ballot);
             self.closed_port = None;
+        }
+        if self.leader == Some(ballot) {
+            self.join_beat(now, from, out);
         }
     }
 

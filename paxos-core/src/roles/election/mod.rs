@@ -6,6 +6,7 @@
 //! time, it sends `ClockStopped` to the proposer, which drops its lease.
 
 mod axes;
+mod beat;
 pub mod detector;
 mod heartbeats;
 mod options;
@@ -28,7 +29,9 @@ use crate::base::random::Random;
 use crate::cluster::measurements::Measurements;
 use crate::cluster::membership::{Configurations, Membership, Reconfigure};
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ElectionPhase, ExtendedInput, Input, LeaderChange, Role};
+use crate::protocol::effect::{
+    Effect, ElectionPhase, ExtendedEffect, ExtendedInput, Input, LeaderChange, Role,
+};
 use crate::protocol::local::{DiskCondition, LocalMessage, Resignation};
 use crate::protocol::message::ElectionMessage;
 use crate::protocol::record::Synced;
@@ -74,6 +77,8 @@ pub struct Election {
     ready: Ballot,
     campaign_at: Time,
     heartbeat_at: Time,
+    #[serde(default)]
+    beat: Option<beat::Beat>,
     sequence: u64,
     /// The first slot after the newest snapshot of this node, and the snapshot's checksum.
     snapshot: (Slot, u32),
@@ -149,6 +154,7 @@ impl Election {
             ready: Ballot::ZERO,
             campaign_at: now,
             heartbeat_at: now,
+            beat: None,
             sequence: 0,
             snapshot: (Slot(0), 0),
             synced: Synced::default(),
@@ -554,9 +560,13 @@ impl Role for Election {
                 };
             }
             ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
-            ExtendedInput::LeaseStored | ExtendedInput::Exports(_) => {}
+            ExtendedInput::LeaseStored | ExtendedInput::Exports(_) | ExtendedInput::Beat => {}
         }
         self.on_time(now, out);
+    }
+
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        self.take_beat()
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -624,9 +624,10 @@ impl Role for Proposer {
         }
     }
 
-    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
+    fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
         match input {
             ExtendedInput::Measured(measured) => self.on_measured(measured),
+            ExtendedInput::Beat => self.on_beat(now, out),
             ExtendedInput::Lease(length) => {
                 let initial = self.configurations.at(self.next).lease;
                 self.lease = (*length != initial).then_some(*length);

@@ -5,7 +5,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Proposer;
+use crate::base::ids::Time;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
+use crate::protocol::effect::{Effect, ExtendedEffect};
+use crate::roles::lease;
 
 /// What a proposer has derived from the last measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -28,6 +31,29 @@ impl Proposer {
             distance: slowest.distance(),
             read_spacing: quorum.filter(LinkMeasurement::is_far).map(|link| link.distance() / 12),
         };
+    }
+
+    /// Lets `Confirm` share the packets of the heartbeats, if the quorum is near and the lease has
+    /// time to spare. Otherwise the rounds keep their own timer.
+    pub(super) fn on_beat(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let wait = ExtendedEffect::beat_timeout(self.options.confirm_every);
+        let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
+        let lease_lasts = lease.is_zero() || wait + self.timers.timeout.max(lease / 3) <= lease;
+        let may_share = lease_lasts && self.timers.read_spacing.is_none();
+        let Some(leadership) = self.leadership.as_mut().filter(|it| it.elected) else { return };
+        // A transfer sends many more heartbeats.
+        if !may_share || now < leadership.paused_until {
+            return;
+        }
+        leadership.rounds.due = now;
+        self.on_time(now, out);
+        let Some(leadership) = self.leadership.as_mut().filter(|it| it.elected) else { return };
+        leadership.rounds.due = now.after(wait);
+        let mut acceptors =
+            self.configurations.from(self.next).flat_map(|it| it.quorums.acceptors());
+        if acceptors.all(|acceptor| leadership.next_page(acceptor).is_none()) {
+            leadership.prepare_at = leadership.prepare_at.max(leadership.rounds.due);
+        }
     }
 
     /// See [`ProposerOptions::retransmit`](super::ProposerOptions::retransmit).

@@ -26,6 +26,9 @@ pub(super) struct Gauge {
     relayed: u64,
     silence: Duration,
     loss: RecentLoss,
+    /// Whether the peer is near and acknowledges packets. On a far link, probes that begin only
+    /// after a missing heartbeat would delay an election by a round trip.
+    pub(super) is_responsive: bool,
 }
 
 #[derive(Default)]
@@ -65,6 +68,7 @@ impl Gauge {
         link.receives_snapshot = has_read(SNAPSHOTS);
         link.carries_relays = has_read(RELAY) || relayed > self.relayed;
 
+        self.is_responsive = !link.is_far() && self.silence < 2 * Measurements::INTERVAL;
         self.stats = stats;
         self.last_ack = last_ack;
         self.read = read;

@@ -14,7 +14,7 @@ use paxos_core::{
 };
 use quinn::Connection;
 use serde::Serialize;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::endpoint::dial::gauge::Gauge;
@@ -66,6 +66,8 @@ pub(super) struct LinkState {
     lingering: Mutex<Vec<(Instant, Message)>>,
     began_to_linger: Notify,
     gauge: Mutex<Gauge>,
+    /// Whether the connection may be dead, so that the task has to examine it.
+    pub(super) is_in_doubt: watch::Sender<bool>,
     pub(super) sent: AtomicU64,
     pub(super) dropped: AtomicU64,
     pub(super) last_error: Mutex<Option<String>>,
@@ -86,6 +88,7 @@ impl LinkState {
             lingering: Mutex::default(),
             began_to_linger: Notify::new(),
             gauge: Mutex::default(),
+            is_in_doubt: watch::Sender::new(true),
             sent: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
             last_error: Mutex::new(None),
@@ -300,6 +303,11 @@ impl LinkState {
         link.relay_lag = relays.lag(now);
         link.has_old_peer = version == Some(FrameworkVersion::V1);
         link
+    }
+
+    pub(super) fn set_punctual(&self, is_punctual: bool) {
+        let new = !(is_punctual && self.gauge.lock().is_responsive);
+        self.is_in_doubt.send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
     pub(super) fn set_connection(&self, connection: &Connection, version: FrameworkVersion) {

@@ -96,11 +96,13 @@ async fn stay_connected(
             reason = wait_for_end(&connection, lanes) => reason,
             reason = wait_for_restart(shared, state, incarnation, peer_seen) => reason,
             () = tls::distrusted(&connection, verifiers.clone()) => Close::DISTRUSTED.to_string(),
-            reason = wait_for_closed_port(shared, peer, &connection) => reason,
             never = watch_mtu(shared, state, address) => never,
-            new = replace_if_silent(&mut dialer, &connection) => {
-                replacement = Some(new);
-                "the peer answers only on a new connection".to_owned()
+            new = examine_while_in_doubt(shared, state, &mut dialer, &connection) => {
+                replacement = new;
+                match replacement {
+                    Some(_) => "the peer answers only on a new connection".to_owned(),
+                    None => "its port is closed".to_owned(),
+                }
             }
         };
         lanes.shutdown().await;
@@ -149,8 +151,27 @@ async fn wait_for_restart(
     }
 }
 
+/// Returns when the connection is dead: with its replacement, or with `None` if the port is closed.
+async fn examine_while_in_doubt(
+    shared: &Shared,
+    state: &LinkState,
+    dialer: &mut PeerDialer,
+    connection: &Connection,
+) -> Option<Connection> {
+    let mut doubt = state.is_in_doubt.subscribe();
+    loop {
+        doubt.wait_for(|is_in_doubt| *is_in_doubt).await.ok();
+        tokio::select! {
+            biased;
+            _ = doubt.wait_for(|is_in_doubt| !is_in_doubt) => {}
+            () = wait_for_closed_port(shared, state.peer, connection) => return None,
+            new = replace_if_silent(dialer, connection) => return Some(new),
+        }
+    }
+}
+
 /// Returns when the host of the peer reports a closed port, and no more packets arrive.
-async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connection) -> String {
+async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connection) {
     shared.network.sockets.closed_port(canonical(connection.remote_address())).await;
     let before = connection.stats().udp_rx.datagrams;
     for _ in 0..CLOSED_PORT_REPORTS {
@@ -161,7 +182,6 @@ async fn wait_for_closed_port(shared: &Shared, peer: NodeId, connection: &Connec
             return pending().await;
         }
     }
-    "its port is closed".to_owned()
 }
 
 /// Reports an MTU that has become too small as the last error, for as long as that holds. The link

@@ -1,0 +1,105 @@
+//! When the gateway does its periodic work. Only waiting requests need a timer: an idle gateway
+//! works at the measurements of the links, when its thread is awake anyway.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::{AsyncContext, Context, Handler};
+use paxos_core::{Measurements, Time};
+
+use super::GatewayActor;
+use crate::actors::deadline::DeadlineTimer;
+use crate::runtime::upkeep::Measured;
+
+/// How often the gateway looks for expired requests, while some wait or no node leads.
+const TICK: Duration = Duration::from_millis(10);
+
+/// How often the gateway drops the requests of disconnected clients.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the gateway asks the election role how many nodes it reaches.
+const REACH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the gateway asks the leader for its latest slot. Without it, a stale read on an idle
+/// cluster could not report its age.
+const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// When each kind of work is due next.
+#[derive(Default)]
+pub(super) struct Schedule {
+    timer: DeadlineTimer,
+    tick: Time,
+    cleanup: Time,
+    reach: Time,
+    progress: Time,
+}
+
+impl GatewayActor {
+    /// Also precedes the inputs of an idle gateway, so that a request finds current values.
+    pub(super) fn tick_if_due(&mut self, now: Time) {
+        if now < self.schedule.tick {
+            return;
+        }
+        self.schedule.tick = now.after(TICK);
+        self.request_table.answering(self.router.load.answering.load(Ordering::Relaxed));
+        self.update_service_version();
+        self.update_request_table(now);
+        if self.router.upkeep.status().is_blocked {
+            self.request_table.state_machine_blocked(now);
+        }
+        self.guard_change(now);
+        self.request_table.tick(now);
+    }
+
+    pub(super) fn arm(&mut self, context: &mut Context<Self>) {
+        if self.request_table.waiting() > 0
+            || self.request_table.leader().is_none()
+            || !paxos_net::design!("no-ticks")
+        {
+            let Schedule { timer, tick, .. } = &mut self.schedule;
+            timer.arm(*tick, &self.router.clock, context, Self::on_timer);
+        }
+    }
+
+    fn on_timer(&mut self, context: &mut Context<Self>) {
+        self.schedule.timer.clear();
+        self.tick_if_due(self.router.clock.now());
+        self.run_actions(context);
+    }
+}
+
+impl Handler<Measured> for GatewayActor {
+    type Result = ();
+
+    fn handle(&mut self, Measured(paths): Measured, context: &mut Context<Self>) {
+        let now = self.router.clock.now();
+        if let Some(paths) = paths {
+            self.request_table.set_paths(now, *paths);
+        }
+        if is_due(&mut self.schedule.cleanup, now, CLEANUP_INTERVAL) {
+            self.request_table.drop_disconnected();
+        }
+        let asks = self.router.state.is_some()
+            && is_due(&mut self.schedule.progress, now, IDLE_PROGRESS_INTERVAL);
+        if asks {
+            self.request_table.ask_progress(now);
+        }
+        let reviews = is_due(&mut self.schedule.reach, now, REACH_INTERVAL);
+        if reviews {
+            context.spawn(self.update_reach());
+            self.update_request_table(now);
+        }
+        if asks || reviews {
+            self.run_actions(context);
+        }
+    }
+}
+
+/// Whether this measurement is the nearest one to `due`. If so, `due` moves on.
+fn is_due(due: &mut Time, now: Time, interval: Duration) -> bool {
+    let is_due = *due <= now.after(Measurements::INTERVAL / 2);
+    if is_due {
+        *due = now.after(interval);
+    }
+    is_due
+}
