@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use paxos_actors::Clock;
+use paxos_actors::clock::Clock;
 use paxos_core::{
     Context, Membership, NodeId, Position, ReadLevel, ServiceVisitor, StateMachine, Time,
     TopicFilter,
