@@ -602,6 +602,7 @@ impl Drop for Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use paxos_core::Proposal;
     use proptest::prelude::*;
 
     #[test]
@@ -637,7 +638,62 @@ mod tests {
         decoder.push(&(PEER_FRAME_MAX as u32).to_le_bytes());
         decoder.push(&[1, 2, 3]);
         assert_eq!(decoder.next_frame(), Ok(None));
+        assert!(decoder.large.is_none());
         assert!(decoder.received.capacity() <= 64, "{}", decoder.received.capacity());
+    }
+
+    fn proposal(bytes: usize) -> (Proposal, Bytes) {
+        let payload: Bytes = (0..bytes).map(|index| (index % 251) as u8).collect();
+        (Proposal::Commands(payload.clone()), payload)
+    }
+
+    #[tokio::test]
+    async fn a_large_payload_is_sent_in_order_and_without_a_copy() {
+        let (value, payload) = proposal(SHARED_BYTES_MIN);
+        for (codec, shared) in [(Codec::Binary, 1), (Codec::Json, 0)] {
+            let (outbox, mut expected, mut chunks) = (Outbox::new(1 << 20), Vec::new(), Vec::new());
+            // Only the second frame ends with its payload.
+            for frame in [Err((&value, 1)), Ok(&value), Err((&value, 2))] {
+                let size = append(&mut expected, codec, &frame, 1 << 20).unwrap();
+                assert_eq!(outbox.push_sharing(codec, &frame, Some(&payload), 1 << 20), Ok(size));
+            }
+            outbox.take(&mut chunks).await;
+            assert!(chunks.concat() == expected && outbox.size() == expected.len());
+            assert_eq!(chunks.iter().filter(|it| it.as_ptr() == payload.as_ptr()).count(), shared);
+        }
+    }
+
+    #[test]
+    fn a_shared_payload_counts_towards_the_limits() {
+        let ((value, payload), outbox) = (proposal(20_000), Outbox::new(30_000));
+        let push = |max| outbox.push_sharing(Codec::Binary, &value, Some(&payload), max).err();
+        let expected = [Some(NotQueued::TooLarge), None, Some(NotQueued::Full)];
+        assert_eq!([20_000, 21_000, 21_000].map(push), expected);
+        outbox.clear();
+        assert!(outbox.size() == 0 && outbox.shared.lock().is_empty());
+    }
+
+    #[test]
+    fn a_received_payload_keeps_its_frame_only_if_it_fills_it() {
+        let sizes = [(9, 9), (70_000, 9), (20_000, 20_000), (9, 9), (20_000, 9)];
+        let sent = sizes.map(|(first, second)| (proposal(first).0, proposal(second).0));
+        let mut bytes = Vec::new();
+        for value in &sent {
+            append(&mut bytes, Codec::Binary, value, 1 << 20).unwrap();
+        }
+        for chunk_size in [3, 1200, 1 << 20] {
+            let (mut decoder, mut shared) = (FrameDecoder::new(1 << 20), Vec::new());
+            for chunk in bytes.chunks(chunk_size) {
+                decoder.push(chunk);
+                while let Some(frame) = decoder.next_frame().unwrap() {
+                    let has_own_memory = frame.is_unique();
+                    let value: (Proposal, Proposal) = Codec::Binary.decode_frame(&frame).unwrap();
+                    assert!(value == sent[shared.len()]);
+                    shared.push(has_own_memory && !frame.is_unique());
+                }
+            }
+            assert_eq!((shared, decoder.size()), (vec![false, true, false, false, true], 0));
+        }
     }
 
     #[test]
