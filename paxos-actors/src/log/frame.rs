@@ -111,6 +111,21 @@ pub(super) fn finish(
     frame[CRC].copy_from_slice(&crc.to_le_bytes());
 }
 
+/// The bytes that follow the last frame, at `offset`, in a segment with old content. They tell
+/// reports that this content is no torn tail. A start does not rely on them.
+pub(super) fn terminator(checksum: Checksum, segment: u32, offset: u64) -> [u8; HEADER + 8] {
+    let mut bytes = [0; HEADER + 8];
+    let crc = checksum.of(segment, offset, &bytes);
+    bytes[HEADER..].copy_from_slice([crc.to_le_bytes(), [0xff; 4]].as_flattened());
+    bytes
+}
+
+/// Whether a segment has a [`terminator`] at `offset`. The end of the file may cut it.
+pub(super) fn is_terminated(checksum: Checksum, segment: u32, bytes: &[u8], offset: usize) -> bool {
+    let expected = terminator(checksum, segment, offset as u64);
+    bytes[offset..].iter().zip(expected).all(|(found, expected)| *found == expected)
+}
+
 /// Parses the frame at `offset` of a segment into its header and its body.
 pub(super) fn parse(
     checksum: Checksum,

@@ -11,6 +11,7 @@ mod format;
 mod golden;
 mod inspect;
 mod retained;
+mod reuse;
 mod roles;
 mod snapshots;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
