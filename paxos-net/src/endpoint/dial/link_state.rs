@@ -210,7 +210,7 @@ impl LinkState {
             && slot.next() == *next
             && crate::design!("lane")
         {
-            self.push(VALUES, message, None);
+            self.push(VALUES, message, None, None);
             lingering.clear();
         }
     }
