@@ -41,25 +41,8 @@
 //! campaign; it affects progress, not the log. [`SnapshotSync`] fetches a snapshot from a peer
 //! when the slots that this node misses have been trimmed.
 //!
-//! # Glossary
-//!
-//! - **slot**: a position in the log
-//! - **value**: the content of a slot: a batch of client commands, a no-op or a membership change
-//! - **ballot**: a numbered attempt to lead: round, node, incarnation
-//! - **life**: the time of a node on one data directory; a *rejoin* begins the next one
-//! - **promise**: an acceptor's agreement to reject lower ballots; a **nack** is its answer to a
-//!   ballot that is too low
-//! - **quorum**: enough acceptors for a phase, by number or by weight
-//! - **next**: the first slot that a node does not know to be chosen
-//! - **window**, `alpha`: a leader proposes only for slots below `next` + `alpha`
-//! - **snapshot**: the state up to a slot, with client sessions and replicated time
-//! - **trim**: remove the part of the log that a snapshot covers
-//! - **record**: an entry of the log on disk, written by an acceptor or a learner
-//! - **leader lease**: for its duration the acceptors that granted it send no promise to another
-//!   node, so the leader answers reads without a quorum round
-//! - **session**: a client's entry in the replicated state; it makes each command run once
-//! - **membership**: the members, their roles and the quorums; a change chosen in slot s takes
-//!   effect in slot s + `alpha`
+//! In the repository, `docs/learn/concepts.md` introduces Paxos, and `docs/learn/glossary.md`
+//! defines each term.
 //!
 //! # How a driver uses a role
 //!

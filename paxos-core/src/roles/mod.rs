@@ -50,26 +50,7 @@
 //! propose values for the slots after them, up to the end of its window. Slots can be chosen in any
 //! order.
 //!
-//! # Other terms
-//!
-//! The [glossary](crate#glossary) of the crate explains the basic terms. The roles also use these:
-//!
-//! - **voter**: a member that votes and stores the state
-//! - **witness**: a member that votes and stores no state
-//! - **learner**: the role that learns chosen values; also a member that stores the state and can
-//!   lead, but does not vote
-//! - **read replica**: a member that stores the state, and neither votes nor leads
-//! - **replica**: a member that stores the state: a voter, a learner or a read replica
-//! - **driver**: the code that runs the roles: it passes them their inputs and performs their
-//!   effects
-//! - **gateway**: the part of a node that receives client requests and passes them to the leader in
-//!   batches
-//! - **governs**: a membership governs a slot if its quorums decide which value is chosen there. A
-//!   membership change that is chosen in slot s governs from slot s + `alpha` on.
-//! - **settled**: the newest membership is settled once it governs and enough of its replicas have
-//!   snapshots of all earlier slots. Until then, removed members are still needed.
-//! - **stamp** of a batch: the replicated time at which the leader proposed it. **Stamp** of a
-//!   read: the first slot that was not known to be chosen when the learner received the read.
+//! `docs/learn/glossary.md` in the repository defines all other terms.
 
 pub mod acceptor;
 pub mod election;
