@@ -107,9 +107,12 @@ fn every_document_that_a_comment_names_exists() {
 #[test]
 fn the_rust_code_of_every_document_is_compiled() {
     let compiled = read("tests/manual/src/lib.rs");
+    let followed = read("tests/manual/tutorial");
     let found = findings(&documents(), |path, text| {
         let name = path.strip_prefix(root()).unwrap().display();
-        let is_missing = text.contains("```rust") && !compiled.contains(&format!("../{name}\""));
+        let is_missing = text.contains("```rust")
+            && !compiled.contains(&format!("../{name}\""))
+            && !followed.contains(&format!("\"{name}\""));
         is_missing.then(|| "add it to tests/manual".to_owned()).into_iter().collect()
     });
     assert_none("code that is not compiled", &found);
