@@ -10,14 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
-use paxos_core::{NodeId, Slot};
+use paxos_core::{NodeId, Operation, Slot};
 use rustc_hash::FxHashMap;
 use slab::Slab;
 use tokio::sync::oneshot;
 
 use super::error::NoResponse;
 use crate::wire::extension::ExtendedResponse;
-use crate::wire::protocol::{ClientResponse, Response};
+use crate::wire::protocol::{Call, ClientResponse, Response};
+
+/// After this many requests for sessions in a row, a node may let further ones wait for a turn.
+const PROMPT_OPENS: u64 = 16;
 
 /// The latest addresses of the nodes, and the slot from which their membership governs; `None` once
 /// they have been applied. Shared by all connections of a client.
@@ -26,6 +29,7 @@ pub(crate) type LatestAddresses = Arc<Mutex<(Slot, Option<BTreeMap<NodeId, Strin
 /// The calls of a connection.
 pub(super) struct CallTable {
     next_id: AtomicU64,
+    opens_in_a_row: AtomicU64,
     waiting: Mutex<Waiting>,
     latest_addresses: LatestAddresses,
 }
@@ -40,7 +44,7 @@ pub(crate) struct SentCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
     Nothing,
-    /// Only watches wait, so no answer is due soon.
+    /// The node may hold all waiting calls, so no answer is due soon.
     Events,
     /// An answer, or the end of a silence.
     Answer,
@@ -67,7 +71,7 @@ struct WaitingCall {
     can_move: bool,
     /// The node has fallen silent, and the call has not reacted yet.
     should_move: bool,
-    is_watch: bool,
+    may_be_held: bool,
 }
 
 /// Removes an extended call from the table when its future is dropped.
@@ -79,11 +83,26 @@ struct SentExtendedCall<'a> {
 impl CallTable {
     pub(super) fn new(latest_addresses: LatestAddresses) -> Arc<Self> {
         let next_id = AtomicU64::new(1);
-        Arc::new(CallTable { next_id, waiting: Mutex::default(), latest_addresses })
+        Arc::new(CallTable {
+            next_id,
+            opens_in_a_row: AtomicU64::new(0),
+            waiting: Mutex::default(),
+            latest_addresses,
+        })
     }
 
     pub(super) fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Observes a new call. Returns whether the node may hold it on purpose. Frequent pings would
+    /// then cost the node more than the call does.
+    pub(super) fn may_be_held(&self, call: &Call) -> bool {
+        if matches!(call, Call::Operate(Operation::Open)) {
+            return self.opens_in_a_row.fetch_add(1, Ordering::Relaxed) >= PROMPT_OPENS;
+        }
+        self.opens_in_a_row.store(0, Ordering::Relaxed);
+        matches!(call, Call::Watch { .. })
     }
 
     /// Registers a call for its response.
@@ -91,10 +110,10 @@ impl CallTable {
         self: &Arc<Self>,
         id: u64,
         can_move: bool,
-        is_watch: bool,
+        may_be_held: bool,
     ) -> Result<SentCall, NoResponse> {
         let mut waiting = self.open()?;
-        let call = WaitingCall { id, can_move, is_watch, ..WaitingCall::default() };
+        let call = WaitingCall { id, can_move, may_be_held, ..WaitingCall::default() };
         let key = waiting.calls.insert(call);
         waiting.unanswered.insert(id, key);
         Ok(SentCall { table: self.clone(), key })
@@ -139,7 +158,8 @@ impl CallTable {
 
     pub(super) fn expected(&self) -> Expected {
         let waiting = self.waiting.lock();
-        if waiting.silent || waiting.unanswered.values().any(|key| !waiting.calls[*key].is_watch) {
+        if waiting.silent || waiting.unanswered.values().any(|key| !waiting.calls[*key].may_be_held)
+        {
             Expected::Answer
         } else if waiting.unanswered.is_empty() {
             Expected::Nothing
@@ -274,6 +294,15 @@ mod tests {
 
     fn pong(id: u64) -> ClientResponse {
         ClientResponse { id, leader: None, response: Response::Pong }
+    }
+
+    #[test]
+    fn only_a_long_series_of_new_sessions_expects_no_prompt_answer() {
+        let (table, open) = (CallTable::new(Arc::default()), Call::Operate(Operation::Open));
+        for _ in 0..2 {
+            assert_eq!((0..20).position(|_| table.may_be_held(&open)), Some(16));
+            assert!(!table.may_be_held(&Call::Status));
+        }
     }
 
     #[test]

@@ -293,7 +293,7 @@ impl Wire {
         can_move: bool,
     ) -> Result<SentCall, NoResponse> {
         let id = self.calls.next_id();
-        let sent = self.calls.register(id, can_move, matches!(call, Call::Watch { .. }))?;
+        let sent = self.calls.register(id, can_move, self.calls.may_be_held(call))?;
         let timeout_ms = timeout.as_millis() as u64;
         match &self.transport {
             Transport::Quic(quic) => {
