@@ -248,7 +248,6 @@ impl Bench {
 
     async fn run_clients<S: CountingService>(&self, load: &Arc<Load>, duration: Duration) {
         let (start, clients, connections) = (Instant::now(), self.clients, self.connections());
-        let connections = if paxos_net::design!("pace") { connections } else { 1 };
         let pace = Pace { start, end: start + duration, clients, connections, rate: self.rate };
         let working = (0..clients).map(|client| load.clone().work::<S>(client, pace));
         working.collect::<JoinSet<_>>().join_all().await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_core::Time;
 
 use super::fair_queue::FairQueue;
-use super::pending::{Admission, Pending};
+use super::pending::{AdmissionKind, Pending};
 
 /// After a batch of large commands, the next one waits this many times as long as the batch took.
 const PAUSE_FACTOR: u32 = 24;
@@ -90,7 +90,8 @@ impl CommandQueue {
     pub(super) fn take_late(&mut self, now: Time) -> Vec<Pending> {
         let Some(took) = self.large_commit.take() else { return Vec::new() };
         let needed = now.after(2 * took);
-        let is_late = |it: &Pending| it.admission == Admission::Overflow && it.deadline < needed;
+        let is_late =
+            |it: &Pending| it.admission == AdmissionKind::Overflow && it.deadline < needed;
         if self.large.iter().any(is_late) { self.large.remove(is_late) } else { Vec::new() }
     }
 

@@ -225,7 +225,7 @@ mod tests {
     use paxos_core::{NodeId, Operation, SessionId, Time};
     use paxos_net::protocol::Call;
 
-    use crate::actors::gateway::pending::{Admission, Source};
+    use crate::actors::gateway::pending::{AdmissionKind, Source};
 
     /// A command of an identity over one of its connections.
     fn command(id: u64, identity: &str, connection: u64, size: usize) -> Pending {
@@ -238,7 +238,7 @@ mod tests {
             identity: identity.into(),
             call: Call::Operate(Operation::Run { session, sequence: 1, command }),
             deadline: Time(0),
-            admission: Admission::Ordinary,
+            admission: AdmissionKind::Ordinary,
             may_be_logged: false,
         }
     }

@@ -29,7 +29,7 @@ pub(super) enum Connection {
 
 /// On which terms a request waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum AdmissionKind {
     /// Within the share of its identity.
     Ordinary,
     /// A large command beyond that share.
@@ -47,7 +47,7 @@ pub(super) struct Pending {
     pub(super) identity: Arc<str>,
     pub(super) call: Call,
     pub(super) deadline: Time,
-    pub(super) admission: Admission,
+    pub(super) admission: AdmissionKind,
     /// The request may have been logged, although its outcome is not known here.
     pub(super) may_be_logged: bool,
 }
@@ -98,7 +98,7 @@ impl Pending {
     /// commands at a time. If the leader refused them, they would have been sent for nothing.
     pub(super) fn share_size(&self) -> usize {
         let is_limited_by_peer = self.is_from_peer() && self.is_large_command();
-        if is_limited_by_peer || self.admission == Admission::Overflow {
+        if is_limited_by_peer || self.admission == AdmissionKind::Overflow {
             0
         } else {
             self.call.size()
@@ -112,7 +112,7 @@ impl Pending {
 
     /// Whether the leader lets it wait for the requests of other clients.
     pub(super) fn has_low_priority(&self) -> bool {
-        self.is_large_command() || self.admission == Admission::Paced
+        self.is_large_command() || self.admission == AdmissionKind::Paced
     }
 
     /// Whether the client of this node that sent the request has disconnected.

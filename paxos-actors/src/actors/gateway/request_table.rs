@@ -34,7 +34,7 @@ use paxos_net::protocol::{
     Call, ClientRequest, ClientResponse, Forwarded, Refused, Relay, Response, Unavailable,
 };
 
-use super::pending::{Admission, Connection, Pending, Source};
+use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use crate::runtime::router::LogCapacity;
@@ -419,7 +419,7 @@ impl RequestTable {
             identity,
             call,
             deadline,
-            admission: Admission::Ordinary,
+            admission: AdmissionKind::Ordinary,
             may_be_logged: false,
         };
         pending.recognise_rejoin();

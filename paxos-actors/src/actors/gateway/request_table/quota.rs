@@ -6,7 +6,7 @@ use std::sync::Arc;
 use paxos_core::NodeId;
 
 use super::overflow::Overflow;
-use crate::actors::gateway::pending::{Admission, Pending, Source};
+use crate::actors::gateway::pending::{AdmissionKind, Pending, Source};
 
 /// Counts each request from its admission to its response, wherever it waits.
 #[derive(Debug)]
@@ -62,13 +62,10 @@ impl RequestQuota {
         if self.total.bytes + size > self.limit.bytes
             || share.bytes + pending.share_size() > share_max
         {
-            if !paxos_net::design!("overflow")
-                || !pending.is_large_command()
-                || !self.overflow.try_add(pending.connection, size)
-            {
+            if !pending.is_large_command() || !self.overflow.try_add(pending.connection, size) {
                 return false;
             }
-            pending.admission = Admission::Overflow;
+            pending.admission = AdmissionKind::Overflow;
             size = 0;
         }
         if let Source::Peer(peer) = pending.source {
@@ -95,7 +92,7 @@ impl RequestQuota {
             self.relayed_by_peers.remove(&(peer, pending.id));
         }
         let mut size = pending.call.size();
-        if pending.admission == Admission::Overflow {
+        if pending.admission == AdmissionKind::Overflow {
             self.overflow.remove(pending.connection, size);
             size = 0;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use paxos_core::{Operation, Time};
 use paxos_net::protocol::Call;
 
-use crate::actors::gateway::pending::{Admission, Connection, Pending};
+use crate::actors::gateway::pending::{AdmissionKind, Connection, Pending};
 
 /// A connection is paced after it has received this many sessions in a row without using one.
 const UNUSED_MAX: u32 = 16;
@@ -46,9 +46,7 @@ impl SessionPacer {
         match pending.call {
             Call::Operate(Operation::Open) => {
                 let unused = self.unused.get(&pending.connection).copied().unwrap_or_default();
-                return unused >= UNUSED_MAX
-                    && now < self.active_until
-                    && paxos_net::design!("session-pacer");
+                return unused >= UNUSED_MAX && now < self.active_until;
             }
             Call::Operate(Operation::Run { sequence: 1, .. }) => {
                 self.unused.remove(&pending.connection);
@@ -75,7 +73,7 @@ impl SessionPacer {
         if held.is_empty() {
             self.turns.push_back(pending.connection);
         }
-        held.push(Pending { admission: Admission::Paced, ..pending });
+        held.push(Pending { admission: AdmissionKind::Paced, ..pending });
     }
 
     /// Takes the requests of the next connection, if its turn has come.
