@@ -1,5 +1,6 @@
 //! The compact encoding: postcard.
 
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -9,6 +10,10 @@ use super::{Encoding, EncodingError, marks};
 
 /// The maximum nesting of a state, a reply, an answer or an event.
 pub(crate) const STATE_DEPTH_MAX: usize = 4096;
+
+/// Longer runs of bytes are copied in parts of this size. A large field usually moves from the
+/// start of a page to just after the start of another. On AMD Zen, one such copy is 5 times slower.
+const COPY_BYTES: usize = 256;
 
 pub(crate) fn encode<T: Serialize + ?Sized>(
     value: &T,
@@ -22,7 +27,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
 /// vector that grows is slower, and needs up to three times as much memory.
 pub(crate) fn encode_checked<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodingError> {
     let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
-    size.and_then(|size| postcard::to_io(value, Vec::with_capacity(size)))
+    size.and_then(|size| postcard::serialize_with_flavor(value, Encoded(Vec::with_capacity(size))))
         .map_err(EncodingError::about::<T>)
 }
 
@@ -70,4 +75,37 @@ fn decode<T: DeserializeOwned>(
 
 fn foreign<T>(problem: String) -> EncodingError {
     EncodingError { is_foreign: true, ..EncodingError::about::<T>(problem) }
+}
+
+/// The output of the encoder.
+struct Encoded(Vec<u8>);
+
+impl Encoded {
+    #[inline(never)]
+    fn extend_in_parts(&mut self, bytes: &[u8]) {
+        bytes.chunks(COPY_BYTES).for_each(|part| self.0.extend_from_slice(part));
+    }
+}
+
+impl Flavor for Encoded {
+    type Output = Vec<u8>;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        match bytes.len() > COPY_BYTES {
+            true => self.extend_in_parts(bytes),
+            false => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Vec<u8>> {
+        Ok(self.0)
+    }
 }
