@@ -51,10 +51,7 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> Self {
-        LogOptions {
-            segment_bytes: 16 << 20,
-            spare_segments: if paxos_net::design!("two-spares") { 2 } else { 4 },
-        }
+        LogOptions { segment_bytes: 16 << 20, spare_segments: 2 }
     }
 }
 

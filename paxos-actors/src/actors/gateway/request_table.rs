@@ -538,7 +538,8 @@ impl RequestTable {
             let ticket = self.last_ticket + 1;
             let origin = Origin { node: self.me, incarnation: self.incarnation, number: ticket };
             let mut rejected = Vec::new();
-            let gathered = self.proposals.gather(queue, origin, &mut rejected);
+            let gathered =
+                self.proposals.gather(queue, self.batches.growth(), origin, &mut rejected);
             for (pending, why) in rejected {
                 self.finish(pending, Response::Refused(why));
             }

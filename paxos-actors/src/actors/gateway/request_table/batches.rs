@@ -12,6 +12,14 @@ use crate::actors::gateway::pending::{Pending, is_large};
 /// If the quorum is far away, the limits grow by up to this factor.
 const FAR_FACTOR: usize = 4;
 
+/// While there are only large commands, batches grow by up to this factor. They then need fewer
+/// syncs, and the network works while the disks do.
+const GROWTH_MAX: usize = 4;
+
+/// Batches grow only as far as the cluster commits all those in flight within this time. The first
+/// small command has to wait for them.
+const GROWN_COMMIT_TIME: Duration = Duration::from_millis(100);
+
 /// The batches in flight.
 #[derive(Debug)]
 pub(super) struct Batches {
@@ -19,6 +27,8 @@ pub(super) struct Batches {
     in_flight: BTreeMap<u64, Batch>,
     count_max: usize,
     bytes_max: usize,
+    /// The present factor of `bytes_max`, and of the size of a batch of large commands.
+    growth: usize,
     /// The link to the quorum, if it is far.
     far: Option<LinkMeasurement>,
     /// The time from proposal to application of each batch, until it is taken.
@@ -32,6 +42,8 @@ struct Batch {
     proposed: Time,
     /// The size of its proposal.
     bytes: usize,
+    /// The same, together with the batches that were in flight then.
+    bytes_in_flight: usize,
     pending: Vec<Option<Pending>>,
 }
 
@@ -44,6 +56,7 @@ impl Batches {
             in_flight: BTreeMap::new(),
             count_max,
             bytes_max,
+            growth: 1,
             far: None,
             commit_times: Vec::new(),
         }
@@ -53,12 +66,21 @@ impl Batches {
         self.far = link.is_far().then_some(link);
     }
 
+    /// The factor by which a batch of large commands may exceed the configured size.
+    pub(super) fn growth(&self) -> usize {
+        self.growth
+    }
+
+    fn bytes(&self) -> usize {
+        self.in_flight.values().map(|batch| batch.bytes).sum()
+    }
+
     /// On a far link, the bytes follow its window. Further batches are spread over the round trip,
     /// so that a command does not wait for the votes on earlier ones.
     fn has_room(&self, now: Time) -> bool {
         let count = self.in_flight.len();
-        let bytes: usize = self.in_flight.values().map(|batch| batch.bytes).sum();
-        if count < self.count_max && bytes < self.bytes_max {
+        let bytes = self.bytes();
+        if count < self.count_max && bytes < self.bytes_max.saturating_mul(self.growth) {
             return true;
         }
         let (Some(link), Some((_, newest))) = (self.far, self.in_flight.last_key_value()) else {
@@ -101,7 +123,12 @@ impl Batches {
     /// Adds a batch that is proposed now.
     pub(super) fn add(&mut self, now: Time, ticket: u64, pending: Vec<Option<Pending>>) {
         let bytes = pending.iter().flatten().map(|pending| pending.call.size()).sum();
-        self.in_flight.insert(ticket, Batch { slot: None, proposed: now, bytes, pending });
+        let bytes_in_flight = self.bytes().saturating_add(bytes);
+        let batch = Batch { slot: None, proposed: now, bytes, bytes_in_flight, pending };
+        if !batch.is_large() {
+            self.growth = 1;
+        }
+        self.in_flight.insert(ticket, batch);
     }
 
     /// The proposer has assigned a batch to a slot.
@@ -122,6 +149,15 @@ impl Batches {
         let Some(batch) = self.in_flight.remove(&ticket) else { return Vec::new() };
         let took = now.since(batch.proposed);
         commands.applied(now, batch.is_large(), took);
+        self.growth = 1;
+        // A single batch or a few bytes do not show the rate of a link.
+        if batch.is_large()
+            && batch.bytes_in_flight > batch.bytes.max(self.bytes_max / 8)
+            && paxos_net::design!("growth")
+        {
+            let in_time = batch.bytes_in_flight as f64 * GROWN_COMMIT_TIME.div_duration_f64(took);
+            self.growth = (in_time as usize / self.bytes_max.max(1)).clamp(1, GROWTH_MAX);
+        }
         self.commit_times.push(took);
         batch.pending
     }

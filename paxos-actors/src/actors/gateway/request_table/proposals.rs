@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use paxos_core::service::batch::{BATCH_MAX, Commands, Entry};
+use paxos_core::service::batch::{BATCH_MAX, COMMAND_MAX, Commands, Entry};
 use paxos_core::{AcceptedEncodings, Origin, Proposal, Reconfigure, Rejection, Time};
 use paxos_net::protocol::{Call, Refused};
 
@@ -104,16 +104,22 @@ impl ProposalBuilder {
     /// contains. A batch holds up to `batch_bytes` bytes, or one larger command. A membership
     /// change is proposed alone. Returns `None` if nothing waits.
     ///
+    /// A batch of large commands holds `growth` times as many bytes.
     /// Requests with a command that fails the check go to `rejected` instead.
     pub(super) fn gather(
         &self,
         waiting: &mut FairQueue,
+        growth: usize,
         origin: Origin,
         rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
+        let bytes_max = |next: &Pending| match growth > 1 && next.is_large_command() {
+            true => self.batch_bytes.saturating_mul(growth).min(COMMAND_MAX),
+            false => self.batch_bytes,
+        };
         let mut size = BatchSize::default();
         let fits = |next: &Pending| {
-            matches!(next.call, Call::Operate(_)) && size.add(next, self.batch_bytes)
+            matches!(next.call, Call::Operate(_)) && size.add(next, bytes_max(next))
         };
         if let Some(all) = waiting.take_all(fits) {
             let mut pending: Vec<_> = all.into_iter().map(Some).collect();
@@ -140,14 +146,14 @@ impl ProposalBuilder {
                 rejected.extend(waiting.pop_front().map(|pending| (pending, why)));
                 continue;
             }
-            if !size.add(next, self.batch_bytes) && !pending.is_empty() {
+            if !size.add(next, bytes_max(next)) && !pending.is_empty() {
                 break;
             }
             pending.push(waiting.pop_front());
         }
         if pending.is_empty() {
             // All were rejected. Only a membership change can follow them.
-            return self.gather(waiting, origin, rejected);
+            return self.gather(waiting, growth, origin, rejected);
         }
         Some((encode(origin, &pending), pending))
     }

@@ -127,3 +127,16 @@ fn large_commands_leave_room_for_small_ones_of_the_same_identity() {
     table.requests(ms(0), caller(), vec![run(9, 5000)]);
     assert_eq!(answers(&mut table), []);
 }
+
+#[test]
+fn batches_of_large_commands_grow_only_after_a_quick_commit() {
+    for (took, commands) in [(5, 15), (100, 3)] {
+        let mut table = leading(GatewayOptions::default());
+        table.requests(ms(0), caller(), (0..9).map(|id| command(id, 65_536)).collect());
+        for (batch, slot) in batches(&mut table).into_iter().zip(1..) {
+            apply(&mut table, ms(took), batch, slot);
+        }
+        table.requests(ms(took), caller(), (9..24).map(|id| command(id, 65_536)).collect());
+        assert_eq!(batches(&mut table)[0].1, commands);
+    }
+}
