@@ -207,11 +207,12 @@ impl LogActor {
         self.submit(job, context);
     }
 
-    /// The acceptor reports its progress with each heartbeat. Without news, that wakes no thread.
+    /// The acceptor reports its progress with each heartbeat. Without news, that is no job: it
+    /// would wake the thread, and the log would never become idle.
     fn repeats_report(&mut self, job: &Job) -> bool {
         let ([], [only]) = (&job.records[..], &job.then[..]) else { return false };
         let Message::Local(LocalMessage::Synced(synced)) = only.message else { return false };
-        self.reported.replace(synced) == Some(synced) && paxos_net::design!("no-reports")
+        self.reported.replace(synced) == Some(synced)
     }
 
     fn submit(&mut self, job: Job, context: &mut Context<Self>) {
@@ -771,6 +772,29 @@ pub(crate) mod tests {
             let slots: Vec<_> = recovered.accepted.keys().map(|slot| slot.0).collect();
             assert_eq!(slots, [15, 16, 17, 18, 19, 20]);
         }
+    }
+
+    #[actix_rt::test]
+    async fn the_reports_for_heartbeats_do_not_keep_the_log_from_marking_its_last_group() {
+        tokio::time::pause();
+        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
+        let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
+        let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Voter };
+        format(&mut disk, &identity).unwrap();
+        let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
+        let mut log = Log::open(Box::new(disk.clone()), cluster, node, options).unwrap().0;
+        log.append_group(&[Record::Peer { node, run: PeerRun::default() }], true).unwrap();
+        let writes = Writes::Delayed(Box::new(|| Duration::ZERO));
+        let actor = LogActor::new(log, None, writes, router()).unwrap().start();
+        let mut changes = Vec::new();
+        for _ in 0..40 {
+            let message = Message::Local(LocalMessage::Synced(Synced::default()));
+            let then = vec![Envelope { from: node, to: node, message }];
+            actor.do_send(LogInput::Persist(vec![Persist { records: Vec::new(), then }]));
+            tokio::time::sleep(IDLE / 10).await;
+            changes.push(disk.lock().changes());
+        }
+        assert!(changes[5] < changes[15] && changes[15] == changes[39], "{changes:?}");
     }
 
     #[actix_rt::test]

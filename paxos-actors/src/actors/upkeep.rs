@@ -61,7 +61,7 @@ impl UpkeepActor {
         {
             proposer.try_send(ExtendedRoleInput(Arc::new(ExtendedInput::Beat))).ok();
         }
-        if let Some(peers) = router.peers.get().filter(|_| paxos_net::design!("no-probes")) {
+        if let Some(peers) = router.peers.get() {
             peers.links.set_punctual(punctual);
         }
         let now = router.clock.now();

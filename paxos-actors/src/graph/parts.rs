@@ -41,10 +41,8 @@ pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) ->
     let mut election =
         Election::new(config.me, run.incarnation, options, run.first_configurations(), seed, now)
             .with_service_version(offered)
+            .with_beat()
             .beside_proposer(run.hosted.leads);
-    if paxos_net::design!("beat") {
-        election = election.with_beat();
-    }
     if let Some(choice) = config.settings.detector {
         election = election.with_detector_choice(choice);
     }

@@ -81,6 +81,8 @@ pub struct Switch {
 struct Shared {
     state: Mutex<State>,
     new_datagram: Notify,
+    /// Each running probe of a port holds a clone.
+    probes: Arc<()>,
     trace: Trace,
 }
 
@@ -121,10 +123,19 @@ impl Switch {
             port: PORTS_FROM,
             traffic: Traffic::default(),
         };
-        let shared =
-            Arc::new(Shared { state: Mutex::new(state), new_datagram: Notify::new(), trace });
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            new_datagram: Notify::new(),
+            probes: Arc::default(),
+            trace,
+        });
         tokio::spawn(deliver(shared.clone()));
         Switch { shared }
+    }
+
+    /// The number of ports that hosts are probing now.
+    pub fn probed_ports(&self) -> usize {
+        Arc::strong_count(&self.shared.probes) - 1
     }
 
     /// Connects a host. An earlier host with this address must be disconnected.
@@ -340,6 +351,14 @@ impl Sockets for Host {
             state.sockets.insert(address, Arc::downgrade(&socket));
         }
         Ok(socket)
+    }
+
+    fn closed_port(&self, _: SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let probe = self.switch.shared.probes.clone();
+        Box::pin(async move {
+            let _running = probe;
+            std::future::pending().await
+        })
     }
 }
 

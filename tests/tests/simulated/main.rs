@@ -6,6 +6,7 @@ mod catching_up;
 mod database;
 mod distant_clients;
 mod fuzz_corpus;
+mod idle;
 mod linearizability;
 mod lock_expiry;
 mod model;

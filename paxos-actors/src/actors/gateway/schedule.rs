@@ -52,10 +52,7 @@ impl GatewayActor {
     }
 
     pub(super) fn arm(&mut self, context: &mut Context<Self>) {
-        if self.request_table.waiting() > 0
-            || self.request_table.leader().is_none()
-            || !paxos_net::design!("no-ticks")
-        {
+        if self.request_table.waiting() > 0 || self.request_table.leader().is_none() {
             let Schedule { timer, tick, .. } = &mut self.schedule;
             timer.arm(*tick, &self.router.clock, context, Self::on_timer);
         }

@@ -1,6 +1,7 @@
 //! The addresses, the connection and the queues of a link.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -35,6 +36,9 @@ const LINGER: Duration = Duration::from_millis(1);
 /// The most messages that wait in this way.
 const LINGERING_MAX: usize = 64;
 
+/// The most datagrams that wait for the task of a link. Further ones are dropped.
+const DATAGRAMS_MAX: usize = 1024;
+
 /// The largest reply or answer that a node of release 0.2.0 or earlier accepts with either codec.
 const OLD_RESULT_MAX: usize = PEER_FRAME_MAX / 4 * 3 - (64 << 10);
 
@@ -65,6 +69,8 @@ pub(super) struct LinkState {
     /// See [`LINGER`].
     lingering: Mutex<Vec<(Instant, Message)>>,
     began_to_linger: Notify,
+    datagrams: Mutex<Vec<Bytes>>,
+    has_datagrams: Notify,
     gauge: Mutex<Gauge>,
     /// Whether the connection may be dead, so that the task has to examine it.
     pub(super) is_in_doubt: watch::Sender<bool>,
@@ -87,6 +93,8 @@ impl LinkState {
             ledgers: Mutex::default(),
             lingering: Mutex::default(),
             began_to_linger: Notify::new(),
+            datagrams: Mutex::default(),
+            has_datagrams: Notify::new(),
             gauge: Mutex::default(),
             is_in_doubt: watch::Sender::new(true),
             sent: AtomicU64::new(0),
@@ -124,6 +132,9 @@ impl LinkState {
             Lane::Datagram => {
                 self.queue_lingering();
                 let bytes = Bytes::from(self.codec.encode(message));
+                if crate::design!("share") {
+                    return self.count(self.queue_datagram(bytes));
+                }
                 return self
                     .count(self.connection().is_some_and(|it| it.send_datagram(bytes).is_ok()));
             }
@@ -137,6 +148,29 @@ impl LinkState {
         };
         self.queue_lingering();
         self.push(lane, message, batch_of(message), CopyKey::of_message(message));
+    }
+
+    fn queue_datagram(&self, bytes: Bytes) -> bool {
+        let is_up = self.up.lock().is_some();
+        let mut datagrams = self.datagrams.lock();
+        let is_queued = is_up && datagrams.len() < DATAGRAMS_MAX;
+        if is_queued {
+            datagrams.push(bytes);
+            self.has_datagrams.notify_one();
+        }
+        is_queued
+    }
+
+    /// Passes the datagrams to QUIC, and never returns. As a task, it runs in the same turn as the
+    /// lanes, so a heartbeat shares its packet with the other messages of its beat.
+    pub(super) async fn send_datagrams<T>(self: Arc<Self>, connection: Connection) -> T {
+        loop {
+            self.has_datagrams.notified().await;
+            for bytes in self.datagrams.lock().drain(..) {
+                // The task of the link notices a closed connection.
+                connection.send_datagram(bytes).ok();
+            }
+        }
     }
 
     /// Queues a message for the gateway of the peer. Returns false if it is lost.
@@ -319,6 +353,7 @@ impl LinkState {
     pub(super) fn disconnect(&self) -> bool {
         let was = self.up.lock().take();
         self.lingering.lock().clear();
+        self.datagrams.lock().clear();
         self.outboxes.iter().for_each(Outbox::clear);
         *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()

@@ -88,6 +88,7 @@ async fn stay_connected(
         for lane in LANES {
             lanes.spawn(write(connection.clone(), state.clone(), lane));
         }
+        lanes.spawn(state.clone().send_datagrams(connection.clone()));
         let lingering = state.clone();
         lanes.spawn(async move { lingering.limit_lingering().await });
         lanes.spawn(track_arrivals(connection.clone(), state.clone(), version));
