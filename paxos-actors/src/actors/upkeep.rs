@@ -16,7 +16,7 @@ use super::role::MAILBOX;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::GatewayInput;
 use crate::runtime::router::SharedRouter;
-use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, Measured, RaiseFormat};
+use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, LinksMeasured, RaiseFormat};
 
 // The names of the duties in the log and in `RUST_LOG`.
 const BLOCKED_TARGET: &str = "paxos_actors::actors::gateway::oversight";
@@ -31,7 +31,7 @@ const URGENT: Duration = Duration::from_millis(10);
 pub(crate) struct UpkeepActor {
     upkeep: Upkeep,
     router: SharedRouter,
-    gateway: Recipient<Measured>,
+    gateway: Recipient<LinksMeasured>,
     log: Recipient<RaiseFormat>,
     timer: DeadlineTimer,
     effects: Vec<UpkeepEffect>,
@@ -47,7 +47,7 @@ impl UpkeepActor {
     pub(crate) fn new(
         upkeep: Upkeep,
         router: SharedRouter,
-        gateway: Recipient<Measured>,
+        gateway: Recipient<LinksMeasured>,
         log: Recipient<RaiseFormat>,
     ) -> Self {
         let (timer, effects, measure_at, beats_from, paths) = Default::default();
@@ -75,7 +75,7 @@ impl UpkeepActor {
         self.measure_at = self.router.clock.now().after(next_in);
         if let Some(peers) = self.router.peers.get().filter(|_| !self.router.clock.is_paused()) {
             self.input(UpkeepInput::Measured(peers.links.measure()));
-            self.gateway.do_send(Measured(self.paths.take()));
+            self.gateway.do_send(LinksMeasured(self.paths.take()));
         }
     }
 

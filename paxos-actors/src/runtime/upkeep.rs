@@ -29,7 +29,7 @@ pub(crate) struct ExtendedRoleInput(pub(crate) Arc<ExtendedInput>);
 /// To the gateway, after each measurement of the links. With fixed timers it has no paths.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Measured(pub(crate) Option<Box<Paths>>);
+pub(crate) struct LinksMeasured(pub(crate) Option<Box<Paths>>);
 
 /// To the log: see [`ExtendedEffect::StoreLease`](paxos_core::ExtendedEffect::StoreLease).
 #[derive(Message)]

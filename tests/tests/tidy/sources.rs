@@ -72,6 +72,7 @@ fn code_that_runs_in_virtual_time_wakes_tasks_in_a_fixed_order() {
     let channels_of_files = [
         // One task waits for each channel.
         ("endpoint/dial/link.rs", 1),
+        ("endpoint/dial/link_state.rs", 1),
         ("node/handle.rs", 1),
         ("node/ordered_watch.rs", 2),
         ("runtime/upkeep.rs", 1),

@@ -9,7 +9,7 @@ use paxos_core::{Measurements, Time};
 
 use super::GatewayActor;
 use crate::actors::deadline::DeadlineTimer;
-use crate::runtime::upkeep::Measured;
+use crate::runtime::upkeep::LinksMeasured;
 
 /// How often the gateway looks for expired requests, while some wait or no node leads.
 const TICK: Duration = Duration::from_millis(10);
@@ -65,10 +65,10 @@ impl GatewayActor {
     }
 }
 
-impl Handler<Measured> for GatewayActor {
+impl Handler<LinksMeasured> for GatewayActor {
     type Result = ();
 
-    fn handle(&mut self, Measured(paths): Measured, context: &mut Context<Self>) {
+    fn handle(&mut self, LinksMeasured(paths): LinksMeasured, context: &mut Context<Self>) {
         let now = self.router.clock.now();
         if let Some(paths) = paths {
             self.request_table.set_paths(now, *paths);
