@@ -31,6 +31,7 @@ use paxos_net::protocol::{
     Unavailable,
 };
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 
 pub use crate::config::gateway_options::GatewayOptions;
 pub use pending::Source;
@@ -66,6 +67,8 @@ pub struct GatewayActor {
     request_table: RequestTable,
     /// Whether [`GatewayActor::run_actions`] will be called.
     will_run_actions: bool,
+    /// The same for [`RequestTable::end_turn`].
+    will_end_turn: bool,
     schedule: Schedule,
     router: SharedRouter,
     address: String,
@@ -94,13 +97,15 @@ impl GatewayActor {
         router: SharedRouter,
     ) -> Self {
         let mut request_table = RequestTable::new(router.me, router.incarnation, options)
-            .with_command_check(check_command);
+            .with_command_check(check_command)
+            .with_batch_delay();
         if router.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
         }
         GatewayActor {
             request_table,
             will_run_actions: false,
+            will_end_turn: false,
             schedule: Schedule::default(),
             router,
             address,
@@ -170,12 +175,27 @@ impl GatewayActor {
         }
     }
 
+    /// Lets the thread read further commands, if the next batch waits for that.
+    fn end_turn_later(&mut self, context: &mut Context<Self>) {
+        if self.request_table.needs_turn() && !std::mem::replace(&mut self.will_end_turn, true) {
+            // Only a task of its own is sure to yield: an actor may poll its futures repeatedly.
+            context.spawn(actix_rt::spawn(yield_now()).into_actor(self).map(
+                |_, actor, context| {
+                    actor.will_end_turn = false;
+                    actor.request_table.end_turn(actor.router.clock.now());
+                    actor.run_actions(context);
+                },
+            ));
+        }
+    }
+
     fn run_actions(&mut self, context: &mut Context<Self>) {
         let mut clients: Vec<(Arc<Caller>, Vec<ClientResponse>)> = Vec::new();
         let mut peers: Vec<(NodeId, Vec<ClientResponse>)> = Vec::new();
         let commit_times = self.request_table.commit_times();
         commit_times.into_iter().for_each(|took| self.router.load.add_commit(took));
         let mut actions = self.request_table.actions().into_iter();
+        self.end_turn_later(context);
         while let Some(action) = actions.next() {
             match action {
                 GatewayAction::Send(message) => self.router.send_local(message),

@@ -5,6 +5,7 @@
 //! to the queues. Each part owns its state; the table moves requests between the parts and creates
 //! the actions. A membership change also has to pass the `guard`.
 
+mod batch_delay;
 mod batches;
 mod freshness;
 mod guard;
@@ -95,6 +96,8 @@ pub struct RequestTable {
     queues: RequestQueues,
     proposals: ProposalBuilder,
     batches: Batches,
+    /// `None` unless the driver reports its turns.
+    batch_delay: Option<batch_delay::BatchDelay>,
     reads: Reads,
     freshness: Freshness,
     relays: Relays,
@@ -131,6 +134,7 @@ impl RequestTable {
             // Tickets are unique across restarts, so that a response to an earlier run is ignored.
             last_ticket: incarnation << RUN_SHIFT,
             expires: None,
+            batch_delay: None,
             unsent: None,
             actions: Vec::new(),
         }
@@ -180,6 +184,22 @@ impl RequestTable {
     /// The current leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader.node()
+    }
+
+    /// The same table, for a driver that calls [`RequestTable::end_turn`] when it is needed.
+    pub(crate) fn with_batch_delay(self) -> Self {
+        RequestTable { batch_delay: Some(batch_delay::BatchDelay::default()), ..self }
+    }
+
+    /// Whether commands wait for [`RequestTable::end_turn`].
+    pub(crate) fn needs_turn(&self) -> bool {
+        self.batch_delay.as_ref().is_some_and(batch_delay::BatchDelay::needs_turn)
+    }
+
+    /// The thread has run its other tasks, and has polled its sockets.
+    pub(crate) fn end_turn(&mut self, now: Time) {
+        self.batch_delay.iter_mut().for_each(batch_delay::BatchDelay::end_turn);
+        self.unsent = Some(now);
     }
 
     /// The number of waiting requests.
@@ -533,6 +553,12 @@ impl RequestTable {
         }
         for pending in self.queues.commands().take_late(now) {
             self.finish(pending, Response::Refused(Refused::Busy));
+        }
+        if let Some(delay) = &mut self.batch_delay {
+            let next = self.batches.next_queue(now, self.queues.commands());
+            if delay.holds(next.iter().flat_map(|queue| queue.iter()).map(|it| it.call.size())) {
+                return;
+            }
         }
         while let Some(queue) = self.batches.next_queue(now, self.queues.commands()) {
             let ticket = self.last_ticket + 1;
