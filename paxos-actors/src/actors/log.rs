@@ -404,7 +404,7 @@ impl Handler<RaiseFormat> for LogActor {
     type Result = ();
 
     fn handle(&mut self, RaiseFormat(version): RaiseFormat, context: &mut Context<Self>) {
-        self.submit(Job { format: Some(version), ..Job::default() }, context);
+        self.submit_records(Job { format: Some(version), ..Job::default() }, context);
     }
 }
 
@@ -412,7 +412,7 @@ impl Handler<StoreLease> for LogActor {
     type Result = ();
 
     fn handle(&mut self, StoreLease(length): StoreLease, context: &mut Context<Self>) {
-        self.submit(Job { lease: Some(length), ..Job::default() }, context);
+        self.submit_records(Job { lease: Some(length), ..Job::default() }, context);
     }
 }
 
@@ -420,7 +420,7 @@ impl Handler<StoreForks> for LogActor {
     type Result = ();
 
     fn handle(&mut self, StoreForks(forks): StoreForks, context: &mut Context<Self>) {
-        self.submit(Job { forks: Some(forks), ..Job::default() }, context);
+        self.submit_records(Job { forks: Some(forks), ..Job::default() }, context);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests without real time: the simulator, the model check, and nodes in virtual time.
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
+mod batch_costs;
 mod canaries;
 mod catching_up;
 mod database;
