@@ -34,7 +34,7 @@ impl Default for GatewayOptions {
     fn default() -> Self {
         GatewayOptions {
             batches_in_flight: 8,
-            batch_bytes: if paxos_net::design!("batch-256") { 256 << 10 } else { 1 << 20 },
+            batch_bytes: 256 << 10,
             requests_max: 32_768,
             bytes_max: 64 << 20,
             reads_in_flight: paxos_net::parameter!("reads", 2),

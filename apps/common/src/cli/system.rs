@@ -7,7 +7,7 @@ pub(crate) use portable::*;
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux {
-    /// The kernel zeroes each transparent huge page at its first use, which delays commands.
+    /// A transparent huge page takes all of its memory at its first use.
     pub(crate) fn disable_huge_pages() {
         nix::sys::prctl::set_thp_disable(true).ok();
     }

@@ -64,7 +64,7 @@ impl DevCommand {
         setup: &NodeSetup<S>,
         output: &Output,
     ) -> anyhow::Result<Exit> {
-        prepare_process();
+        prepare_process::<S>();
         if self.is_new()? {
             let options = InitOptions { preset, ..InitOptions::new(&self.dir, self.addresses()?) };
             self.add_http(paxos_actors::init::<S>(&options)?)?;

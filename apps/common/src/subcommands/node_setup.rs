@@ -59,8 +59,10 @@ impl NodeTasks {
 }
 
 /// Adjusts the process for running nodes.
-pub(super) fn prepare_process() {
-    if paxos_net::design!("small-pages") {
+pub(super) fn prepare_process<S: StateMachine>() {
+    // Huge pages make a start and large commands faster. With a database, a low peak of memory
+    // matters more.
+    if S::default().external_state().is_some() || !paxos_net::design!("huge") {
         system::disable_huge_pages();
     }
     // The usual soft limit of 1,024 files allows few HTTP connections.

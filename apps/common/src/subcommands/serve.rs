@@ -75,7 +75,7 @@ impl ServeCommand {
     }
 
     pub(crate) fn run_as<S: StateMachine>(&self, setup: &NodeSetup<S>) -> anyhow::Result<Exit> {
-        prepare_process();
+        prepare_process::<S>();
         let mut config = self.node.config()?;
         config.bind = self.bind;
         config.http = self.http.or(config.http);
