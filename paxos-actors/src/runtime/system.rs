@@ -1,5 +1,7 @@
 //! What differs between operating systems. The feature `portable` selects the fallback on Linux.
 
+use std::time::Duration;
+
 use paxos_core::Time;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -15,4 +17,14 @@ const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
 pub(crate) fn uptime() -> Time {
     let time = clock_gettime(UPTIME_CLOCK);
     Time(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
+}
+
+/// A monotonic time that is cheap enough to read for each command. It advances in steps of up to
+/// 10 ms.
+pub(crate) fn coarse_time() -> Duration {
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    let time = clock_gettime(ClockId::MonotonicCoarse);
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    let time = clock_gettime(ClockId::Monotonic);
+    time.try_into().unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Measures the calls into a service, and logs slow ones.
 
 use std::any::{Any, type_name};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use paxos_core::migrated::StoredPart;
 use paxos_core::{
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
 use super::panics::{self, ServiceCall};
 use crate::database::Database;
+use crate::runtime::system::coarse_time;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::timed";
@@ -146,9 +147,9 @@ impl<S: StateMachine> Timed<S> {
 }
 
 fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {
-    let begun = Instant::now();
+    let begun = coarse_time();
     let done = run();
-    let took = begun.elapsed();
+    let took = coarse_time().saturating_sub(begun);
     if took >= SLOW {
         let (name, took_ms) = (name(), took.as_millis() as u64);
         tracing::warn!(
