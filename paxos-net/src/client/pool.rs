@@ -107,9 +107,12 @@ impl Pool {
         let node = self.current?;
         let contact = self.contacts.get(&node)?;
         let is_best = contact.avoided_until.is_none() && self.leader.is_none_or(|it| it == node);
-        self.calls = self.calls.wrapping_add(1);
         let wire = contact.wires.get(self.calls % self.connections)?;
-        ((is_best || is_pinned) && wire.is_responsive()).then(|| wire.clone())
+        ((is_best || is_pinned) && wire.is_responsive()).then(|| {
+            // The turn of a missing connection ends only in `choose`, which dials it.
+            self.calls = self.calls.wrapping_add(1);
+            wire.clone()
+        })
     }
 
     /// Chooses the best connection to one of `nodes`, and dials the nodes that would be better.
@@ -146,6 +149,7 @@ impl Pool {
             return Choice::Wait(Some(next_dial.map_or(end, |next| next.min(end))));
         }
         self.current = Some(node);
+        self.calls = self.calls.wrapping_add(1);
         let contact = self.contacts.entry(node).or_default();
         if contact.wires.len() < self.connections {
             contact.dial_from(now, || dial(node));
