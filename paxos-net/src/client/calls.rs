@@ -128,9 +128,6 @@ impl Client {
 
     /// Begins an attempt, unless the call has to wait for a window, a connection or a permit.
     fn send_at_once(&self, call: &Call, deadline: Instant) -> Option<Attempt> {
-        if !crate::design!("first-attempt") {
-            return None;
-        }
         if self.inner.windows.of(call).is_some() || self.inner.closed.load(Ordering::Relaxed) {
             return None;
         }
@@ -161,6 +158,8 @@ impl Client {
         deadline: Instant,
         first: Option<Attempt>,
     ) -> Boxed<'a, CallResult> {
+        #[cfg(test)]
+        BOXED_REPEATS.set(BOXED_REPEATS.get() + 1);
         Box::pin(self.repeat(call, deadline, first))
     }
 
@@ -640,4 +639,10 @@ fn node_timeout(allowed: Duration, round_trip: Duration) -> Duration {
 
 fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The number of calls on this thread that have needed the future for retries.
+    pub(super) static BOXED_REPEATS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }

@@ -1,18 +1,20 @@
 //! Tests of a connection that need access to private items.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::{ClusterId, Message, NodeId, Synced};
+use paxos_core::{ClusterId, Message, NodeId, Outcome, SessionId, Synced};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
-use super::calls::attempt_time;
+use super::calls::{BOXED_REPEATS, attempt_time};
 use super::wire::Dialer;
+use super::{Client, ClientConfig, ClientError};
 use crate::endpoint::state::service::{Caller, Service};
 use crate::endpoint::{Endpoint, EndpointConfig};
 use crate::pki::authority::Authority;
@@ -30,6 +32,31 @@ const CLUSTER: ClusterId = ClusterId(0xfeed);
 /// Keeps requests until the test answers them.
 #[derive(Default)]
 struct StoringService(Mutex<Vec<(Caller, ClientRequest)>>);
+
+impl StoringService {
+    async fn next(&self) -> (Caller, ClientRequest) {
+        loop {
+            if let Some(stored) = self.0.lock().pop() {
+                return stored;
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Answers one command of the client. Returns the connection that it has used.
+    async fn answer_command(&self, client: &Client) -> u64 {
+        let answer = async {
+            let (caller, ClientRequest { id, .. }) = self.next().await;
+            let response = Response::Done(Outcome::Replied("reply".into()));
+            caller.replies.send(vec![ClientResponse { id, leader: None, response }]);
+            Ok(caller.connection)
+        };
+        let command = client.execute_in(SessionId(1), 1, Bytes::new());
+        let (reply, connection) = tokio::try_join!(command, answer).unwrap();
+        assert_eq!(reply, "reply");
+        connection
+    }
+}
 
 impl Service for StoringService {
     fn check_peer(&self, _: Hello, _: SocketAddr) -> oneshot::Receiver<Result<(), PeerRefusal>> {
@@ -58,6 +85,21 @@ impl Service for StoringService {
 
 /// A node on loopback, and the configuration of one of its clients.
 fn node(service: Arc<StoringService>) -> (Endpoint, DialConfig) {
+    let (endpoint, ada) = node_and_credentials(service);
+    (endpoint, super::tls_config(&ada, Codec::Binary).unwrap())
+}
+
+fn node_and_client(connections: usize) -> (Arc<StoringService>, Endpoint, Client) {
+    let service = Arc::new(StoringService::default());
+    let (endpoint, ada) = node_and_credentials(service.clone());
+    let nodes = [(NodeId(1), endpoint.local_addr().unwrap().to_string())].into();
+    let timeout = Duration::from_secs(30);
+    let config = ClientConfig::new(CLUSTER, nodes, ada);
+    let config = ClientConfig { connections, timeout, patience: timeout, ..config };
+    (service, endpoint, Client::new(config).unwrap())
+}
+
+fn node_and_credentials(service: Arc<StoringService>) -> (Endpoint, Credentials) {
     let authority = Authority::create(CLUSTER).unwrap();
     let issued = |identity| Credentials::of_leaf(&authority.issue(&identity).unwrap()).unwrap();
     let endpoint = Endpoint::bind(EndpointConfig {
@@ -77,8 +119,7 @@ fn node(service: Arc<StoringService>) -> (Endpoint, DialConfig) {
         service,
     })
     .unwrap();
-    let ada = issued(Identity::client(CLUSTER, "ada").unwrap());
-    (endpoint, super::tls_config(&ada, Codec::Binary).unwrap())
+    (endpoint, issued(Identity::client(CLUSTER, "ada").unwrap()))
 }
 
 #[derive(Debug)]
@@ -126,7 +167,7 @@ async fn sec15_requests_beyond_the_limit_of_a_connection_are_refused_as_busy() {
         codec,
         cluster,
         service: String::new(),
-        patience: super::ClientConfig::PATIENCE,
+        patience: ClientConfig::PATIENCE,
         network,
         latest_addresses,
         delays: Arc::default(),
@@ -168,4 +209,41 @@ fn a_node_leaves_time_for_another_one_unless_the_round_trips_need_it() {
     let command = Call::Operate(paxos_core::Operation::Open);
     assert!(attempt_time(&command, left, Duration::ZERO) < left);
     assert_eq!(attempt_time(&command, left, Duration::from_secs(2)), left);
+}
+
+#[tokio::test]
+async fn a_successful_first_attempt_needs_only_a_small_future() {
+    let (service, _endpoint, client) = node_and_client(1);
+    let before = BOXED_REPEATS.get();
+    for _ in 0..10 {
+        service.answer_command(&client).await;
+    }
+    assert_eq!(BOXED_REPEATS.get() - before, 1, "only the first call waits for a connection");
+    let size = size_of_val(&client.execute(Bytes::new()));
+    assert!(size <= 768, "{size} bytes");
+}
+
+#[tokio::test]
+async fn a_client_that_is_closed_during_a_first_attempt_reports_an_unknown_outcome() {
+    let (service, _endpoint, client) = node_and_client(1);
+    service.answer_command(&client).await;
+    let close = async {
+        service.next().await;
+        client.close_now();
+    };
+    let (result, ()) = tokio::join!(client.execute_in(SessionId(1), 2, Bytes::new()), close);
+    assert!(matches!(result, Err(ClientError::Unknown { sequence: 2, .. })), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_client_opens_and_uses_all_of_its_connections() {
+    let (service, _endpoint, client) = node_and_client(3);
+    let mut used = BTreeSet::new();
+    for _ in 0..20_000 {
+        used.insert(service.answer_command(&client).await);
+        if used.len() == 3 {
+            break;
+        }
+    }
+    assert_eq!(used.len(), 3);
 }

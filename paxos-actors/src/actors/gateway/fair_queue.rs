@@ -114,9 +114,6 @@ const IDLE_MIN: usize = 64;
 impl FairQueue {
     /// Adds a command.
     pub(super) fn push_back(&mut self, pending: Pending) {
-        if !paxos_net::design!("arrivals") {
-            return self.assign_turn(pending);
-        }
         self.arrived.push(pending);
     }
 

@@ -152,6 +152,25 @@ fn commands_are_batched_only_while_the_window_is_full() {
     assert_eq!(commands(rest), 2);
 }
 
+#[test]
+fn connections_take_turns_only_if_their_commands_need_several_batches() {
+    let first_batch = |commands_max: usize| {
+        let batch_bytes = commands_max * run(1, 1000).call.size();
+        let mut table = table(GatewayOptions { batch_bytes, ..GatewayOptions::default() });
+        table.on_effect(Time(0), led_by(Some(ME)));
+        for connection in [10, 20] {
+            let requests = (1..=3).map(|number| run(connection + number, 1000)).collect();
+            table.requests(Time(0), Caller { connection, ..caller() }, requests);
+        }
+        let (ticket, count) = batches(&mut table)[0];
+        let outcomes = vec![Outcome::Replied(Bytes::new()); count];
+        table.applied(Time(1), applied(ticket, outcomes), Slot(1));
+        answers(&mut table).into_iter().map(|(id, _)| id).collect::<Vec<_>>()
+    };
+    assert_eq!(first_batch(6), [11, 12, 13, 21, 22, 23]);
+    assert_eq!(first_batch(5), [11, 21, 12, 22, 13]);
+}
+
 fn membership() -> Membership {
     Membership::of_voters([(ME, "n1:1".to_owned()), (OTHER, "n2:1".to_owned())]).unwrap()
 }
