@@ -20,7 +20,6 @@ use crate::transport::congestion;
 use crate::transport::dial::{self, DialError};
 use crate::transport::network::Network;
 use crate::transport::packets::DialConfig;
-use crate::wire::bundle;
 use crate::wire::close::{self, Close};
 use crate::wire::codec::Codec;
 use crate::wire::extension::{EARLY_OPEN_ID, ExtendedCall, ExtendedFrame, ExtendedResponse};
@@ -297,15 +296,6 @@ impl Wire {
         let timeout_ms = timeout.as_millis() as u64;
         match &self.transport {
             Transport::Quic(quic) => {
-                if !crate::design!("single-frames")
-                    && let Call::Operate(paxos_core::Operation::Run { session, sequence, command }) =
-                        call
-                    && command.len() <= bundle::PAYLOAD_MAX
-                {
-                    let entry = (id, timeout_ms, session, sequence, bundle::Borrowed(command));
-                    quic.outbox.push_bundled([entry]);
-                    return Ok(sent);
-                }
                 let command = match call {
                     Call::Operate(operation) => operation.command(),
                     _ => None,
@@ -395,9 +385,6 @@ impl QuicConnection {
                     Err(_) => return close::describe(&self.connection.closed().await),
                 };
                 for frame in frames {
-                    if bundle::responses(&frame, |it| self.calls.complete(it)).is_some() {
-                        continue;
-                    }
                     match self.codec.decode::<ClientResponse>(&frame) {
                         Ok(response) => self.calls.complete(response),
                         Err(error) => match ExtendedFrame::response(self.codec, &frame) {

@@ -455,29 +455,6 @@ impl Outbox {
         Ok(added)
     }
 
-    /// Appends entries to the bundle that is the only waiting frame, or to a new one.
-    pub(crate) fn push_bundled(&self, entries: impl IntoIterator<Item: Serialize>) {
-        use crate::wire::bundle::MARKER;
-        let mut waiting = self.waiting.lock();
-        let before = waiting.len();
-        let is_open = waiting.split_first_chunk::<HEADER>().is_some_and(|(header, rest)| {
-            u32::from_le_bytes(*header) as usize == rest.len() && rest.starts_with(&MARKER)
-        });
-        let start = if is_open { 0 } else { before };
-        if !is_open {
-            waiting.extend_from_slice(&[0; HEADER]);
-            waiting.extend_from_slice(&MARKER);
-        }
-        entries.into_iter().for_each(|entry| Codec::Binary.append(&entry, &mut waiting));
-        let length = (waiting.len() - start - HEADER) as u32;
-        waiting[start..][..HEADER].copy_from_slice(&length.to_le_bytes());
-        self.add(waiting.len() - before);
-        drop(waiting);
-        if !is_open {
-            self.wake.notify_one();
-        }
-    }
-
     /// Queues a value with a large payload of this size, and returns the size of its frame. Other
     /// frames can overtake it.
     pub(crate) fn push_large(

@@ -2,7 +2,6 @@
 //! and the codes with which a connection is closed.
 
 pub(crate) mod backup;
-pub(crate) mod bundle;
 pub(crate) mod close;
 pub mod codec;
 pub(crate) mod extension;

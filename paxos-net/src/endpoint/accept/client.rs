@@ -161,16 +161,6 @@ fn accept_requests(
     let mut accepted = Vec::with_capacity(frames.len());
     let mut answered = Vec::new();
     for frame in frames {
-        if !crate::design!("single-frames") {
-            accepted.reserve(frame.len().min(4096) / 64);
-            let accept = |request| {
-                client.request_started();
-                accepted.push(request);
-            };
-            if crate::wire::bundle::requests(frame, accept).is_some() {
-                continue;
-            }
-        }
         let mut request: ClientRequest = match client.codec.decode_frame(frame) {
             Ok(request) => request,
             Err(_) if answer_other_call(shared, client, caller, frame) => continue,

@@ -11,7 +11,6 @@ use tokio::sync::Notify;
 use crate::endpoint::state::counts::Counts;
 use crate::endpoint::state::service::Replies;
 use crate::wire::backup::LogPageFrame;
-use crate::wire::bundle;
 use crate::wire::codec::Codec;
 use crate::wire::extension::{ExtendedFrame, ExtendedResponse};
 use crate::wire::frame::{CLIENT_FRAME_MAX, NotQueued, Outbox, RESULT_FRAME_MAX};
@@ -91,11 +90,6 @@ impl ClientConnection {
         let replies = Replies::to(move |mut responses| {
             client.requests_done(responses.len());
             responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
-            if !crate::design!("single-frames")
-                && responses.iter().all(|it| bundle::reply(it).is_some())
-            {
-                return client.outbox.push_bundled(responses.iter().filter_map(bundle::reply));
-            }
             responses.retain_mut(|it| !(it.is_large() && client.queue_large(it, frame_max)));
             if version <= FrameworkVersion::V2 {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v2);
