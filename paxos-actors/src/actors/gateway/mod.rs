@@ -128,7 +128,12 @@ impl GatewayActor {
         self
     }
 
-    fn on_effect(&mut self, now: Time, effect: Effect) {
+    fn on_effect(&mut self, now: Time, effect: Effect, context: &mut Context<Self>) {
+        if let Effect::ReadReady { ticket, .. } = effect
+            && self.request_table.begin_gathering(ticket)
+        {
+            self.gather_reads(context);
+        }
         let is_new = match &effect {
             Effect::LeaderChanged(change) => self.record_leader_change(change),
             _ => true,
@@ -136,6 +141,21 @@ impl GatewayActor {
         if is_new {
             self.request_table.on_effect(now, effect);
         }
+    }
+
+    /// Lets the thread send its answers and read its socket before the next round. The busier the
+    /// thread is, the longer this takes, and the more reads share that round.
+    fn gather_reads(&self, context: &mut Context<Self>) {
+        // Within the actor, each input would end a turn.
+        let turns = actix_rt::spawn(async {
+            for _ in 0..paxos_net::parameter!("turns", 4) {
+                tokio::task::yield_now().await;
+            }
+        });
+        context.spawn(turns.into_actor(self).map(|_, actor, context| {
+            actor.request_table.end_gathering(actor.router.clock.now());
+            actor.run_actions(context);
+        }));
     }
 
     fn update_request_table(&mut self, now: Time) {
@@ -459,7 +479,7 @@ impl Handler<GatewayInput> for GatewayActor {
             GatewayInput::Relayed(from, relay) => self.request_table.relayed(now, from, relay),
             GatewayInput::LinkChanged(peer, up) => self.request_table.link_changed(now, peer, up),
             GatewayInput::Effects(effects) => {
-                effects.into_iter().for_each(|effect| self.on_effect(now, effect));
+                effects.into_iter().for_each(|effect| self.on_effect(now, effect, context));
             }
             GatewayInput::Applied(batches, next) => {
                 self.next = next;

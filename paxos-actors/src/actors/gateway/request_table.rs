@@ -291,7 +291,10 @@ impl RequestTable {
                 self.queues.requeue(self.batches.take(ticket));
                 self.queues.requeue(self.reads.take(ticket));
             }
-            Effect::ReadReady { ticket, next, level } => self.on_confirmation(ticket, next, level),
+            Effect::ReadReady { ticket, next, level } => {
+                self.on_confirmation(ticket, next, level);
+                self.unsent = Some(now);
+            }
             Effect::LeaderChanged(change) => self.on_leader_change(now, &change),
             _ => {}
         }
@@ -358,6 +361,17 @@ impl RequestTable {
             self.freshness.on_question(now, ticket);
             self.request_confirmation(ticket, ReadLevel::Lease, leader);
         }
+    }
+
+    /// The reads of this ticket are about to be confirmed. Returns whether the next round waits for
+    /// [`RequestTable::end_gathering`].
+    pub(super) fn begin_gathering(&mut self, ticket: u64) -> bool {
+        self.reads.begin_gathering(ticket)
+    }
+
+    pub(super) fn end_gathering(&mut self, now: Time) {
+        self.reads.end_gathering();
+        self.unsent = Some(now);
     }
 
     /// The state machine has started to answer the reads of this ticket.
@@ -580,7 +594,8 @@ impl RequestTable {
     fn start_reads(&mut self, now: Time, leader: NodeId) {
         let asked_node = (leader != self.me).then_some(leader);
         for level in [ReadLevel::Linearizable, ReadLevel::Lease] {
-            if !self.reads.has_room(level) {
+            let needs_round = level == ReadLevel::Linearizable && leader == self.me;
+            if !self.reads.has_room(level) || (needs_round && self.reads.waits_for_round()) {
                 continue;
             }
             let requests = self.queues.remove_queries(|it| reads::level(it) == Some(level));

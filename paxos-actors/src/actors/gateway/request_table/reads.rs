@@ -30,6 +30,10 @@ pub(super) struct Reads {
     is_pooled: bool,
     /// The ticket of the reads that the state machine started to answer last.
     answering: u64,
+    /// The ticket of the last linearizable reads that this node confirms itself.
+    own_round: u64,
+    /// Whether the next such reads wait for requests that the node has received but not read.
+    is_gathering: bool,
 }
 
 /// Reads that share one confirmation.
@@ -67,6 +71,8 @@ impl Reads {
             is_far: false,
             is_pooled: false,
             answering: 0,
+            own_round: 0,
+            is_gathering: false,
         }
     }
 
@@ -99,6 +105,28 @@ impl Reads {
         confirming < self.confirming_max || (self.is_far && confirming < FAR_CONFIRMING_MAX)
     }
 
+    /// Whether linearizable reads at the leader stay queued, to share the next round. With a near
+    /// quorum, the proposer has only one round with reads at a time.
+    pub(super) fn waits_for_round(&self) -> bool {
+        !self.is_far
+            && (self.is_gathering || self.unconfirmed().is_some())
+            && paxos_net::design!("gather")
+    }
+
+    /// Call it before this ticket is confirmed. Returns false if there is no sign of many readers.
+    pub(super) fn begin_gathering(&mut self, ticket: u64) -> bool {
+        let begins = ticket == self.own_round
+            && !self.is_far
+            && self.unconfirmed().is_some_and(|group| group.pending.len() > 1)
+            && paxos_net::design!("gather");
+        self.is_gathering |= begins;
+        begins
+    }
+
+    pub(super) fn end_gathering(&mut self) {
+        self.is_gathering = false;
+    }
+
     /// Adds reads that share one confirmation, by `asked_node` or else by this node.
     pub(super) fn add_group(
         &mut self,
@@ -109,6 +137,9 @@ impl Reads {
         requests: Vec<Pending>,
     ) {
         *self.confirming.entry(level).or_default() += 1;
+        if level == ReadLevel::Linearizable && asked_node.is_none() {
+            self.own_round = ticket;
+        }
         let pending = requests.into_iter().map(Some).collect();
         let confirmed = ReadLevel::Stale;
         let group = Group { level, asked_node, asked: now, confirmed, is_counted: true, pending };
@@ -207,6 +238,10 @@ impl Reads {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
         self.groups.values().flat_map(|group| group.pending.iter().flatten())
+    }
+
+    fn unconfirmed(&self) -> Option<&Group> {
+        self.groups.get(&self.own_round).filter(|group| group.confirmed == ReadLevel::Stale)
     }
 
     fn take_groups(&mut self, selected: impl Fn(&Group) -> bool) -> Vec<Pending> {
