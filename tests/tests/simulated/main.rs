@@ -15,6 +15,7 @@ mod old_disks;
 mod operators;
 mod overload;
 mod planned_steps;
+mod read_rounds;
 mod rejoins;
 mod rights;
 mod scenarios;

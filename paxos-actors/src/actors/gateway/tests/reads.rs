@@ -260,3 +260,34 @@ fn reads_of_disconnected_clients_do_not_use_up_the_share_of_their_identity() {
     table.requests(Time(0), caller(), vec![stale(4)]);
     assert_eq!((table.waiting(), answers(&mut table).len()), (1, 0));
 }
+
+#[test]
+fn reads_that_arrive_during_a_round_share_the_next_one_which_waits_for_no_query() {
+    let rounds = |table: &mut RequestTable| -> Vec<u64> {
+        let ticket = |action| match action {
+            GatewayAction::Send(LocalMessage::Read { ticket, .. }) => Some(ticket),
+            _ => None,
+        };
+        table.actions().into_iter().filter_map(ticket).collect()
+    };
+    let ready =
+        |ticket| Effect::ReadReady { ticket, next: Slot(8), level: ReadLevel::Linearizable };
+    let mut table = table_led_by(ME);
+    table.requests(Time(0), caller(), vec![read(1)]);
+    let [first] = rounds(&mut table)[..] else { panic!("a round begins at once") };
+    for id in [2, 3] {
+        table.requests(Time(1), caller(), vec![read(id)]);
+        assert!(rounds(&mut table).is_empty());
+    }
+    assert!(!table.begin_gathering(first), "a single reader never waits");
+    table.on_effect(Time(2), ready(first));
+    let [second] = rounds(&mut table)[..] else { panic!("one round for both") };
+    assert_eq!(answer_here(&mut table, 2, first, 8).len(), 1);
+
+    assert!(table.begin_gathering(second));
+    table.on_effect(Time(3), ready(second));
+    table.requests(Time(3), caller(), vec![read(4)]);
+    assert!(rounds(&mut table).is_empty());
+    table.end_gathering(Time(3));
+    assert_eq!(rounds(&mut table).len(), 1);
+}
