@@ -23,6 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Call {
     Quick,
+    Other,
     Slow,
     Panic,
     List,
@@ -165,7 +166,7 @@ fn a_query_that_waits_for_a_slot_runs_where_it_would_without_the_wait() {
             tokio::join!(scene.query(call, ReadLevel::Stale), async {
                 sleep(SECOND / 10).await;
                 assert_eq!(call.tasks(), []);
-                scene.execute(Call::SetTimer, 0).await;
+                scene.execute(Call::Other, 0).await;
             });
             assert_eq!(call.was_forwarded(), call == Call::List);
         }
