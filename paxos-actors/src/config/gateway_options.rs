@@ -11,6 +11,7 @@ pub struct GatewayOptions {
     /// Maximum number of batches in flight. Further commands wait for the next batch. Default: 8.
     pub batches_in_flight: usize,
     /// Maximum size of a batch in bytes. A larger command gets its own batch. Default: 256 KiB.
+    /// Batches of commands of 64 KiB or more grow up to 4 times while commits are quick.
     pub batch_bytes: usize,
     /// Maximum number of waiting requests. One identity may use a quarter of them. Further requests
     /// are answered "busy". Default: 32,768.

@@ -22,7 +22,6 @@ pub(super) fn map<I: Iterator + Send, T: Send>(
     work: impl Fn(I::Item) -> T + Sync,
 ) -> Vec<T> {
     let threads = (bytes / THREAD_BYTES).min(THREADS_MAX).min(*CORES);
-    let threads = if paxos_net::design!("parallel") { threads } else { 1 };
     map_on(threads, items, work)
 }
 

@@ -552,9 +552,7 @@ impl Log {
         self.next = self.spares.pop().unwrap_or_else(|| NEXT.to_owned());
         let size = self.segment_bytes();
         let frames = self.group - std::mem::replace(&mut self.prepared_after, self.group);
-        self.is_next_reused = self.next != NEXT
-            && (1..=size / LARGE_FRAME).contains(&frames)
-            && paxos_net::design!("reuse");
+        self.is_next_reused = self.next != NEXT && (1..=size / LARGE_FRAME).contains(&frames);
         if self.is_next_reused {
             let reuse = SegmentReuse { checksum: self.checksum, segment: self.segment + 1 };
             self.disk.prepare_reused(&self.next, size, reuse);

@@ -133,10 +133,7 @@ impl FrameDecoder {
             return Err(FrameTooLarge { length, limit: self.limit });
         }
         let arrived = length.min(self.received.len() - HEADER);
-        if length >= SHARED_BYTES_MIN
-            && arrived >= length / ARRIVED_ONE_IN
-            && crate::design!("share-in")
-        {
+        if length >= SHARED_BYTES_MIN && arrived >= length / ARRIVED_ONE_IN {
             let mut frame = Vec::with_capacity(length);
             frame.extend_from_slice(&self.received[HEADER..][..arrived]);
             self.large = Some((frame, length));
@@ -432,7 +429,6 @@ impl Outbox {
         payload: Option<&Bytes>,
         frame_max: usize,
     ) -> Result<usize, NotQueued> {
-        let payload = payload.filter(|_| crate::design!("share-out"));
         let start = payload.and_then(|payload| codec.encode_before(value, payload));
         let Some((start, payload)) = start.zip(payload) else {
             return self.push_counted(codec, &[value], frame_max);

@@ -62,7 +62,7 @@ impl NodeTasks {
 pub(super) fn prepare_process<S: StateMachine>() {
     // Huge pages make a start and large commands faster. With a database, a low peak of memory
     // matters more.
-    if S::default().external_state().is_some() || !paxos_net::design!("huge") {
+    if S::default().external_state().is_some() {
         system::disable_huge_pages();
     }
     // The usual soft limit of 1,024 files allows few HTTP connections.

@@ -151,10 +151,7 @@ impl Batches {
         commands.applied(now, batch.is_large(), took);
         self.growth = 1;
         // A single batch or a few bytes do not show the rate of a link.
-        if batch.is_large()
-            && batch.bytes_in_flight > batch.bytes.max(self.bytes_max / 8)
-            && paxos_net::design!("growth")
-        {
+        if batch.is_large() && batch.bytes_in_flight > batch.bytes.max(self.bytes_max / 8) {
             let in_time = batch.bytes_in_flight as f64 * GROWN_COMMIT_TIME.div_duration_f64(took);
             self.growth = (in_time as usize / self.bytes_max.max(1)).clamp(1, GROWTH_MAX);
         }
