@@ -38,7 +38,7 @@ impl Default for GatewayOptions {
             batch_bytes: 256 << 10,
             requests_max: 32_768,
             bytes_max: 64 << 20,
-            reads_in_flight: paxos_net::parameter!("reads", 2),
+            reads_in_flight: 2,
             leader_timeout: Duration::from_millis(500),
         }
     }

@@ -38,6 +38,5 @@ impl GraphConfig {
         self.service.has_short_calls
             && self.database.is_none()
             && self.settings.short_calls != Some(false)
-            && paxos_net::design!("short")
     }
 }

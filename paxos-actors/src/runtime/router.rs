@@ -226,11 +226,6 @@ impl Router {
             let Envelope { from, to, message } = envelope;
             if to == self.me {
                 self.sort_by_role(&mut local, log_capacity, from, message);
-            } else if paxos_net::parameter!("thrifty", 0) == 1
-                && to.0 == self.me.0 % 3 + 1
-                && matches!(message, Message::Acceptor(AcceptorMessage::Confirm { round, .. }) if round % 32 != 0)
-            {
-                // Measures the gain of asking only a quorum.
             } else if is_fetch(&message) && self.delays_fetches(log_capacity) {
                 // The answer could be dropped, so the request is not sent.
             } else if let Some(peers) = self.peers.get() {

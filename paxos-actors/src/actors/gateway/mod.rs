@@ -56,6 +56,11 @@ pub use crate::compat::in_gateway::*;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::gateway";
 
+/// After a round for several reads, the next one waits for this many turns of the runtime. No turn
+/// begins after `GATHERING_MAX`, because commands can keep the thread busy too.
+const GATHERING_TURNS: usize = 12;
+const GATHERING_MAX: Duration = Duration::from_millis(2);
+
 /// Maximum number of leader changes that a node remembers for status reports.
 pub const CHANGES_MAX: usize = 256;
 
@@ -146,9 +151,11 @@ impl GatewayActor {
     /// Lets the thread send its answers and read its socket before the next round. The busier the
     /// thread is, the longer this takes, and the more reads share that round.
     fn gather_reads(&self, context: &mut Context<Self>) {
+        let clock = self.router.clock.clone();
+        let end = clock.now().after(GATHERING_MAX);
         // Within the actor, each input would end a turn.
-        let turns = actix_rt::spawn(async {
-            for _ in 0..paxos_net::parameter!("turns", 4) {
+        let turns = actix_rt::spawn(async move {
+            for _ in (0..GATHERING_TURNS).take_while(|_| clock.now() < end) {
                 tokio::task::yield_now().await;
             }
         });

@@ -108,17 +108,14 @@ impl Reads {
     /// Whether linearizable reads at the leader stay queued, to share the next round. With a near
     /// quorum, the proposer has only one round with reads at a time.
     pub(super) fn waits_for_round(&self) -> bool {
-        !self.is_far
-            && (self.is_gathering || self.unconfirmed().is_some())
-            && paxos_net::design!("gather")
+        !self.is_far && (self.is_gathering || self.unconfirmed().is_some())
     }
 
     /// Call it before this ticket is confirmed. Returns false if there is no sign of many readers.
     pub(super) fn begin_gathering(&mut self, ticket: u64) -> bool {
         let begins = ticket == self.own_round
             && !self.is_far
-            && self.unconfirmed().is_some_and(|group| group.pending.len() > 1)
-            && paxos_net::design!("gather");
+            && self.unconfirmed().is_some_and(|group| group.pending.len() > 1);
         self.is_gathering |= begins;
         begins
     }
