@@ -110,17 +110,3 @@ macro_rules! design {
         *ON
     }};
 }
-
-/// A parameter of a design. `PAXOS_WITHOUT=a=3` sets it.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! parameter {
-    ($name:literal, $default:literal) => {{
-        static VALUE: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-            let all = std::env::var("PAXOS_WITHOUT").unwrap_or_default();
-            let value = all.split(',').find_map(|it| it.strip_prefix(concat!($name, "=")));
-            value.and_then(|it| it.parse().ok()).unwrap_or($default)
-        });
-        *VALUE
-    }};
-}

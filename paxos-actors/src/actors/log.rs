@@ -171,7 +171,6 @@ impl LogActor {
     /// Keeps the records of a job for the next one, if nothing waits for them.
     fn try_linger(&mut self, job: &mut Job, context: &mut Context<Self>) -> bool {
         let may_linger = job.then.is_empty()
-            && paxos_net::design!("lazy")
             && job.done.is_none()
             && self.lingering.len() + job.records.len() <= LINGERING_MAX
             && job.records.iter().all(|it| matches!(it, Record::Chosen { value: None, .. }));
@@ -377,13 +376,7 @@ impl Handler<LogInput> for LogActor {
                 job.done = Some(done);
             }
         }
-        if paxos_net::parameter!("late", 0) == 1
-            && job.then.first().is_some_and(|it| it.to == self.router.me)
-        {
-            use actix::{ActorFutureExt, WrapFuture};
-            let later = tokio::task::yield_now().into_actor(self);
-            context.wait(later.map(|(), actor, context| actor.submit_records(job, context)));
-        } else if !self.try_linger(&mut job, context) {
+        if !self.try_linger(&mut job, context) {
             self.submit_records(job, context);
         }
     }

@@ -44,11 +44,7 @@ pub(super) fn adopt(node: RunningNode) -> NodeHandle {
 }
 
 fn run_thread(launch: Launch, report: oneshot::Sender<Result<NodeHandle, StartError>>) {
-    let system = System::with_tokio_rt(|| {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.event_interval(paxos_net::parameter!("events", 61) as u32);
-        builder.enable_all().build().expect("the system has the resources for a runtime")
-    });
+    let system = System::new();
     match system.block_on(RunningNode::start(launch.clone())) {
         Ok(node) => {
             let (handle, ends) = NodeHandle::of(&node);

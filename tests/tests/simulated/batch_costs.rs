@@ -73,7 +73,6 @@ fn written_by(clients: usize, rounds: usize) -> Written {
 #[test]
 fn a_chosen_slot_is_recorded_with_the_next_vote_or_without_one() {
     let written = written_by(1, 100);
-    println!("{written:?}");
     assert!(written.votes >= 3 * 100 && written.chosen == written.votes, "{written:?}");
     assert!(written.groups_without_sync <= written.chosen / 3, "{written:?}");
 }
@@ -81,6 +80,5 @@ fn a_chosen_slot_is_recorded_with_the_next_vote_or_without_one() {
 #[test]
 fn commands_that_reach_the_socket_together_share_a_batch() {
     let written = written_by(64, 10);
-    println!("{written:?}");
     assert!((3 * 10..=3 * 12).contains(&written.votes), "{written:?}");
 }

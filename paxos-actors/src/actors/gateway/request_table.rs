@@ -39,6 +39,7 @@ use super::pending::{AdmissionKind, Connection, Pending, Source};
 use crate::config::gateway_options::GatewayOptions;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use crate::runtime::router::LogCapacity;
+use batch_delay::BatchDelay;
 use batches::Batches;
 use freshness::Freshness;
 use guard::ChangeProbe;
@@ -97,7 +98,7 @@ pub struct RequestTable {
     proposals: ProposalBuilder,
     batches: Batches,
     /// `None` unless the driver reports its turns.
-    batch_delay: Option<batch_delay::BatchDelay>,
+    batch_delay: Option<BatchDelay>,
     reads: Reads,
     freshness: Freshness,
     relays: Relays,
@@ -188,17 +189,17 @@ impl RequestTable {
 
     /// The same table, for a driver that calls [`RequestTable::end_turn`] when it is needed.
     pub(crate) fn with_batch_delay(self) -> Self {
-        RequestTable { batch_delay: Some(batch_delay::BatchDelay::default()), ..self }
+        RequestTable { batch_delay: Some(BatchDelay::default()), ..self }
     }
 
     /// Whether commands wait for [`RequestTable::end_turn`].
     pub(crate) fn needs_turn(&self) -> bool {
-        self.batch_delay.as_ref().is_some_and(batch_delay::BatchDelay::needs_turn)
+        self.batch_delay.as_ref().is_some_and(BatchDelay::needs_turn)
     }
 
     /// The thread has run its other tasks, and has polled its sockets.
     pub(crate) fn end_turn(&mut self, now: Time) {
-        self.batch_delay.iter_mut().for_each(batch_delay::BatchDelay::end_turn);
+        self.batch_delay.iter_mut().for_each(BatchDelay::end_turn);
         self.unsent = Some(now);
     }
 

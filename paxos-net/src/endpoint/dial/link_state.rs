@@ -67,7 +67,7 @@ pub(super) struct LinkState {
     outboxes: [Outbox; 4],
     ledgers: Mutex<[Ledger; 4]>,
     /// See [`LINGER`].
-    lingering: Mutex<Vec<(Instant, Message)>>,
+    lingering: Mutex<Vec<Message>>,
     began_to_linger: Notify,
     datagrams: Mutex<Vec<Bytes>>,
     has_datagrams: Notify,
@@ -140,10 +140,7 @@ impl LinkState {
             }
             Lane::Control if self.try_linger(message) => return,
             Lane::Control => CONTROL,
-            Lane::Values => {
-                self.queue_lingering_before(message);
-                VALUES
-            }
+            Lane::Values => VALUES,
             Lane::Snapshots => SNAPSHOTS,
         };
         self.queue_lingering();
@@ -219,38 +216,13 @@ impl LinkState {
     pub(super) async fn limit_lingering<T>(&self) -> T {
         loop {
             self.began_to_linger.notified().await;
-            if !crate::design!("age") {
-                sleep(LINGER).await;
-                self.queue_lingering();
-                continue;
-            }
-            let linger = LINGER * crate::parameter!("linger", 1) as u32;
-            let end = || self.lingering.lock().first().map(|(since, _)| *since + linger);
-            while let Some(end) = end() {
-                match end <= Instant::now() {
-                    true => self.queue_lingering(),
-                    false => tokio::time::sleep_until(end).await,
-                }
-            }
-        }
-    }
-
-    /// `Chosen` takes the lane of the `Accept` for the next slot, so that one task at each end
-    /// handles both. The values before it on that lane are those that the peer must apply first.
-    fn queue_lingering_before(&self, next: &Message) {
-        let Message::Acceptor(AcceptorMessage::Accept { slot: next, .. }) = next else { return };
-        let mut lingering = self.lingering.lock();
-        if let [(_, message @ Message::Learner(LearnerMessage::Chosen { slot, .. }))] = &**lingering
-            && slot.next() == *next
-            && crate::design!("lane")
-        {
-            self.push(VALUES, message, None, None);
-            lingering.clear();
+            sleep(LINGER).await;
+            self.queue_lingering();
         }
     }
 
     pub(super) fn queue_lingering(&self) {
-        for (_, message) in self.lingering.lock().drain(..) {
+        for message in self.lingering.lock().drain(..) {
             self.push(CONTROL, &message, None, None);
         }
     }
@@ -263,7 +235,7 @@ impl LinkState {
         let mut lingering = self.lingering.lock();
         let has_room = lingering.len() < LINGERING_MAX;
         if has_room {
-            lingering.push((Instant::now(), message.clone()));
+            lingering.push(message.clone());
             self.began_to_linger.notify_one();
         }
         has_room

@@ -103,21 +103,7 @@ impl Batches {
         }
         let large = self.in_flight.values().filter(|batch| batch.is_large()).count();
         let small = self.in_flight.len() - large;
-        commands.next(now, small > 0, large > 0).filter(|queue| self.is_worth_a_batch(queue))
-    }
-
-    fn is_worth_a_batch(&self, queue: &FairQueue) -> bool {
-        if self.in_flight.len() < paxos_net::parameter!("win", 99) {
-            return true;
-        }
-        let in_flight: usize = self.in_flight.values().map(|batch| batch.pending.len()).sum();
-        let enough = in_flight * paxos_net::parameter!("grow", 9999) / 100;
-        let enough = enough.min(paxos_net::parameter!("full", 256));
-        let mut bytes = 0;
-        queue.iter().enumerate().any(|(before, pending)| {
-            bytes += pending.call.size();
-            before + 1 >= enough || bytes >= 32 << 10
-        })
+        commands.next(now, small > 0, large > 0)
     }
 
     /// Adds a batch that is proposed now.
