@@ -122,11 +122,6 @@ impl CommandQueue {
         removed
     }
 
-    /// Whether there are no commands.
-    pub(super) fn is_empty(&self) -> bool {
-        self.small.is_empty() && self.large.is_empty()
-    }
-
     /// All commands, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pending> {
         self.small.iter().chain(self.large.iter())
