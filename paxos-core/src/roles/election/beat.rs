@@ -13,7 +13,7 @@ use crate::protocol::effect::{Effect, ExtendedEffect};
 
 /// The state of a role [with a beat](Election::with_beat).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Beat {
+pub(super) struct BeatState {
     /// Whether heartbeats were sent since the last [`ExtendedEffect::Beat`].
     pub(super) is_unreported: bool,
     /// Earlier heartbeats of the leader get no answer, so that a burst of them causes no other.
@@ -25,7 +25,7 @@ impl Election {
     /// and sends its heartbeats when one of a near leader arrives.
     #[must_use]
     pub fn with_beat(mut self) -> Self {
-        self.beat = Some(Beat::default());
+        self.beat = Some(BeatState::default());
         self
     }
 

@@ -78,7 +78,7 @@ pub struct Election {
     campaign_at: Time,
     heartbeat_at: Time,
     #[serde(default)]
-    beat: Option<beat::Beat>,
+    beat: Option<beat::BeatState>,
     sequence: u64,
     /// The first slot after the newest snapshot of this node, and the snapshot's checksum.
     snapshot: (Slot, u32),

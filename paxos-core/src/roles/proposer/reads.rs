@@ -107,7 +107,7 @@ impl Proposer {
     }
 
     /// The maximum interval between two `Confirm` rounds. It is at most a third of a lease, so that
-    /// a lease is renewed in time even if one round is lost.
+    /// a lease is renewed in time even if one round is lost. `on_beat` has the one exception.
     pub(super) fn confirm_interval(&self) -> Duration {
         let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
         let interval = self.options.confirm_every;

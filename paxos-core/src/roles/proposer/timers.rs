@@ -41,8 +41,8 @@ impl Proposer {
         let lease_lasts = lease.is_zero() || wait + self.timers.timeout.max(lease / 3) <= lease;
         let may_share = lease_lasts && self.timers.read_spacing.is_none();
         let Some(leadership) = self.leadership.as_mut().filter(|it| it.elected) else { return };
-        // A transfer sends many more heartbeats.
-        if !may_share || now < leadership.paused_until {
+        // A transfer sends many more heartbeats, and load can delay a round.
+        if !may_share || now < leadership.paused_until || !leadership.in_flight.is_empty() {
             return;
         }
         leadership.rounds.due = now;
