@@ -42,7 +42,7 @@ impl Runtime for QuicRuntime {
 
 impl AsyncTimer for QuicTimer {
     fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
-        if deadline > self.0.deadline().into_std() + POSTPONED_MAX && crate::design!("timer") {
+        if deadline > self.0.deadline().into_std() + POSTPONED_MAX {
             self.0.set(sleep_until(deadline.into()));
         } else {
             Sleep::reset(self.0.as_mut(), deadline.into());

@@ -132,11 +132,7 @@ impl LinkState {
             Lane::Datagram => {
                 self.queue_lingering();
                 let bytes = Bytes::from(self.codec.encode(message));
-                if crate::design!("share") {
-                    return self.count(self.queue_datagram(bytes));
-                }
-                return self
-                    .count(self.connection().is_some_and(|it| it.send_datagram(bytes).is_ok()));
+                return self.count(self.queue_datagram(bytes));
             }
             Lane::Control if self.try_linger(message) => return,
             Lane::Control => CONTROL,
