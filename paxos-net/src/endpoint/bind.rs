@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use paxos_core::{ClusterId, NodeId, Synced};
+use quinn::TokioRuntime;
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 use thiserror::Error;
@@ -28,7 +29,6 @@ use crate::transport::limits::Limits;
 use crate::transport::network::{Entropy, Network, SOCKET_BUFFER_BYTES};
 use crate::transport::packets::LARGE_PACKET_BYTES;
 use crate::transport::path_probe::WithProbeId;
-use crate::transport::runtime::QuicRuntime;
 use crate::transport::tls::TlsError;
 use crate::wire::codec::Codec;
 use crate::wire::protocol::{Hello, VERSION};
@@ -180,7 +180,7 @@ impl Endpoint {
             endpoint_config(config.credentials.key().secret_der(), &network.entropy),
             Some(server),
             socket,
-            Arc::new(QuicRuntime),
+            Arc::new(TokioRuntime),
         )
         .map_err(|error| BindError::Io { address: config.bind, error })?;
         let hello = Hello {

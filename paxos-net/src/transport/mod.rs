@@ -11,7 +11,6 @@ pub mod network;
 pub(crate) mod packets;
 pub(crate) mod path_probe;
 pub(crate) mod round_trips;
-pub(crate) mod runtime;
 mod system;
 pub mod tls;
 
