@@ -34,7 +34,9 @@ pub(super) struct CommandQueue {
     small_until: Time,
     /// The end of the pause of the large commands.
     paused_until: Time,
-    /// The commit time of the last batch of large commands, until [`Self::take_late`] has used it.
+    /// How long the last large commands took from their proposal or relay to their outcome.
+    last_large_commit: Option<Duration>,
+    /// The shorter of the last two such times, until [`Self::take_late`] has used it.
     large_commit: Option<Duration>,
 }
 
@@ -79,10 +81,15 @@ impl CommandQueue {
         match large {
             true => {
                 self.paused_until = now.after((took * PAUSE_FACTOR).min(PAUSE_MAX));
-                self.large_commit = Some(took);
+                self.record_large_commit(took);
             }
             false => self.small_until = now.after(SMALL_GAP),
         }
+    }
+
+    /// A large command has its outcome. One slow commit does not show that the next ones are slow.
+    pub(super) fn record_large_commit(&mut self, took: Duration) {
+        self.large_commit = self.last_large_commit.replace(took).map(|before| before.min(took));
     }
 
     /// Takes the commands of the overflow that have less than two commit times left. They would use

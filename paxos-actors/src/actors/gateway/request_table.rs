@@ -523,6 +523,9 @@ impl RequestTable {
         }
         let Some(leader) = self.leader.node() else { return };
         self.queues.release_paced(now);
+        for pending in self.queues.commands().take_late(now) {
+            self.finish(pending, Response::Refused(Refused::Busy));
+        }
         self.start_transfers(leader);
         if leader == self.me {
             self.propose(now);
@@ -565,9 +568,6 @@ impl RequestTable {
         }
         if !self.proposals.is_log_open() {
             return;
-        }
-        for pending in self.queues.commands().take_late(now) {
-            self.finish(pending, Response::Refused(Refused::Busy));
         }
         if let Some(delay) = &mut self.batch_delay {
             let next = self.batches.next_queue(now, self.queues.commands());
@@ -644,6 +644,9 @@ impl RequestTable {
     /// Another gateway has answered a relayed request, or a request for a read index.
     fn on_response(&mut self, now: Time, response: ClientResponse) {
         let ClientResponse { id, response, .. } = response;
+        if let Some(sent) = self.relays.large_sent_at(id) {
+            self.queues.commands().record_large_commit(now.since(sent));
+        }
         if let Some(pending) = self.relays.take_answered(id) {
             if relays::should_retry(now, &pending, &response) {
                 self.relays.pause(now);

@@ -37,6 +37,7 @@ pub(super) struct Relays {
 #[derive(Debug)]
 struct Relayed {
     to: NodeId,
+    sent: Time,
     /// The start of its timeout.
     since: Time,
     pending: Pending,
@@ -56,7 +57,7 @@ impl Relays {
     /// Adds a request. Returns it in the form in which it is sent.
     pub(super) fn add(&mut self, now: Time, id: u64, to: NodeId, pending: Pending) -> Forwarded {
         let forwarded = pending.forward(id, now);
-        self.in_flight.insert(id, Relayed { to, since: now, pending });
+        self.in_flight.insert(id, Relayed { to, sent: now, since: now, pending });
         forwarded
     }
 
@@ -74,13 +75,18 @@ impl Relays {
         self.iter().filter(|it| it.is_large_command()).map(|it| it.call.size()).sum()
     }
 
+    /// When a request was first relayed, if it is a large command.
+    pub(super) fn large_sent_at(&self, id: u64) -> Option<Time> {
+        self.in_flight.get(&id).filter(|it| it.pending.is_large_command()).map(|it| it.sent)
+    }
+
     /// Returns the relays to repeat, with their receivers: a relay or its response may be lost.
     pub(super) fn repeat_overdue(&mut self, now: Time) -> Vec<(NodeId, Relay)> {
         let mut repeated = Vec::new();
         let small = self.timeout();
         let large = small.max(LARGE_RELAY_TIMEOUT + self.lag);
         let answered = self.answered.take();
-        for (id, Relayed { to, since, pending }) in &mut self.in_flight {
+        for (id, Relayed { to, since, pending, .. }) in &mut self.in_flight {
             // While the leader answers earlier requests, this one probably waits behind them.
             if answered.is_some_and(|earlier| earlier < *id) {
                 *since = now;

@@ -92,8 +92,21 @@ fn refused_clients_come_before_new_ones_within_a_limited_memory() {
 fn a_large_command_beyond_the_share_is_not_proposed_too_late_for_a_reply() {
     let mut table = table_led_by(ME);
     (0..10).for_each(|id| table.requests(ms(0), on(id), vec![command(id, 1_000_000)]));
-    let first = batches(&mut table)[0];
-    apply(&mut table, ms(2000), first, 1);
+    let proposed = batches(&mut table);
+    apply(&mut table, ms(2000), proposed[0], 1);
+    assert!(refused(&mut table).is_empty(), "one slow commit may be an exception");
+    apply(&mut table, ms(2000), proposed[1], 2);
+    assert_eq!(refused(&mut table), [8, 9]);
+}
+
+#[test]
+fn a_large_command_beyond_the_share_is_not_relayed_too_late_for_a_reply() {
+    let mut table = table_led_by(OTHER);
+    (0..10).for_each(|id| table.requests(ms(0), on(id), vec![command(id, 1_000_000)]));
+    for id in relayed(&mut table) {
+        let done = Response::Done(Outcome::Replied(Bytes::new()));
+        table.relayed(ms(2000), OTHER, relayed_reply(id, done));
+    }
     assert_eq!(refused(&mut table), [8, 9]);
 }
 
