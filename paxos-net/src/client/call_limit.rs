@@ -14,8 +14,9 @@ impl Client {
     /// further one fails at once with [`ClientError::Busy`], and so does one that a node refuses as
     /// busy. Without a limit, they wait until their timeout. A limit of 0 counts as 1.
     ///
-    /// Use it if calls arrive whether or not earlier ones have ended, as in a server. Twice
-    /// [`sessions_max`](super::ClientConfig::sessions_max) keeps all sessions in use.
+    /// Use it if calls arrive whether or not earlier ones have ended, as in a server. With
+    /// [`sessions_max`](super::ClientConfig::sessions_max) as the limit, no call waits for a
+    /// session.
     #[must_use]
     pub fn with_call_limit(self, calls: usize) -> Self {
         let permits = Semaphore::new(calls.clamp(1, Semaphore::MAX_PERMITS));

@@ -26,6 +26,9 @@ const NORMAL_DIVISOR: f64 = 4.0;
 /// The recovery is observed in steps of this length.
 const STEP: Duration = Duration::from_millis(50);
 
+/// The cluster is normal from the first of this many normal steps in a row.
+const NORMAL_STEPS: usize = 10;
+
 /// The clients of the measurement.
 #[derive(Args)]
 pub struct Overload {
@@ -33,7 +36,7 @@ pub struct Overload {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     connections: u16,
     /// Sessions of each connection
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     sessions: u16,
     /// Calls in progress on each connection; with 0, calls wait until their timeout
     #[arg(long, default_value_t = 64)]
@@ -120,7 +123,10 @@ impl Overload {
         let seconds = duration.max(during.last_success - during.start).as_secs_f64();
         let per_second = during.succeeded.len() as f64 / seconds;
         let offered = during.succeeded.len() + during.refused.len() + during.failed;
-        let normal = after.iter().position(|step| step.borrow().is_like(&before.borrow()));
+        let before = before.borrow();
+        let is_normal = |step: &Rc<RefCell<Period>>| step.borrow().is_like(&before);
+        let normal = after.windows(NORMAL_STEPS).position(|steps| steps.iter().all(is_normal));
+        let failed_after: u64 = after.iter().map(|step| step.borrow().failed).sum();
         Ok(vec![
             capacity,
             per_second,
@@ -129,7 +135,7 @@ impl Overload {
             100.0 * during.refused.len() as f64 / offered as f64,
             millis(&during.refused, 0.5),
             millis(&during.refused, 0.99),
-            during.failed as f64,
+            (before.failed + during.failed + failed_after) as f64,
             changes as f64,
             normal.map_or(f64::INFINITY, |step| (step + 1) as f64 * STEP.as_millis() as f64),
         ])
