@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use paxos_actors::clock::Clock;
 use paxos_core::{
-    Context, Membership, NodeId, Position, ReadLevel, ServiceVisitor, StateMachine, Time,
-    TopicFilter,
+    Context, IdempotencyKey, Membership, NodeId, Position, ReadLevel, ServiceVisitor, StateMachine,
+    Time, TopicFilter,
 };
 use paxos_machines::{
     ClusterSpec, NoCheckers, Printed, Trace, VirtualCluster, in_virtual_time, node_address,
@@ -217,6 +217,23 @@ fn the_apply_actor_serves_many_watchers() {
             assert_eq!(scene.execute(Call::Quick, 0).await.was_forwarded(), is_many);
             tokio::time::timeout(SECOND / 10, watchers.join_all()).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn the_apply_actor_runs_a_batch_of_many_commands() {
+    in_virtual_time(async {
+        let scene = Scene::start::<Short>(|_| ()).await;
+        let mut calls = task::JoinSet::new();
+        for number in 0..150 {
+            let (client, key) =
+                (scene.client.clone(), IdempotencyKey::new(&number.to_string(), b""));
+            calls.spawn_local(async move {
+                client.execute_once_as::<Short>(key, &(Call::Quick, String::new())).await.unwrap();
+            });
+        }
+        calls.join_all().await;
+        assert!(Call::Quick.tasks().contains(&Call::LeaderChange.tasks()[0]));
     });
 }
 

@@ -13,11 +13,15 @@ use crate::actors::apply::watches::Watches;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, QueryGroup, effect_size};
 use crate::runtime::router::SharedRouter;
-use crate::runtime::service::ApplyError;
+use crate::runtime::service::{ApplyError, count_operations};
 
 /// If more bytes wait for the state machine, the apply actor takes them. This limits the number of
 /// calls for which the roles wait, and excludes large commands and catching up.
 const WAITING_BYTES_MAX: usize = 16 << 10;
+
+/// The most commands, and the most queries, between two checks of the delay. A slot cannot be
+/// interrupted, so this limits the harm of a wrong declaration.
+const CALLS_MAX: usize = 64;
 
 /// With more watchers, the apply actor applies the slots. Each event may go to all of them.
 const WATCHERS_MAX: usize = 16;
@@ -132,11 +136,15 @@ impl Applier {
         if self.watches.waiting() > WATCHERS_MAX {
             return Ok(false);
         }
-        let (mut count, mut batches) = (0, Vec::new());
+        let (mut count, mut calls, mut batches) = (0, 0, Vec::new());
         while let Some(Effect::Apply { slot, value }) = effects.get(count)
             && self.replica.runs_only_commands(value)
             && !self.snapshot_schedule.is_due()
         {
+            calls += count_operations(value);
+            if calls > CALLS_MAX {
+                break;
+            }
             batches.extend(self.apply(*slot, value)?);
             count += 1;
         }
@@ -156,7 +164,7 @@ impl Applier {
         self.serve_watchers(Watches::ready).map(|()| true)
     }
 
-    /// Takes the queries, unless they are due and one of them is long.
+    /// Takes the queries, unless they are due, and too many or long.
     fn query_short(&mut self, queries: &mut Option<QueryGroup>) -> Result<bool, ApplyError> {
         let next = self.replica.next();
         let Some(group) = queries.take_if(|it| it.next > next || self.is_short(it)) else {
@@ -171,15 +179,17 @@ impl Applier {
     }
 
     fn are_ready_queries_short(&self) -> bool {
-        let mut bytes = 0;
+        let (mut bytes, mut calls) = (0, 0);
         self.waiting.range(..=self.replica.next()).flat_map(|(_, groups)| groups).all(|group| {
             bytes += group.size();
-            bytes <= WAITING_BYTES_MAX && self.is_short(group)
+            calls += group.queries.len();
+            bytes <= WAITING_BYTES_MAX && calls <= CALLS_MAX && self.is_short(group)
         })
     }
 
     fn is_short(&self, group: &QueryGroup) -> bool {
-        group.queries.iter().all(|(_, query)| self.replica.is_short_query(query))
+        group.queries.len() <= CALLS_MAX
+            && group.queries.iter().all(|(_, query)| self.replica.is_short_query(query))
     }
 }
 

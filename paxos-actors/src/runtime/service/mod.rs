@@ -109,6 +109,11 @@ impl AnyService {
     }
 }
 
+/// The number of commands and other operations in a value.
+pub(crate) fn count_operations(value: &Value) -> usize {
+    logged_command::operations(value).map_or(0, |it| it.entries.len())
+}
+
 /// Why a replica has stopped before the end of a slot. It must not be used again.
 pub(crate) enum ApplyError {
     Undecodable(Undecodable),
