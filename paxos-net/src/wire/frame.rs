@@ -98,6 +98,8 @@ const ARRIVED_ONE_IN: usize = 8;
 pub struct FrameDecoder {
     /// The start of a large frame, and its length. It precedes `received`.
     large: Option<(Vec<u8>, usize)>,
+    /// Whether a large frame may get its memory before it is complete.
+    allocates_early: bool,
     received: BytesMut,
     limit: usize,
 }
@@ -105,7 +107,7 @@ pub struct FrameDecoder {
 impl FrameDecoder {
     /// A decoder that rejects frames longer than `limit`.
     pub fn new(limit: usize) -> Self {
-        FrameDecoder { large: None, received: BytesMut::new(), limit }
+        FrameDecoder { large: None, allocates_early: true, received: BytesMut::new(), limit }
     }
 
     /// Adds received bytes.
@@ -133,7 +135,8 @@ impl FrameDecoder {
             return Err(FrameTooLarge { length, limit: self.limit });
         }
         let arrived = length.min(self.received.len() - HEADER);
-        if length >= SHARED_BYTES_MIN && arrived >= length / ARRIVED_ONE_IN {
+        let needed = if self.allocates_early { length / ARRIVED_ONE_IN } else { length };
+        if length >= SHARED_BYTES_MIN && arrived >= needed {
             let mut frame = Vec::with_capacity(length);
             frame.extend_from_slice(&self.received[HEADER..][..arrived]);
             self.large = Some((frame, length));
@@ -259,6 +262,7 @@ impl FrameReader {
             read.add(*lane, self.chunks[..count].iter().map(Bytes::len).sum());
         }
         self.unread = 0..count;
+        self.decoder.allocates_early = self.incomplete.as_ref().is_none_or(|it| it.total.is_low());
         Ok(())
     }
 }
@@ -280,6 +284,11 @@ impl IncompleteTotal {
         let bytes = AtomicUsize::new(0);
         let count = AtomicUsize::new(0);
         Arc::new(IncompleteTotal { limit, bytes, count })
+    }
+
+    /// Whether a frame may get its memory early. Such frames then take about half of the limit.
+    fn is_low(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) < self.limit / (2 * ARRIVED_ONE_IN)
     }
 }
 
@@ -667,6 +676,21 @@ mod tests {
             }
             assert_eq!((shared, decoder.size()), (vec![false, true, false, false, true], 0));
         }
+    }
+
+    #[test]
+    fn stalled_frames_allocate_at_most_half_of_the_limit_early() {
+        let (total, mut early) = (IncompleteTotal::new(1 << 20), 0);
+        for _ in 0..100 {
+            let mut decoder = FrameDecoder::new(1 << 20);
+            decoder.allocates_early = total.is_low();
+            decoder.push(&(64_u32 << 10).to_le_bytes());
+            decoder.push(&[0; 8 << 10]);
+            assert_eq!(decoder.next_frame(), Ok(None));
+            total.bytes.fetch_add(decoder.size(), Ordering::Relaxed);
+            early += decoder.large.map_or(0, |(frame, _)| frame.capacity());
+        }
+        assert_eq!(early, 512 << 10);
     }
 
     #[test]
