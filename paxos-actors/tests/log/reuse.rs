@@ -70,8 +70,12 @@ fn acknowledged_records_survive_a_crash_at_every_step_of_a_reuse() {
         for seed in 0..4 {
             let crashed = Machine::with(machine.copy());
             cut_power(&crashed.disk, changes * 4 + seed);
-            let recovered = open(crashed.disk).unwrap().1;
-            ledger.clone().accept(&recovered, &format!("{changes} changes, seed {seed}"));
+            let (mut ledger, what) = (ledger.clone(), format!("{changes} changes, seed {seed}"));
+            let (mut log, recovered) = open(crashed.disk.clone()).unwrap();
+            ledger.accept(&recovered, &what);
+            write(&mut log, &mut ledger, 5).unwrap();
+            cut_power(&crashed.disk, seed);
+            ledger.accept(&open(crashed.disk).unwrap().1, &what);
         }
         if written.is_ok() {
             break;
