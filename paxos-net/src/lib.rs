@@ -98,15 +98,3 @@ pub use {
 
 #[doc(hidden)]
 pub use compat::*;
-
-/// Whether a design is on. `PAXOS_WITHOUT=a,b` turns designs off, to compare them in one build.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! design {
-    ($name:literal) => {{
-        static ON: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
-            !std::env::var("PAXOS_WITHOUT").unwrap_or_default().split(',').any(|it| it == $name)
-        });
-        *ON
-    }};
-}
