@@ -98,7 +98,7 @@ impl RoundTrips {
     ///
     /// QUIC subtracts the time for which the peer held the acknowledgement, unless the rest is
     /// below its minimum. So the fastest round trips of a calm link seem to be the slowest ones.
-    /// Such a sample counts as the minimum.
+    /// Such a sample counts as the minimum. One that was not held for even 8 µs looks the same.
     fn last_sample(&self, quic: QuicEstimate) -> Duration {
         let before = self.smoothed.unwrap_or(quic.smoothed);
         let sample = (8 * quic.smoothed).saturating_sub(7 * before);
