@@ -368,6 +368,9 @@ impl Handler<LogInput> for LogActor {
                     job.then.extend(persist.then);
                 }
                 if self.repeats_report(&job) {
+                    if self.router.load.is_database(DiskSpace::Full) {
+                        self.schedule_check(context);
+                    }
                     return;
                 }
             }
@@ -578,7 +581,7 @@ impl Queue {
     fn idle(&mut self) -> Result<(), LogError> {
         // A node that has stopped at a fork may write no further group.
         unless_full(self.store_forks())?;
-        unless_full(self.log.idle()).map(|_| ())
+        unless_full(self.log.idle_briefly()).map(|_| ())
     }
 
     /// The main loop of the log thread: collects the pending jobs, appends them, syncs once, and

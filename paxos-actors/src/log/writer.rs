@@ -172,8 +172,17 @@ impl Log {
     /// # Errors
     /// See [`LogError`].
     pub fn idle(&mut self) -> Result<bool, LogError> {
+        self.idle_with(self.idle_removals_max())
+    }
+
+    /// Like [`Log::idle`], but removes only a few files, because the next vote waits for that.
+    pub(crate) fn idle_briefly(&mut self) -> Result<bool, LogError> {
+        self.idle_with(RETAINED_REMOVALS_MAX)
+    }
+
+    fn idle_with(&mut self, removals_max: usize) -> Result<bool, LogError> {
         self.stop_on_error(|log| {
-            log.remove_released(log.idle_removals_max())?;
+            log.remove_released(removals_max)?;
             if !log.unmarked {
                 return Ok(false);
             }
