@@ -8,6 +8,7 @@ mod database;
 mod distant_clients;
 mod fuzz_corpus;
 mod idle;
+mod large_commands;
 mod linearizability;
 mod lock_expiry;
 mod model;
