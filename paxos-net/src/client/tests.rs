@@ -247,3 +247,26 @@ async fn a_client_opens_and_uses_all_of_its_connections() {
     }
     assert_eq!(used.len(), 3);
 }
+
+#[tokio::test]
+async fn a_busy_node_ends_a_call_only_under_a_call_limit() {
+    let (service, _endpoint, client) = node_and_client(1);
+    let limited = client.clone().with_call_limit(1);
+    let (busy, reply) = (Err(ClientError::Busy), Ok(Bytes::new()));
+    // The first call waits for a connection, and the second one finds it open.
+    for (client, expected) in [(&limited, &busy), (&limited, &busy), (&client, &reply)] {
+        let refuse_once = async {
+            let mut next = Response::Refused(Refused::Busy);
+            loop {
+                let (caller, ClientRequest { id, .. }) = service.next().await;
+                caller.replies.send(vec![ClientResponse { id, leader: None, response: next }]);
+                next = Response::Done(Outcome::Replied(Bytes::new()));
+            }
+        };
+        let result = tokio::select! {
+            result = client.execute_in(SessionId(1), 1, Bytes::new()) => result,
+            never = refuse_once => never,
+        };
+        assert_eq!(&result, expected);
+    }
+}
