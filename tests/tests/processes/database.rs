@@ -73,9 +73,17 @@ async fn spawn(cluster: &Cluster, faults: DatabaseFaults) -> NodeHandle {
     node.database(faults).spawn().await.unwrap()
 }
 
+/// Whether a process may use transparent huge pages; `None` if the system does not report it.
+pub fn allows_huge_pages(process: u32) -> Option<bool> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    status.lines().find_map(|line| Some(line.strip_prefix("THP_enabled:")?.trim() == "1"))
+}
+
 #[test]
 fn commands_keys_and_timers_survive_a_kill_of_all_nodes() {
     let mut cluster = started();
+    let disabled = allows_huge_pages(std::process::id()).map(|_| false);
+    assert_eq!(allows_huge_pages(cluster.node(1).id()), disabled, "huge pages with a database");
     incr_often(&cluster, 0..40);
     assert_eq!(incr(&cluster, "timer", TIMER), 1);
     cluster.kill_all();

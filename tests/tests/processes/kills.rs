@@ -4,6 +4,8 @@
 use paxos_tests::processes::{Cluster, Load, RoleLayout, until};
 use serde_json::Value;
 
+use crate::database::allows_huge_pages;
+
 const CLIENTS: u64 = 8;
 /// Number of increments that prove progress.
 const PROGRESS: u64 = 200;
@@ -60,7 +62,10 @@ fn kill_the_leader_under_load(cluster: &mut Cluster) {
 
 #[test]
 fn the_service_survives_a_killed_leader_and_the_restarted_node_catches_up() {
-    kill_the_leader_under_load(&mut Cluster::started());
+    let mut cluster = Cluster::started();
+    let inherited = allows_huge_pages(std::process::id());
+    assert_eq!(allows_huge_pages(cluster.node(1).id()), inherited, "huge pages without a database");
+    kill_the_leader_under_load(&mut cluster);
 }
 
 #[test]
