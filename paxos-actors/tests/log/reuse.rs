@@ -3,7 +3,7 @@
 use paxos_actors::log::{
     Directory, Disk, Inspection, Log, LogError, LogOptions, OpenError, SegmentReport, format,
 };
-use paxos_core::Recovered;
+use paxos_core::{Record, Recovered, Value};
 
 use crate::crash::Ledger;
 use crate::support::*;
@@ -19,10 +19,23 @@ fn open(disk: impl Disk + Send + 'static) -> Result<(Log, Recovered), OpenError>
 
 /// Two groups fill a segment. Each is shorter than the one that it overwrites.
 fn write(log: &mut Log, ledger: &mut Ledger, groups: usize) -> Result<(), LogError> {
+    write_with_ending(log, ledger, groups, &[])
+}
+
+/// `ending` replaces the last bytes of each value.
+fn write_with_ending(
+    log: &mut Log,
+    ledger: &mut Ledger,
+    groups: usize,
+    ending: &[u8],
+) -> Result<(), LogError> {
     for _ in 0..groups {
         let slot = ledger.groups.len() as u64 + 3;
         let value = "v".repeat(60_000 - 500 * slot as usize);
-        let group = vec![accepted(slot, 1, &value), trimmed(slot - 2)];
+        let mut group = vec![accepted(slot, 1, &value), trimmed(slot - 2)];
+        if let Record::Accepted { value: Value::Commands(batch), .. } = &mut group[0] {
+            batch.bytes = [&batch.bytes[ending.len()..], ending].concat().into();
+        }
         ledger.groups.push(group.clone());
         log.append(&group)?;
         ledger.acknowledged = ledger.groups.len();
@@ -93,4 +106,30 @@ fn a_terminator_does_not_hide_a_lost_write() {
     log.idle().unwrap();
     machine.change(&name, |bytes| bytes[end..][..512].copy_from_slice(&before[end..][..512]));
     assert!(matches!(open(machine.disk), Err(OpenError::Damaged { .. })));
+}
+
+#[test]
+fn a_terminator_completes_no_frame_in_an_old_command() {
+    // A first log shows where the last byte of the terminator lies in an old value.
+    let machine = Machine::new();
+    drop(filled(machine.disk.clone()));
+    let last = last_segment(machine.disk.clone());
+    let bytes = machine.bytes(&machine.segments_and_spares().0.pop().unwrap());
+    let offset = last.end + 39;
+    let old = bytes[offset as usize + 1..].iter().take_while(|byte| **byte == b'v').count();
+    assert!(bytes[offset as usize] == 0xff && old > 300, "{old}");
+
+    // This frame lacks only that byte. Its mark would report synced groups as lost.
+    let (group, mut ending) = (1000_u64.to_le_bytes(), vec![b'v'; 1 + old]);
+    ending[..24].copy_from_slice([[0xff, 0, 0, 0, 1, 0, 0, 0], group, group].as_flattened());
+    let owner = [&CLUSTER.0.to_le_bytes()[..], &NODE.0.to_le_bytes()].concat();
+    let place = [&last.number.to_le_bytes()[..], &offset.to_le_bytes()].concat();
+    let crc = crc32c::crc32c(&[&owner[..], &place, &ending[..28], &ending[32..][..0xff]].concat());
+    ending[28..32].copy_from_slice(&crc.to_le_bytes());
+    ending[0] = 0;
+
+    let (machine, mut ledger) = (Machine::new(), Ledger::default());
+    let (mut log, _) = open(machine.disk.clone()).unwrap();
+    write_with_ending(&mut log, &mut ledger, GROUPS, &ending).unwrap();
+    ledger.accept(&open(machine.disk).unwrap().1, "after a stop");
 }
