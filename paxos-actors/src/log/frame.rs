@@ -141,6 +141,11 @@ pub(super) fn size(bytes: &[u8]) -> Option<usize> {
     bytes.first_chunk().map(|head| HEADER + (u32_at(head, 0) as usize).min(2 * BODY_MAX))
 }
 
+/// The group in the unchecked header that begins these bytes, if it has the known version.
+pub(super) fn group(bytes: &[u8]) -> Option<u64> {
+    bytes.first_chunk::<HEADER>().filter(|head| head[4] == VERSION).map(|head| u64_at(head, 8))
+}
+
 /// Like [`parse`], for the bytes of a segment from `offset` on.
 pub(super) fn parse_start(
     checksum: Checksum,

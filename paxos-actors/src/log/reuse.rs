@@ -22,12 +22,15 @@ const CHECKED_MIN: usize = 1 << 10;
 
 /// Decides whether a file may keep its old content when it becomes a certain segment.
 ///
-/// Invariant: it may only if no offset has a valid frame of that segment. So neither chance nor
-/// the bytes of a command can add a record or a mark to the log.
+/// Invariant: it may only if no offset has a valid frame of that segment, or a header with a group
+/// that a start would accept. A terminator or a sector of zeros could complete such a frame.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentReuse {
     pub(super) checksum: Checksum,
     pub(super) segment: u32,
+    /// A start accepts no group outside these bounds in that segment.
+    pub(super) group_min: u64,
+    pub(super) group_max: u64,
 }
 
 impl SegmentReuse {
@@ -44,6 +47,10 @@ impl SegmentReuse {
             let chunk = &mut chunk[..(CHUNK + HEADER).min(size - start)];
             read(chunk, start).ok()?;
             for at in possible_headers(chunk) {
+                let groups = self.group_min..=self.group_max;
+                if frame::group(&chunk[at..]).is_some_and(|group| groups.contains(&group)) {
+                    return None;
+                }
                 let (offset, length) = (start + at, frame::size(&chunk[at..])?);
                 budget = budget.checked_sub(CHECKED_MIN)?;
                 if length == HEADER || length > size - offset {
@@ -97,7 +104,8 @@ mod tests {
             bytes.copy_from_slice(&file[at..][..bytes.len()]);
             Ok(())
         };
-        SegmentReuse { checksum: checksum(), segment }.check(file.len(), read).is_some()
+        let reuse = SegmentReuse { checksum: checksum(), segment, group_min: 10, group_max: 99 };
+        reuse.check(file.len(), read).is_some()
     }
 
     #[test]

@@ -563,7 +563,13 @@ impl Log {
         let frames = self.group - std::mem::replace(&mut self.prepared_after, self.group);
         self.is_next_reused = self.next != NEXT && (1..=size / LARGE_FRAME).contains(&frames);
         if self.is_next_reused {
-            let reuse = SegmentReuse { checksum: self.checksum, segment: self.segment + 1 };
+            let reuse = SegmentReuse {
+                checksum: self.checksum,
+                segment: self.segment + 1,
+                group_min: self.group,
+                // The groups of both segments, and those that the search of a torn tail allows.
+                group_max: self.group + (self.capacity + size) / HEADER as u64 + size,
+            };
             self.disk.prepare_reused(&self.next, size, reuse);
         } else {
             self.disk.prepare(&self.next, size);
