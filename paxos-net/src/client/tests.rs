@@ -264,6 +264,7 @@ async fn a_busy_node_ends_a_call_only_under_a_call_limit() {
             }
         };
         let result = tokio::select! {
+            biased;
             result = client.execute_in(SessionId(1), 1, Bytes::new()) => result,
             never = refuse_once => never,
         };
