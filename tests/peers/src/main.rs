@@ -1,7 +1,7 @@
 //! Compares the counter with etcd, openraft, raft-rs, OmniPaxos and the practical limit.
 //!
-//! The limit is [`limit`]: three processes that replicate commands over QUIC with the same threads,
-//! batches and syncs, but without Paxos, sessions, a state and client certificates.
+//! The limit is [`limit`]: three processes that replicate commands over QUIC with the same threads
+//! and syncs, but without Paxos, sessions, a state and client certificates.
 //!
 //! The systems run in turn, in several rounds, because other programs may use the machine too. So
 //! compare the ratios, not the figures themselves.
