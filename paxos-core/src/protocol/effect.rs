@@ -108,7 +108,7 @@ pub enum ExtendedEffect {
     /// This node has sent its heartbeats. Periodic work that is done now needs no wake-up and no
     /// packet of its own. Only a role [`with_beat`](crate::Election::with_beat) reports it.
     Beat {
-        /// The peers whose heartbeats arrive in time. Until the next beat, they need no probes.
+        /// The peers with punctual heartbeats. Until the next beat, they need no probes.
         punctual: Vec<NodeId>,
     },
 }

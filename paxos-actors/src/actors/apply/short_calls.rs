@@ -1,5 +1,5 @@
 //! Runs the [short calls](paxos_core::StateMachine::HAS_SHORT_CALLS) of a service on the thread of
-//! the roles, which saves two wake-ups for each batch. All other work goes on to the apply actor.
+//! the roles, which saves two wake-ups for each batch. The apply actor does all other work.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};

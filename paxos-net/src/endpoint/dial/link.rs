@@ -190,7 +190,7 @@ impl Links {
         self.open.lock().iter().map(|(peer, link)| (*peer, measure(link))).collect()
     }
 
-    /// Names the peers whose heartbeats arrive in time. Until the next call, their links send no
+    /// Names the peers with punctual heartbeats. Until the next call, their links send no
     /// probes, if they are near and their packets are acknowledged.
     pub fn set_punctual(&self, peers: &[NodeId]) {
         for (peer, link) in self.open.lock().iter() {

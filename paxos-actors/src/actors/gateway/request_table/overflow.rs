@@ -10,7 +10,7 @@ use crate::actors::gateway::pending::Connection;
 /// One connection may use one of this many parts of the memory.
 const CONNECTION_PARTS: usize = 32;
 
-/// The number of connections whose refusals are counted. The oldest one is dropped first.
+/// Refusals are counted for this many connections. The oldest one is dropped first.
 const REFUSED_CONNECTIONS_MAX: usize = 4096;
 
 /// Further refusals give a connection no further advantage.

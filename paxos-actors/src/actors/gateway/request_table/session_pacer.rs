@@ -23,7 +23,7 @@ const TURN_DELAY_MAX: Duration = Duration::from_millis(20);
 /// Clients count as active for this long after a command or a query.
 const ACTIVE_TIME: Duration = Duration::from_millis(100);
 
-/// The number of connections whose sessions are counted. The oldest one is dropped first.
+/// Sessions are counted for this many connections. The oldest one is dropped first.
 const CONNECTIONS_MAX: usize = 16_384;
 
 /// Holds the requests for sessions of paced connections.
