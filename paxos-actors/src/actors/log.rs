@@ -5,28 +5,24 @@
 //! checks whether writes make progress and reports the condition of the disk to the election role,
 //! which then transfers leadership to another node. The router limits the queue meanwhile.
 
+mod queue;
 mod reads;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{
-    DiskCondition, Envelope, ExtendedInput, Fork, FrameworkVersion, LocalMessage, Message, Record,
-    Synced, Value,
-};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
+use paxos_core::{DiskCondition, LocalMessage, Message, Record, Synced};
 
+use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::chosen_log::ReadSegments;
-use crate::runtime::environment::{NodeStep, Writes};
+use crate::runtime::environment::Writes;
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
 use crate::runtime::messages::LogInput;
@@ -35,9 +31,6 @@ use crate::runtime::upkeep::{RaiseFormat, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::log_actor";
-
-/// A group accepts no further jobs once it has this many bytes of payload.
-const GROUP_BYTES: usize = 4 << 20;
 
 /// The record that a slot is chosen waits up to this long for the next job. It needs no sync and no
 /// message depends on it, so it is not worth a wake-up of the thread and a write.
@@ -105,23 +98,6 @@ struct Progress {
     condition: DiskCondition,
     /// Whether the next check is scheduled.
     checking: bool,
-}
-
-/// The records and dependent messages of one [`LogInput`].
-#[derive(Default)]
-struct Job {
-    bytes: usize,
-    records: Vec<Record>,
-    then: Vec<Envelope>,
-    done: Option<oneshot::Sender<()>>,
-    /// The version with which to mark the data directory.
-    format: Option<FrameworkVersion>,
-    /// The length of leases to store.
-    lease: Option<Duration>,
-    /// The forks to store.
-    forks: Option<Vec<Fork>>,
-    /// The job writes nothing and only retries a full disk.
-    retry: bool,
 }
 
 impl LogActor {
@@ -432,12 +408,6 @@ fn size(record: &Record) -> usize {
     }
 }
 
-/// Whether this node has learned an empty batch without a vote for it. The guard of membership
-/// changes proposes such batches, and must find out whether the disk of a learner syncs.
-fn is_probe(record: &Record) -> bool {
-    matches!(record, Record::Chosen { value: Some(Value::Commands(it)), .. } if it.bytes.is_empty())
-}
-
 impl Delayed {
     fn finish(&mut self) -> Result<(), LogError> {
         self.writing.take().map_or(Ok(()), |group| self.queue.write(group))
@@ -455,207 +425,6 @@ impl Delayed {
     }
 }
 
-/// The log and its pending jobs.
-struct Queue {
-    log: Log,
-    router: SharedRouter,
-    jobs: VecDeque<Job>,
-    /// A group that could not be written because the disk is full. Later groups wait too, because
-    /// an accepted value may depend on a record in an earlier group.
-    held: Option<SyncGroup>,
-    /// A length of leases that is not stored yet. If the disk is full, a later group stores it.
-    lease: Option<Duration>,
-    /// The same for forks.
-    forks: Option<Vec<Fork>>,
-    /// Whether the disk may have space again.
-    retry: bool,
-    done: Arc<AtomicU64>,
-}
-
-impl Queue {
-    fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
-        let jobs = VecDeque::new();
-        Queue { log, router, jobs, held: None, lease: None, forks: None, retry: false, done }
-    }
-
-    fn add(&mut self, mut job: Job) {
-        self.lease = job.lease.or(self.lease);
-        self.forks = job.forks.take().or(self.forks.take());
-        match job.retry {
-            true => self.look_for_space(),
-            false => self.jobs.push_back(job),
-        }
-    }
-
-    fn look_for_space(&mut self) {
-        self.done.fetch_add(1, Ordering::Relaxed);
-        let space = self.log.space();
-        if space > DiskSpace::Enough {
-            self.log.look_for_space();
-        }
-        self.retry = space == DiskSpace::Enough;
-        self.router.set_space(if self.held.is_some() { DiskSpace::Full } else { space });
-    }
-
-    /// The next group, if one can be written.
-    fn next(&mut self) -> Option<SyncGroup> {
-        if self.held.is_some() {
-            return if std::mem::take(&mut self.retry) { self.held.take() } else { None };
-        }
-        let first = self.jobs.pop_front()?;
-        Some(SyncGroup::of(first, || self.jobs.pop_front()))
-    }
-
-    /// Writes a group and sends the messages that depend on it. If the disk is full, keeps the
-    /// group for a retry.
-    fn write(&mut self, group: SyncGroup) -> Result<(), LogError> {
-        // Status reports contain this duration, so it must follow virtual time too.
-        let begun = Instant::now();
-        let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
-        // Groups without a sync take microseconds, and would hide a slow disk.
-        if group.records.iter().any(Record::needs_sync) {
-            self.router.load.add_write(begun.elapsed());
-        }
-        match written {
-            Err(LogError::NoSpace { path }) => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    path = %path.display(), "no space left for the log"
-                );
-                self.held = Some(group);
-                self.router.set_space(DiskSpace::Full);
-                return Ok(());
-            }
-            written => written?,
-        }
-        self.done.fetch_add(group.jobs, Ordering::Relaxed);
-        self.router.load.writing.fetch_sub(group.bytes, Ordering::Relaxed);
-        self.router.observe(&NodeStep::Written(&group.records));
-        self.router.dispatch(group.then);
-        for waiting in group.done {
-            // The receiver may have been dropped.
-            waiting.send(()).ok();
-        }
-        if let Some(version) = group.format {
-            // If the disk is full, the next start repeats it. Meanwhile, an old program stops at
-            // the first entry or snapshot that it does not support.
-            unless_full(self.log.raise_format(version))?;
-            self.router.upkeep.send(UpkeepInput::FormatStored(self.log.version()));
-        }
-        unless_full(self.store_lease())?;
-        unless_full(self.store_forks())?;
-        // No message depends on this. If the node crashes first, the next group repeats it.
-        let segments = unless_full(self.log.release())?;
-        if segments > 0 {
-            tracing::info!(target: LOG_TARGET, segments, "removed trimmed segments from the log");
-        }
-        self.router.set_space(self.log.space());
-        Ok(())
-    }
-
-    fn store_lease(&mut self) -> Result<(), LogError> {
-        if let Some(length) = self.lease {
-            self.log.store_lease(length)?;
-            self.lease = None;
-            self.router.send_to_roles(ExtendedInput::LeaseStored);
-        }
-        Ok(())
-    }
-
-    fn store_forks(&mut self) -> Result<(), LogError> {
-        if let Some(forks) = &self.forks {
-            self.log.store_forks(forks.clone())?;
-            self.forks = None;
-        }
-        Ok(())
-    }
-
-    fn write_waiting(&mut self) -> Result<(), LogError> {
-        while let Some(group) = self.next() {
-            self.write(group)?;
-        }
-        Ok(())
-    }
-
-    /// Durably marks the last group as synced.
-    fn idle(&mut self) -> Result<(), LogError> {
-        // A node that has stopped at a fork may write no further group.
-        unless_full(self.store_forks())?;
-        unless_full(self.log.idle_briefly()).map(|_| ())
-    }
-
-    /// The main loop of the log thread: collects the pending jobs, appends them, syncs once, and
-    /// sends the messages that depend on them.
-    fn write_all(&mut self, jobs: &Receiver<Job>) -> Result<(), LogError> {
-        let mut idle = false;
-        loop {
-            let first = if idle {
-                jobs.recv().map_err(|_| RecvTimeoutError::Disconnected)
-            } else {
-                jobs.recv_timeout(IDLE)
-            };
-            idle = first.is_err();
-            match first {
-                Ok(job) => {
-                    self.add(job);
-                    loop {
-                        jobs.try_iter().for_each(|job| self.add(job));
-                        let Some(group) = self.next() else { break };
-                        self.write(group)?;
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => self.idle()?,
-                Err(RecvTimeoutError::Disconnected) => {
-                    if let Err(error) = self.idle() {
-                        tracing::error!(
-                            target: LOG_TARGET,
-                            %error, "cannot mark the last group of the log as synced"
-                        );
-                    }
-                    return Ok(());
-                }
-            }
-        }
-    }
-}
-
-/// Ignores a full disk. For optional work that can be done later.
-fn unless_full<T: Default>(done: Result<T, LogError>) -> Result<T, LogError> {
-    match done {
-        Err(LogError::NoSpace { .. }) => Ok(T::default()),
-        done => done,
-    }
-}
-
-/// The jobs that are written and synced together.
-#[derive(Default)]
-struct SyncGroup {
-    jobs: u64,
-    bytes: usize,
-    records: Vec<Record>,
-    then: Vec<Envelope>,
-    done: Vec<oneshot::Sender<()>>,
-    format: Option<FrameworkVersion>,
-}
-
-impl SyncGroup {
-    /// Combines a job with the following ones, up to the size limit of a group.
-    fn of(first: Job, mut next: impl FnMut() -> Option<Job>) -> Self {
-        let mut group = SyncGroup::default();
-        let mut job = Some(first);
-        while let Some(Job { bytes, records, then, done, format, .. }) = job {
-            group.jobs += 1;
-            group.bytes += bytes;
-            group.records.extend(records);
-            group.then.extend(then);
-            group.done.extend(done);
-            group.format = group.format.max(format);
-            job = if group.bytes < GROUP_BYTES { next() } else { None };
-        }
-        group
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use std::collections::BTreeMap;
@@ -663,10 +432,11 @@ pub(crate) mod tests {
 
     use paxos_core::upkeep::UpkeepStatus;
     use paxos_core::{
-        Ballot, Batch, ClusterId, ForkCheck, MemberRole, Membership, NodeId, PeerRun, Persist,
-        Slot, Time, Value,
+        Ballot, Batch, ClusterId, Envelope, ForkCheck, FrameworkVersion, MemberRole, Membership,
+        NodeId, PeerRun, Persist, Slot, Time, Value,
     };
     use tokio::sync::mpsc::unbounded_channel;
+    use tokio::sync::oneshot;
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
@@ -791,24 +561,5 @@ pub(crate) mod tests {
             changes.push(disk.lock().changes());
         }
         assert!(changes[5] < changes[15] && changes[15] == changes[39], "{changes:?}");
-    }
-
-    #[actix_rt::test]
-    async fn a_learner_syncs_the_probe_of_the_guard_but_no_commands() {
-        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
-        let genesis = Membership::of_voters([(NodeId(2), "h2:1".to_owned())]).unwrap();
-        let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
-        format(&mut disk, &identity).unwrap();
-        let options = LogOptions { segment_bytes: 4096, ..LogOptions::default() };
-        let log = Log::open(Box::new(disk), cluster, node, options).unwrap().0;
-        let mut queue = Queue::new(log, router(), Arc::default());
-        queue.idle().unwrap();
-        for (slot, bytes, is_synced) in [(1, "command", false), (2, "", true)] {
-            let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: bytes.into() };
-            let value = Some(Value::Commands(batch));
-            let records = vec![Record::Chosen { slot: Slot(slot), ballot: Ballot::ZERO, value }];
-            queue.write(SyncGroup { records, ..SyncGroup::default() }).unwrap();
-            assert_eq!(queue.log.idle().unwrap(), is_synced);
-        }
     }
 }
