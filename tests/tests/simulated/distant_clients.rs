@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 const MS: Duration = Duration::from_millis(1);
 
-/// Runs a scenario with three nodes at this round trip from each other, once they have a leader.
-fn three_nodes(between: Duration, scenario: impl AsyncFnOnce(&mut Cluster)) {
+/// Runs a scenario with three new nodes at this round trip from each other.
+pub fn three_new_nodes(between: Duration, scenario: impl AsyncFnOnce(&mut Cluster)) {
     in_virtual_time(async {
         let voters = Setup::of_voters(3, MS).unwrap();
         let setup = Setup { service: CounterKind::Padded, snapshot_bytes: 64 << 20, ..voters };
@@ -26,9 +26,16 @@ fn three_nodes(between: Duration, scenario: impl AsyncFnOnce(&mut Cluster)) {
         for node in cluster.nodes() {
             cluster.start(node).unwrap();
         }
-        sleep(1000 * MS + 15 * between).await;
         scenario(&mut cluster).await;
         cluster.check().await.unwrap();
+    });
+}
+
+/// The same, once they have a leader.
+fn three_nodes(between: Duration, scenario: impl AsyncFnOnce(&mut Cluster)) {
+    three_new_nodes(between, async move |cluster| {
+        sleep(1000 * MS + 15 * between).await;
+        scenario(cluster).await;
     });
 }
 

@@ -4,28 +4,19 @@ use std::time::Duration;
 
 use paxos_net::Client;
 use paxos_net::client::ClientError;
-use paxos_virtual::{
-    Cluster, CounterKind, LinkProfile, PaddedAdd, PaddedSum, Printed, Setup, Trace, address_of,
-    address_of_client, in_virtual_time,
-};
+use paxos_virtual::{Cluster, PaddedAdd, PaddedSum, address_of, address_of_client};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+
+use crate::distant_clients::three_new_nodes;
 
 const MS: Duration = Duration::from_millis(1);
 
 /// Runs a scenario with three nodes at this round trip from each other.
 fn with_stable_leader(between: Duration, scenario: impl AsyncFnOnce(&mut Cluster)) {
-    in_virtual_time(async {
-        let voters = Setup::of_voters(3, MS).unwrap();
-        let setup = Setup { service: CounterKind::Padded, snapshot_bytes: 64 << 20, ..voters };
-        let mut cluster = Cluster::of(&setup, 1, Trace::new(Printed::Nothing)).unwrap();
-        cluster.set_links(LinkProfile::of(between));
-        for node in cluster.nodes() {
-            cluster.start(node).unwrap();
-        }
+    three_new_nodes(between, async move |cluster| {
         cluster.settle(between).await.unwrap();
-        scenario(&mut cluster).await;
-        cluster.check().await.unwrap();
+        scenario(cluster).await;
     });
 }
 
