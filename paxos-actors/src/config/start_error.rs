@@ -154,7 +154,7 @@ impl StartError {
     /// directory or a wrong program is no such proof.
     pub(crate) fn is_lost_data(&self) -> bool {
         if let StartError::Database(DatabaseError::Io { source, .. }) = self {
-            return source.get_ref().is_some_and(|cause| cause.is::<DatabaseDamage>());
+            return DatabaseDamage::is_cause_of(source);
         }
         matches!(
             self,

@@ -11,12 +11,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum DatabaseError {
     /// A call has failed.
-    #[error(
-        "the database in {} failed: {source}. Check the disk and its free space, and restart the \
-         node. If the database is damaged, move that folder away first. If every node fails at the \
-         same command, the service must return this error as a reply",
-        path.display()
-    )]
+    #[error("the database in {} failed: {source}. {}", path.display(), advice(source))]
     Io {
         /// The folder of the database.
         path: PathBuf,
@@ -72,10 +67,35 @@ impl DatabaseDamage {
     pub fn new(reason: impl ToString) -> Self {
         DatabaseDamage(reason.to_string())
     }
+
+    pub(crate) fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<DatabaseDamage>())
+    }
 }
 
 impl From<DatabaseDamage> for io::Error {
     fn from(damage: DatabaseDamage) -> Self {
         io::Error::other(damage)
+    }
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    if DatabaseDamage::is_cause_of(error) {
+        return "It is damaged: check the disk, move that folder away, and restart the node";
+    }
+    "Check the disk and its free space, and restart the node. If the database is damaged, move \
+     that folder away first. If every node fails at the same command, the service must return \
+     this error as a reply"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certain_damage_gets_no_advice_about_commands() {
+        let text = |source| DatabaseError::Io { path: "database".into(), source }.to_string();
+        assert!(text(DatabaseDamage::new("a wrong page").into()).ends_with("restart the node"));
+        assert!(text(io::Error::other("no such table")).ends_with("as a reply"));
     }
 }
