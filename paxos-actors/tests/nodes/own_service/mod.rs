@@ -12,5 +12,6 @@ mod old_disk;
 mod panics_and_hangs;
 mod replays;
 mod restores;
+mod short_calls;
 mod timers;
 mod upgrades;
