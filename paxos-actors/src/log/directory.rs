@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -13,7 +13,6 @@ use rustix::fs::OFlags;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
 use super::own_files::{IDENTITY, OwnFiles};
-use super::reuse::SegmentReuse;
 use super::segment::{self, SEGMENT_BYTES_MAX};
 use super::{parallel, snapshot_file, system};
 
@@ -167,31 +166,6 @@ impl Directory {
         self.own.iter().for_each(|own| own.forget(&self.join(name)));
     }
 
-    fn begin_preparing(&mut self, name: &str, size: u64, reuse: Option<SegmentReuse>) {
-        self.finish_preparing();
-        self.close(name);
-        let path = self.join(name);
-        let builder = thread::Builder::new().name("log-prepare".to_owned());
-        let (sender, pauses) = channel();
-        // The first file is needed soon, and nothing else uses the disk yet.
-        let sender = Some(sender).filter(|_| self.written > 0);
-        let has_large_writes = self.written > self.writes * LARGE_WRITE;
-        (self.prepared_size, self.written, self.writes) = (size, 0, 0);
-        let thread = builder.spawn(move || {
-            create_segment(&path, size, reuse, has_large_writes, &pauses).inspect_err(|error| {
-                if is_no_space(error) {
-                    // An incomplete file is useless, and snapshots may need the space.
-                    fs::remove_file(&path).ok();
-                }
-            })
-        });
-        let making = match thread {
-            Ok(thread) => Preparing::Running(thread, sender),
-            Err(error) => Preparing::Ended(Err(error)),
-        };
-        self.preparing = Some((name.to_owned(), making));
-    }
-
     fn finish_preparing(&mut self) -> Option<(String, Result<File, DiskError>)> {
         let (name, making) = self.preparing.take()?;
         let path = self.join(&name);
@@ -219,11 +193,28 @@ impl Disk for Directory {
     }
 
     fn prepare(&mut self, name: &str, size: u64) {
-        self.begin_preparing(name, size, None);
-    }
-
-    fn prepare_reused(&mut self, name: &str, size: u64, reuse: SegmentReuse) {
-        self.begin_preparing(name, size, Some(reuse));
+        self.finish_preparing();
+        self.close(name);
+        let path = self.join(name);
+        let builder = thread::Builder::new().name("log-prepare".to_owned());
+        let (sender, pauses) = channel();
+        // The first file is needed soon, and nothing else uses the disk yet.
+        let sender = Some(sender).filter(|_| self.written > 0);
+        let has_large_writes = self.written > self.writes * LARGE_WRITE;
+        (self.prepared_size, self.written, self.writes) = (size, 0, 0);
+        let thread = builder.spawn(move || {
+            create_zeros(&path, size, has_large_writes, &pauses).inspect_err(|error| {
+                if is_no_space(error) {
+                    // An incomplete file is useless, and snapshots may need the space.
+                    fs::remove_file(&path).ok();
+                }
+            })
+        });
+        let making = match thread {
+            Ok(thread) => Preparing::Running(thread, sender),
+            Err(error) => Preparing::Ended(Err(error)),
+        };
+        self.preparing = Some((name.to_owned(), making));
     }
 
     fn preparation(&mut self) -> Preparation {
@@ -383,27 +374,15 @@ impl Drop for Directory {
     }
 }
 
-/// Creates a file of zeros, unless `reuse` allows its old content. With `may_mark`, the zeros are
-/// not written if the file system can mark them.
-fn create_segment(
-    path: &Path,
-    size: u64,
-    reuse: Option<SegmentReuse>,
-    may_mark: bool,
-    pauses: &Receiver<()>,
-) -> io::Result<File> {
+/// Creates a file of zeros. With `may_mark`, they are not written if the file system can mark them.
+fn create_zeros(path: &Path, size: u64, may_mark: bool, pauses: &Receiver<()>) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let file = open(options.read(true).write(true).create(true).truncate(false).mode(0o600), path)?;
+    let file = open(options.write(true).create(true).truncate(false).mode(0o600), path)?;
     // An existing file keeps its disk blocks. Surplus blocks are released.
     if file.metadata()?.len() > size {
         file.set_len(size)?;
     }
-    // A copy of a file can have holes, for which a full disk has no blocks.
-    let is_allocated = file.metadata()?.blocks() * 512 >= size;
-    let read = |bytes: &mut [u8], at: usize| file.read_exact_at(bytes, at as u64);
-    if is_allocated && let Some(start) = reuse.and_then(|it| it.check(size as usize, read)) {
-        file.write_all_at(&start, 0)?;
-    } else if !(may_mark && system::mark_as_zeros(&file, size)) {
+    if !(may_mark && system::mark_as_zeros(&file, size)) {
         write_zeros(&file, size, pauses)?;
     }
     file.sync_all()?;

@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::reuse::SegmentReuse;
-
 /// One directory with files of fixed size. Names are plain file names.
 ///
 /// Nothing is durable before it is synced: [`Disk::sync`] syncs bytes, [`Disk::sync_dir`] syncs
@@ -28,12 +26,6 @@ pub trait Disk: fmt::Debug {
     /// [`Disk::ready`] waits for it and returns its errors. Until then the content of the file is
     /// undefined.
     fn prepare(&mut self, name: &str, size: u64);
-
-    /// Like [`Disk::prepare`], but the file may keep its old content if `reuse` allows it.
-    #[doc(hidden)]
-    fn prepare_reused(&mut self, name: &str, size: u64, _reuse: SegmentReuse) {
-        self.prepare(name, size);
-    }
 
     /// Creates a file of `size` bytes, which the caller will write completely. Replaces any file
     /// with this name and creates the directory if it is missing. Nothing of the file is durable

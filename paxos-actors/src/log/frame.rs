@@ -111,21 +111,6 @@ pub(super) fn finish(
     frame[CRC].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The bytes that follow the last frame, at `offset`, in a segment with old content. They tell
-/// reports that this content is no torn tail. A start does not rely on them.
-pub(super) fn terminator(checksum: Checksum, segment: u32, offset: u64) -> [u8; HEADER + 8] {
-    let mut bytes = [0; HEADER + 8];
-    let crc = checksum.of(segment, offset, &bytes);
-    bytes[HEADER..].copy_from_slice([crc.to_le_bytes(), [0xff; 4]].as_flattened());
-    bytes
-}
-
-/// Whether a segment has a [`terminator`] at `offset`. The end of the file may cut it.
-pub(super) fn is_terminated(checksum: Checksum, segment: u32, bytes: &[u8], offset: usize) -> bool {
-    let expected = terminator(checksum, segment, offset as u64);
-    bytes[offset..].iter().zip(expected).all(|(found, expected)| *found == expected)
-}
-
 /// Parses the frame at `offset` of a segment into its header and its body.
 pub(super) fn parse(
     checksum: Checksum,
@@ -139,11 +124,6 @@ pub(super) fn parse(
 /// The size of the frame that begins these bytes, according to its unchecked header.
 pub(super) fn size(bytes: &[u8]) -> Option<usize> {
     bytes.first_chunk().map(|head| HEADER + (u32_at(head, 0) as usize).min(2 * BODY_MAX))
-}
-
-/// The group in the unchecked header that begins these bytes, if it has the known version.
-pub(super) fn group(bytes: &[u8]) -> Option<u64> {
-    bytes.first_chunk::<HEADER>().filter(|head| head[4] == VERSION).map(|head| u64_at(head, 8))
 }
 
 /// Like [`parse`], for the bytes of a segment from `offset` on.

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation};
-use super::reuse::SegmentReuse;
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.
 pub const SECTOR: usize = 512;
@@ -291,18 +290,6 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
     fn prepare(&mut self, name: &str, size: u64) {
         let mut disk = self.lock();
         let made = disk.make(name, size, true);
-        disk.prepared = Some(made.map_err(|error| (name.to_owned(), error.source.kind())));
-    }
-
-    fn prepare_reused(&mut self, name: &str, size: u64, reuse: SegmentReuse) {
-        let old = self.read(name).ok().filter(|old| old.len() as u64 == size);
-        let start = old.and_then(|old| {
-            reuse.check(old.len(), |bytes, at| io::Read::read_exact(&mut &old[at..], bytes))
-        });
-        let Some(start) = start else { return self.prepare(name, size) };
-        let mut disk = self.lock();
-        let has_space = disk.check_space(DiskOperation::Prepare, name);
-        let made = has_space.and_then(|()| disk.write(name, 0, &start));
         disk.prepared = Some(made.map_err(|error| (name.to_owned(), error.source.kind())));
     }
 

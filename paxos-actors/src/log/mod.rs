@@ -31,7 +31,6 @@ mod read_check;
 mod read_times;
 mod recovery;
 mod retained;
-mod reuse;
 mod salvage;
 mod segment;
 mod segment_report;
@@ -59,8 +58,6 @@ pub(crate) use own_files::{FileChange, IDENTITY, OwnFiles};
 pub(crate) use pending_syncs::PendingSync;
 pub use read_times::ReadTimes;
 pub use retained::{LogReaderId, RetainedLog};
-#[doc(hidden)]
-pub use reuse::SegmentReuse;
 pub(crate) use salvage::salvage;
 pub use segment::SEGMENT_BYTES_MAX;
 pub(crate) use segment::{is_log_file, is_spare};

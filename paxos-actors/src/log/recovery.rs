@@ -263,9 +263,8 @@ impl Reader {
         }
         let (end, trouble) = self.frames(bytes, report);
         let clean = is_zero(&bytes[end..]);
+        report.torn = !clean;
         let follows = if clean { None } else { self.scan(number, bytes, end) };
-        let is_reused = last && frame::is_terminated(self.checksum, number, bytes, end);
-        report.torn = follows.is_some() || !(clean || is_reused);
         // The very first frame was synced before the directory had an identity, so it cannot be
         // missing. Frames missing at the end of an earlier segment are detected by the group
         // numbers in the next one.

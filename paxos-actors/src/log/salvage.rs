@@ -33,10 +33,6 @@ impl<'a> IntactFrames<'a> {
                 offset += 1;
             }
         }
-        let is_open = matches!(segment::read_seal(checksum, number, bytes), Ok(None));
-        holes.pop_if(|hole| {
-            is_open && *hole == expected && frame::is_terminated(checksum, number, bytes, *hole)
-        });
         IntactFrames { frames, holes }
     }
 }
@@ -112,15 +108,6 @@ mod tests {
 
     use super::*;
     use crate::log::{Log, LogOptions, MemoryDisk, format};
-
-    #[test]
-    fn old_content_is_a_hole_unless_its_terminator_precedes_it() {
-        let checksum = Checksum::new(ClusterId(7), NodeId(2));
-        let end = frame::terminator(checksum, 5, FRAMES_FROM as u64);
-        let bytes = [&[0; FRAMES_FROM][..], &end, &[7; 100]].concat();
-        let holes = [5, 6].map(|number| IntactFrames::of(checksum, number, &bytes).holes);
-        assert_eq!(holes, [vec![], vec![FRAMES_FROM]]);
-    }
 
     #[test]
     fn a_log_without_votes_shows_its_chosen_slots_after_a_hole() {

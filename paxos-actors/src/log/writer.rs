@@ -13,7 +13,6 @@ use super::frame::{self, BODY_MAX, Checksum, HEADER, Header};
 use super::identity::{self, DataIdentity, DirectoryState, StoredAncestry};
 use super::recovery::{self, Found};
 use super::retained::RetainedLog;
-use super::reuse::SegmentReuse;
 use super::segment::{self, Extent, FRAMES_FROM, NEXT};
 
 /// Segment sizes are multiples of this many bytes.
@@ -30,9 +29,6 @@ const RETAINED_REMOVALS_MAX: usize = 8;
 /// This fraction of a segment is kept for records without values. A node with a full disk
 /// can still start, promise and trim its log.
 const RESERVE_ONE_IN: u64 = 16;
-
-/// If the frames of a segment have this many bytes on average, a spare file keeps its old content.
-const LARGE_FRAME: u64 = 32 << 10;
 
 /// Options of the log: the section `[log]` of a cluster file. They may differ between nodes and
 /// between starts.
@@ -102,11 +98,6 @@ pub struct Log {
     /// The file that becomes the next segment, and the spare files for later ones.
     next: String,
     spares: Vec<String>,
-    /// Whether this segment may have old content after its frames, and whether the next one may.
-    is_reused: bool,
-    is_next_reused: bool,
-    /// The last group before the preparation of the next segment.
-    prepared_after: u64,
     /// The next segment could not be prepared because the disk is full.
     full: bool,
     /// Segments that no longer belong to the log and still have a file.
@@ -387,9 +378,6 @@ impl Log {
             extents: found.extents,
             next: NEXT.to_owned(),
             spares: found.spares,
-            is_reused: false,
-            is_next_reused: false,
-            prepared_after: found.group,
             full: false,
             released_files: found.released.into(),
             retained,
@@ -462,13 +450,8 @@ impl Log {
         self.group += 1;
         let header = Header { group: self.group, mark: self.synced, first: self.first };
         frame::finish(&mut self.buffer, self.checksum, self.segment, self.end, header);
-        let end = self.end + self.buffer.len() as u64;
-        if self.is_reused {
-            self.buffer.extend(frame::terminator(self.checksum, self.segment, end));
-            self.buffer.truncate((self.capacity - self.end) as usize);
-        }
         self.disk.write_at(&self.name, self.end, &self.buffer)?;
-        self.end = end;
+        self.end += self.buffer.len() as u64;
         let known = self.extents.entry(self.segment).or_default();
         known.highest = records.iter().filter_map(recovery::slot_of).fold(known.highest, Ord::max);
         self.retained.on_written(self.segment, *known);
@@ -501,13 +484,8 @@ impl Log {
     /// full, nothing changes.
     fn roll(&mut self) -> Result<(), LogError> {
         // Sync the end of a segment before the next one exists, so that only the last segment can
-        // have a torn tail or old content.
-        if self.is_reused {
-            let zeros = vec![0; (self.capacity - self.end) as usize];
-            self.disk.write_at(&self.name, self.end, &zeros)?;
-            self.sync()?;
-            self.is_reused = false;
-        } else if self.synced < self.group {
+        // have a torn tail.
+        if self.synced < self.group {
             self.sync()?;
         }
         let needed = (FRAMES_FROM + self.buffer.len()) as u64;
@@ -526,7 +504,6 @@ impl Log {
         self.disk.sync_dir()?;
         self.end = FRAMES_FROM as u64;
         self.capacity = size;
-        self.is_reused = self.is_next_reused;
         self.extents.insert(self.segment, Extent { bytes: size, ..Extent::default() });
         Ok(())
     }
@@ -560,20 +537,7 @@ impl Log {
     fn prepare(&mut self) {
         self.next = self.spares.pop().unwrap_or_else(|| NEXT.to_owned());
         let size = self.segment_bytes();
-        let frames = self.group - std::mem::replace(&mut self.prepared_after, self.group);
-        self.is_next_reused = self.next != NEXT && (1..=size / LARGE_FRAME).contains(&frames);
-        if self.is_next_reused {
-            let reuse = SegmentReuse {
-                checksum: self.checksum,
-                segment: self.segment + 1,
-                group_min: self.group,
-                // The groups of both segments, and those that the search of a torn tail allows.
-                group_max: self.group + (self.capacity + size) / HEADER as u64 + size,
-            };
-            self.disk.prepare_reused(&self.next, size, reuse);
-        } else {
-            self.disk.prepare(&self.next, size);
-        }
+        self.disk.prepare(&self.next, size);
     }
 
     fn idle_removals_max(&self) -> usize {
@@ -605,7 +569,7 @@ impl Log {
     /// Turns released segments into spare files, unless they are retained. Surplus segments, and
     /// segments of another size, are removed, at most `removals_max` per call.
     ///
-    /// A spare file is overwritten when it is prepared. This must not happen before the
+    /// A spare file is overwritten with zeros when it is prepared. This must not happen before the
     /// directory is synced, since until then a crash can restore its old name. The directory is
     /// also synced after the last removal; segments restored by an earlier crash do not belong to
     /// the log.

@@ -20,7 +20,7 @@ fn group(random: &mut Random, number: u64) -> Vec<Record> {
 }
 
 /// The records written to a log, and how many of them were acknowledged.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Ledger {
     pub groups: Vec<Vec<Record>>,
     /// The number of groups that must survive a crash.

@@ -11,7 +11,6 @@ mod format;
 mod golden;
 mod inspect;
 mod retained;
-mod reuse;
 mod roles;
 mod snapshots;
 #[path = "../../../paxos-core/tests/support/sum.rs"]

@@ -1,5 +1,4 @@
 //! A write loses one sector in a power cut, and commands contain bytes that suit the checksum.
-//! The tests that expect a panic show the limits in `docs/reference/storage-format.md`.
 
 use paxos_actors::log::{Log, LogOptions, OpenError, SECTOR};
 use paxos_core::{Record, Recovered, Slot};
@@ -7,9 +6,8 @@ use paxos_core::{Record, Recovered, Slot};
 use crate::support::*;
 use crate::values::batch;
 
-/// Sizes of segments, for small and for large writes.
-const SMALL: usize = 16 << 10;
-const LARGE: usize = 128 << 10;
+/// Two votes fill a segment. For such large writes, omitting the zeros would save the most time.
+const SIZE: uSIZE = 128 << 10;
 
 const FILLER: u8 = b'v';
 const LAST_SLOT: u64 = 10;
@@ -27,9 +25,9 @@ struct LastWrite {
 
 impl LastWrite {
     /// The trimmed segment had a command with the bytes `old` at `offset` of the file.
-    fn new(size: usize, (offset, old): (usize, &[u8]), last: &[u8]) -> Self {
+    fn new((offset, old): (uSIZE, &[u8]), last: &[u8]) -> Self {
         let machine = Machine::new();
-        let (mut log, _) = open(&machine, size).unwrap();
+        let (mut log, _) = open(&machine).unwrap();
         let mut vote = |slot, command: &[u8]| {
             let value = batch(slot, bytes::Bytes::copy_from_slice(command));
             let vote = Record::Accepted { slot: Slot(slot), ballot: ballot(1), value };
@@ -39,48 +37,50 @@ impl LastWrite {
             (machine.bytes(&name), name)
         };
         // Each of these commands begins a segment, at the same offset.
-        let mut command = vec![FILLER; size * 3 / 4];
+        let mut command = vec![FILLER; SIZE * 3 / 4];
         vote(1, &command);
         let start = vote(2, &command).0.windows(8).position(|it| it == [FILLER; 8]).unwrap();
         command[offset - start..][..old.len()].copy_from_slice(old);
         for slot in 3..LAST_SLOT - 1 {
             assert!(vote(slot, &command).0[offset..].starts_with(old));
         }
-        let (before, name) = vote(LAST_SLOT - 1, &vec![FILLER; size * 3 / 8]);
+        let (before, name) = vote(LAST_SLOT - 1, &vec![FILLER; SIZE * 3 / 8]);
         assert_eq!(vote(LAST_SLOT, last).1, name);
         LastWrite { machine, name, before }
     }
 
     /// Loses the sector with this offset. A start must drop the last vote, and keep the one before.
-    fn tear(self, offset: usize) {
-        let (from, size) = (offset / SECTOR * SECTOR, self.before.len());
+    fn tear(self, offset: uSIZE) {
+        let from = offset / SECTOR * SECTOR;
         self.machine.change(&self.name, |bytes| {
             bytes[from..][..SECTOR].copy_from_slice(&self.before[from..][..SECTOR]);
         });
-        let (_, recovered) = open(&self.machine, size).expect("the start is refused");
+        let (_, recovered) = open(&self.machine).expect("the start is refused");
         assert!(recovered.accepted.contains_key(&Slot(LAST_SLOT - 1)));
         assert!(!recovered.accepted.contains_key(&Slot(LAST_SLOT)), "a torn vote is read");
     }
 }
 
-fn open(machine: &Machine, size: usize) -> Result<(Log, Recovered), OpenError> {
-    let options = LogOptions { segment_bytes: size as u64, ..LogOptions::default() };
+fn open(machine: &Machine) -> Result<(Log, Recovered), OpenError> {
+    let options = LogOptions { segment_bytes: SIZE as u64, ..LogOptions::default() };
     let (log, recovered, _) = Log::open(Box::new(machine.disk.clone()), CLUSTER, NODE, options)?;
     Ok((log, recovered))
 }
 
-fn tear_over_a_sector_with_the_same_checksum(size: usize) {
+#[test]
+fn a_trimmed_command_does_not_hide_that_a_write_is_torn() {
     let old = POLYNOMIAL.map(|byte| byte ^ FILLER);
-    LastWrite::new(size, (size / 2, &old), &vec![FILLER; size / 4]).tear(size / 2);
+    LastWrite::new((SIZE / 2, &old), &vec![FILLER; SIZE / 4]).tear(SIZE / 2);
 }
 
 /// The bytes after the last frame supply the middle of the header, with its mark.
-fn tear_over_both_ends_of_a_header(size: usize) {
-    let offset = size * 5 / 8 - 10;
-    let write = |old: &[u8], length| LastWrite::new(size, (offset, old), &vec![FILLER; length]);
-    let trial = write(&[], size / 8);
+#[test]
+fn a_header_in_a_trimmed_command_does_not_stop_a_start() {
+    let offset = SIZE * 5 / 8 - 10;
+    let write = |old: &[u8], length| LastWrite::new((offset, old), &vec![FILLER; length]);
+    let trial = write(&[], SIZE / 8);
     let end = frames(&trial.machine.bytes(&trial.name)).pop().unwrap();
-    let length = size / 8 + (offset - 16 - end);
+    let length = SIZE / 8 + (offset - 16 - end);
 
     let trial = write(&[], length);
     let mut frame = trial.machine.bytes(&trial.name)[offset..][..33].to_vec();
@@ -94,30 +94,13 @@ fn tear_over_both_ends_of_a_header(size: usize) {
     write(&frame, length).tear(offset);
 }
 
-#[test]
-fn trimmed_commands_have_no_effect_on_a_small_write() {
-    tear_over_a_sector_with_the_same_checksum(SMALL);
-    tear_over_both_ends_of_a_header(SMALL);
-}
-
-#[test]
-#[should_panic = "a torn vote is read"]
-fn old_content_can_hide_that_a_large_write_is_torn() {
-    tear_over_a_sector_with_the_same_checksum(LARGE);
-}
-
-#[test]
-#[should_panic = "the start is refused: Damaged"]
-fn old_content_can_turn_a_torn_large_write_into_damage() {
-    tear_over_both_ends_of_a_header(LARGE);
-}
-
+/// A known limit: see `docs/reference/storage-format.md`.
 #[test]
 #[should_panic = "a torn vote is read"]
 fn a_command_can_hide_that_its_own_write_is_torn() {
-    let mut command = vec![0; SMALL / 4];
-    command[SMALL / 8..][..POLYNOMIAL.len()].copy_from_slice(&POLYNOMIAL);
-    let write = LastWrite::new(SMALL, (SMALL / 2, &[]), &command);
+    let mut command = vec![0; SIZE / 4];
+    command[SIZE / 8..][..POLYNOMIAL.len()].copy_from_slice(&POLYNOMIAL);
+    let write = LastWrite::new((SIZE / 2, &[]), &command);
     let bytes = write.machine.bytes(&write.name);
     write.tear(bytes.windows(POLYNOMIAL.len()).position(|it| it == POLYNOMIAL).unwrap());
 }

@@ -1,5 +1,5 @@
 //! Crashes under a load of large commands, in virtual time under the checkers. Only such a load
-//! reuses segments with their old content, lets batches grow, and shares payloads with frames.
+//! lets batches grow, and shares payloads with frames.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
-use paxos_actors::log::{Disk, Inspection};
 use paxos_core::{AcceptorMessage, Membership, Message, NodeId, Value};
 use paxos_machines::{ClusterSpec, FaultKind, VirtualCluster, node_address};
 use paxos_net::Client;
@@ -82,34 +81,20 @@ async fn keep_adding(client: Client, is_over: Arc<AtomicBool>) -> Vec<u64> {
     sums
 }
 
-/// Whether old commands follow the last frame in the log of a node.
-fn has_old_content(cluster: &mut VirtualCluster, node: NodeId) -> bool {
-    let (mut disk, id) = (cluster.copy_disk(node).shared(), cluster.file().cluster);
-    let mut inspection = Inspection::begin(Box::new(disk.clone()), None, id, node).unwrap();
-    let last = std::iter::from_fn(|| inspection.next_segment().unwrap()).last().unwrap();
-    let name = last.path.file_name().unwrap().to_str().unwrap();
-    let rest = disk.read_at(name, last.end, 4096).unwrap();
-    !last.torn && rest.iter().filter(|byte| **byte != 0).count() > 2048
-}
-
-/// Runs until the leader writes into a reused segment. Returns that node.
-async fn await_reuse(cluster: &mut VirtualCluster, received: &Mutex<ReceivedBatches>) -> NodeId {
+/// Runs until the followers have received 40 further batches. Returns the leader.
+async fn await_load(cluster: &mut VirtualCluster, received: &Mutex<ReceivedBatches>) -> NodeId {
     let (deadline, first) = (Instant::now() + TIMEOUT, received.lock().all);
     loop {
-        let before = received.lock().all;
-        assert!(before < first + 400 && Instant::now() < deadline, "no segment is reused");
+        assert!(Instant::now() < deadline, "the load makes no progress");
         cluster.run_until(Instant::now() + 5 * MS).await.unwrap();
-        let has_progress = received.lock().all > before;
-        if let Some(leader) = cluster.leader().filter(|_| has_progress)
-            && has_old_content(cluster, leader.node)
-        {
+        if let Some(leader) = cluster.leader().filter(|_| received.lock().all >= first + 40) {
             return leader.node;
         }
     }
 }
 
 #[test]
-fn grown_batches_in_reused_segments_survive_crashes() {
+fn grown_batches_survive_crashes() {
     in_virtual_time(async {
         let (received, is_over) = (Arc::<Mutex<_>>::default(), Arc::<AtomicBool>::default());
         let mut cluster = cluster(received.clone());
@@ -117,18 +102,18 @@ fn grown_batches_in_reused_segments_survive_crashes() {
         let load: JoinSet<_> =
             (0..10).map(|_| keep_adding(client.clone(), is_over.clone())).collect();
 
-        let leader = await_reuse(&mut cluster, &received).await;
+        let leader = await_load(&mut cluster, &received).await;
         cluster.crash(leader);
         cluster.start(leader).unwrap();
 
         // After a failed sync, the crash mixes old and new sectors.
-        let leader = await_reuse(&mut cluster, &received).await;
+        let leader = await_load(&mut cluster, &received).await;
         cluster.fail_next_sync(leader);
         let stopped = cluster.run_until(Instant::now() + TIMEOUT).await.unwrap();
         assert_eq!(stopped, Some((leader, FaultKind::SyncError)));
         cluster.start(leader).unwrap();
 
-        await_reuse(&mut cluster, &received).await;
+        await_load(&mut cluster, &received).await;
         NODES.into_iter().for_each(|node| cluster.crash(node));
         NODES.into_iter().for_each(|node| cluster.start(node).unwrap());
 
