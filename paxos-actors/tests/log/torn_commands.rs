@@ -7,7 +7,7 @@ use crate::support::*;
 use crate::values::batch;
 
 /// Two votes fill a segment. For such large writes, omitting the zeros would save the most time.
-const SIZE: uSIZE = 128 << 10;
+const SIZE: usize = 128 << 10;
 
 const FILLER: u8 = b'v';
 const LAST_SLOT: u64 = 10;
@@ -25,7 +25,7 @@ struct LastWrite {
 
 impl LastWrite {
     /// The trimmed segment had a command with the bytes `old` at `offset` of the file.
-    fn new((offset, old): (uSIZE, &[u8]), last: &[u8]) -> Self {
+    fn new((offset, old): (usize, &[u8]), last: &[u8]) -> Self {
         let machine = Machine::new();
         let (mut log, _) = open(&machine).unwrap();
         let mut vote = |slot, command: &[u8]| {
@@ -50,7 +50,7 @@ impl LastWrite {
     }
 
     /// Loses the sector with this offset. A start must drop the last vote, and keep the one before.
-    fn tear(self, offset: uSIZE) {
+    fn tear(self, offset: usize) {
         let from = offset / SECTOR * SECTOR;
         self.machine.change(&self.name, |bytes| {
             bytes[from..][..SECTOR].copy_from_slice(&self.before[from..][..SECTOR]);
