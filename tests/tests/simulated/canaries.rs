@@ -3,6 +3,7 @@
 //! all of them.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::ptr::fn_addr_eq;
 use std::sync::Arc;
 
@@ -101,10 +102,9 @@ fn each_checker_detects_a_canary() {
         ("one-vote-too-few", "agreement"),
         ("promise-before-sync", "durability"),
         ("repeated-command-runs-again", "history"),
-        ("campaigns-at-every-nack", "leadership"),
+        ("never-steps-down", "leadership"),
         ("fetches-once", "progress"),
         ("never-syncs", "recovery"),
-        ("promises-despite-a-lease", "leases"),
         ("grants-the-initial-length", "leases"),
         ("next-holder-gets-same-token", "locks"),
         ("no-ops-are-not-applied", "replication"),
@@ -123,10 +123,21 @@ fn each_checker_detects_a_canary() {
         ("resigns-without-electors", "outages"),
     ];
     for (id, checker) in quick {
-        let canary = Canary::named(id).unwrap();
-        let mut catches = (0..100).filter_map(|seed| canary.run(seed));
-        assert!(catches.any(|catch| catch.checker == checker), "{id}");
+        assert_detected_by(id, checker);
     }
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn checkers_detect_canaries_that_need_many_seeds() {
+    assert_detected_by("campaigns-at-every-nack", "leadership");
+    assert_detected_by("promises-despite-a-lease", "leases");
+}
+
+fn assert_detected_by(id: &str, checker: &str) {
+    let canary = Canary::named(id).unwrap();
+    let mut catches = (0..100).filter_map(|seed| canary.run(seed));
+    assert!(catches.any(|catch| catch.checker == checker), "{id}");
 }
 
 #[test]
@@ -175,21 +186,36 @@ fn unaligned_snapshots_hide_states_that_differ() {
 }
 
 #[test]
-fn plans_and_scenarios_of_canaries_pass_without_the_bugs() {
+fn scenarios_of_canaries_pass_without_the_bugs() {
+    for canary in all() {
+        if let Detection::Scenario(script) = canary.detected_by {
+            assert_eq!(script(&mut NoPlantedBug), Ok(()), "{}", canary.id);
+        }
+    }
+}
+
+#[test]
+fn plans_of_canaries_pass_without_the_bugs() {
+    run_plans_without_bugs(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn plans_of_canaries_pass_in_more_seeds() {
+    run_plans_without_bugs(1..5);
+}
+
+fn run_plans_without_bugs(seeds: Range<u64>) {
     let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
     for canary in all() {
-        match canary.detected_by {
-            Detection::Seeds(plan) if plans.iter().all(|known| !fn_addr_eq(*known, plan)) => {
-                plans.push(plan);
-            }
-            Detection::Seeds(_) => {}
-            Detection::Scenario(script) => {
-                assert_eq!(script(&mut NoPlantedBug), Ok(()), "{}", canary.id)
-            }
+        if let Detection::Seeds(plan) = canary.detected_by
+            && plans.iter().all(|known| !fn_addr_eq(*known, plan))
+        {
+            plans.push(plan);
         }
     }
     for plan in plans {
-        for seed in 0..5 {
+        for seed in seeds.clone() {
             run_with_bug(seed, plan, &mut NoPlantedBug).unwrap();
         }
     }

@@ -1,6 +1,7 @@
 //! The test kit with services that have a database.
 
 use std::io::{self, BufRead, Write};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -123,7 +124,17 @@ fn the_check_finds_a_view_that_shows_later_commits() {
 
 #[test]
 fn each_increment_runs_once_under_faults() {
-    for seed in 0..3 {
+    increment_under_faults(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn each_increment_runs_once_in_more_seeds() {
+    increment_under_faults(1..3);
+}
+
+fn increment_under_faults(seeds: Range<u64>) {
+    for seed in seeds {
         let values = Arc::new(Mutex::new(Vec::new()));
         let increment = |values: Arc<Mutex<Vec<u64>>>| {
             async move |client: &paxos_net::Client, _: &mut Random| {

@@ -14,7 +14,7 @@ use paxos_simulator::simulation::{
     Service, Settings, Situation, run, run_traced, run_with,
 };
 
-/// Number of seeds in every test run.
+/// Number of seeds in the long sweep.
 const SEEDS: u64 = 200;
 
 /// Number of seeds with a chat service.
@@ -51,6 +51,15 @@ fn all(change: impl Fn(Plan) -> Plan + Sync) -> Result<Vec<Report>, Vec<String>>
 }
 
 #[test]
+fn twenty_seeds_pass_all_checks() {
+    for seed in 0..20 {
+        let report = passing(seed, Plan::with_usual_faults);
+        assert!(report.answered >= 100, "only {} commands: {report:?}", report.answered);
+    }
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn two_hundred_seeds_pass_all_checks() {
     let reports = match all(Plan::with_usual_faults) {
         Ok(reports) => reports,

@@ -1,6 +1,7 @@
 //! Random SQL has the same results in the store as in a plain SQLite.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 
 use paxos_actors::OnDisk;
@@ -119,7 +120,21 @@ fn outcome(reply: Result<SqlReply, String>) -> Outcome {
 /// The second store commits, restarts and imports at other times than the first.
 #[test]
 fn stores_with_other_commits_agree_with_a_plain_sqlite() {
+    compare_stores(2);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn stores_agree_after_every_kind_of_failure() {
     let seeds = std::env::var("SQL_SEEDS").map_or(6, |count| count.parse().unwrap());
+    let reasons = compare_stores(seeds);
+    for reason in ["UNIQUE", "FOREIGN KEY", "CHECK", "rolled back", "aborted"] {
+        assert!(reasons.contains(reason), "no command has failed with {reason}");
+    }
+}
+
+/// Returns the errors of all failed commands.
+fn compare_stores(seeds: u64) -> String {
     let mut reasons = String::new();
     for seed in 0..seeds {
         let (mut random, plain) = (Random::new(seed), plain_sqlite());
@@ -148,15 +163,23 @@ fn stores_with_other_commits_agree_with_a_plain_sqlite() {
         }
         assert!(stores[0].export() == stores[1].export(), "seed {seed}");
     }
-    for reason in ["UNIQUE", "FOREIGN KEY", "CHECK", "rolled back", "aborted"] {
-        assert!(reasons.contains(reason), "no command has failed with {reason}");
-    }
+    reasons
 }
 
 /// The nodes also compare their digests and their exports.
 #[test]
 fn a_cluster_under_faults_agrees_with_a_plain_sqlite() {
-    for seed in 0..3 {
+    compare_a_cluster(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn a_cluster_under_faults_agrees_in_more_seeds() {
+    compare_a_cluster(1..3);
+}
+
+fn compare_a_cluster(seeds: Range<u64>) {
+    for seed in seeds {
         let (plain, count) = (Rc::new(plain_sqlite()), Rc::new(RefCell::new(0)));
         let steps = count.clone();
         let step = async move |client: &Client, random: &mut Random| {

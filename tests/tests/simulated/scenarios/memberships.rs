@@ -1,6 +1,7 @@
 //! Scenarios R and CLUS: membership changes while nodes and links fail.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use paxos_core::{MemberRole, NodeId, ReadLevel};
 use paxos_simulator::simulation::cluster::Cluster;
@@ -14,8 +15,19 @@ fn other_than(leader: u64) -> u64 {
 
 #[test]
 fn clus1_the_membership_changes_during_partitions_crashes_and_pauses() {
+    assert!(count_changes_under_faults(0..5) > 0);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn clus1_the_membership_changes_often_in_40_seeds() {
+    let changes = count_changes_under_faults(0..40);
+    assert!(changes > 100, "{changes} changes in 40 runs");
+}
+
+fn count_changes_under_faults(seeds: Range<u64>) -> u64 {
     let mut changes = 0;
-    for seed in 0..40 {
+    for seed in seeds {
         let changing = |plan: Plan| {
             let usual = FaultRate { interval: plan.fault_period / 8, duration: seconds(1) };
             let often = FaultRate { interval: plan.fault_period / 20, ..usual };
@@ -28,7 +40,7 @@ fn clus1_the_membership_changes_during_partitions_crashes_and_pauses() {
         let report = run_with(seed, changing).unwrap_or_else(|broken| panic!("{seed}: {broken}"));
         changes += report.faults.counts[&FaultKind::MembershipChange];
     }
-    assert!(changes > 100, "{changes} changes in 40 runs");
+    changes
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Scenarios A2, B14, B19, B20, B22, PROC2 and PROC6: power failures, pauses, restarts, and rival
 //! candidates.
 
+use std::ops::Range;
+
 use paxos_simulator::simulation::Plan;
 use paxos_simulator::simulation::cluster::Cluster;
 
@@ -28,8 +30,18 @@ fn a2_disk13_acknowledged_writes_survive_a_power_failure_of_all_nodes() {
 
 #[test]
 fn b14_two_rival_candidates_agree_on_a_leader() {
+    start_rival_campaigns(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn b14_two_rival_candidates_agree_in_more_seeds() {
+    start_rival_campaigns(1..5);
+}
+
+fn start_rival_campaigns(seeds: Range<u64>) {
     let distant = |plan| Plan { latency: millis(100), ..plan };
-    for mut cluster in clusters_with(3, 0..5, distant) {
+    for mut cluster in clusters_with(3, seeds, distant) {
         let leader = cluster.run_until_led();
         cluster.crash(leader);
         let rivals = [leader % 3 + 1, (leader + 1) % 3 + 1];
@@ -48,8 +60,18 @@ fn b14_two_rival_candidates_agree_on_a_leader() {
 
 #[test]
 fn b19_disk11_a_stalled_disk_or_a_pause_of_the_leader_causes_at_most_one_change() {
+    stall_or_pause_the_leader(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn b19_disk11_the_leader_changes_at_most_once_in_more_seeds() {
+    stall_or_pause_the_leader(1..5);
+}
+
+fn stall_or_pause_the_leader(seeds: Range<u64>) {
     for stalls in [true, false] {
-        for mut cluster in clusters(3, 0..5) {
+        for mut cluster in clusters(3, seeds.clone()) {
             let leader = cluster.run_until_led();
             let (led, round) = (cluster.leaders(), cluster.round());
             if stalls {
@@ -101,8 +123,18 @@ fn b20_a_leader_is_elected_within_a_few_timeouts_after_a_restart_of_all_nodes() 
 
 #[test]
 fn b22_pending_requests_are_answered_despite_changes_of_leader() {
+    change_leaders_under_load(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn b22_pending_requests_are_answered_in_more_seeds() {
+    change_leaders_under_load(1..4);
+}
+
+fn change_leaders_under_load(seeds: Range<u64>) {
     let paced = |plan| Plan { think_time: millis(10), ..plan };
-    for mut cluster in clusters_with(3, 0..4, paced) {
+    for mut cluster in clusters_with(3, seeds, paced) {
         cluster.run_until_led();
         for turn in 0..12 {
             let moment = cluster.draw(50);
@@ -128,9 +160,19 @@ fn b22_pending_requests_are_answered_despite_changes_of_leader() {
 
 #[test]
 fn proc2_a_leader_that_was_paused_steps_down_before_it_answers() {
+    pause_the_leader(0..1);
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn proc2_a_leader_that_was_paused_steps_down_in_another_seed() {
+    pause_the_leader(1..2);
+}
+
+fn pause_the_leader(seeds: Range<u64>) {
     for pause in [millis(100), millis(400), seconds(2), seconds(10), seconds(60)] {
         let paced = |plan| Plan { think_time: millis(60), ..plan };
-        for mut cluster in clusters_with(3, 0..2, paced) {
+        for mut cluster in clusters_with(3, seeds.clone(), paced) {
             let leader = cluster.run_until_led();
             let (led, round) = (cluster.leaders(), cluster.round());
             cluster.pause(leader, pause);
