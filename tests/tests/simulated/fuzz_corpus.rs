@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use fuzz::targets::{TARGETS, seeds};
 use proptest::prelude::*;
@@ -17,14 +18,18 @@ fn every_parser_accepts_valid_inputs() {
     }
 }
 
+/// The valid inputs of each target, created once for all cases.
+static VALID_INPUTS: LazyLock<Vec<Vec<Vec<u8>>>> =
+    LazyLock::new(|| TARGETS.iter().map(|(name, _)| seeds::of(name)).collect());
+
 proptest! {
     #[test]
     fn no_damaged_input_makes_a_parser_panic(
         damage in prop::collection::vec((any::<Index>(), any::<u8>()), 1..4),
         end in any::<Index>(),
     ) {
-        for (name, target) in TARGETS {
-            for mut input in seeds::of(name) {
+        for ((_, target), inputs) in TARGETS.iter().zip(VALID_INPUTS.clone()) {
+            for mut input in inputs {
                 for (position, byte) in &damage {
                     let position = position.index(input.len());
                     input[position] = *byte;
