@@ -12,7 +12,7 @@ use crate::answers::{
     assert_same_values_with_new_tokens,
 };
 use crate::sample_cluster::SampleCluster;
-use crate::samples::{FIRST, releases, releases_since_0_2, sample};
+use crate::samples::{BEFORE_0_2, FIRST, releases, releases_since_0_2, sample};
 
 #[test]
 fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
@@ -28,10 +28,17 @@ fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
 
 #[test]
 fn counters_and_request_ids_are_kept() {
-    for release in releases() {
-        let cluster = assert_opens(release, "counter", "list");
-        assert_same_fields(&cluster, &sample(release, "counter/reports.jsonl"));
-    }
+    releases_since_0_2().for_each(assert_counters_are_kept);
+}
+
+#[test]
+fn counters_and_request_ids_from_before_0_2_are_kept() {
+    BEFORE_0_2.into_iter().for_each(assert_counters_are_kept);
+}
+
+fn assert_counters_are_kept(release: &str) {
+    let cluster = assert_opens(release, "counter", "list");
+    assert_same_fields(&cluster, &sample(release, "counter/reports.jsonl"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ring::digest::{SHA256, digest};
 pub const FIRST: &str = "24bdc03";
 
 /// The releases that had no `disk_kv`, and whose restored clusters had no numbers of their own.
-const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
+pub const BEFORE_0_2: [&str; 2] = [FIRST, "056cc99"];
 
 /// Each release, and the checksum of its file `SHA256SUMS`.
 const RELEASES: &[(&str, &str)] = &[

@@ -263,6 +263,14 @@ fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
                 WHERE rowid <= ?1"
         ),
     ];
+    std::thread::scope(|scope| {
+        for sql in &statements {
+            scope.spawn(move || assert_same_edge(sql));
+        }
+    });
+}
+
+fn assert_same_edge(sql: &str) {
     let mut warm = BareLimited::new();
     warm.ok("CREATE VIRTUAL TABLE words USING fts5(text);
         CREATE VIRTUAL TABLE boxes USING rtree(id, a, b);
@@ -270,27 +278,25 @@ fn the_edge_of_a_limit_is_the_same_after_a_restart_and_an_import() {
              CREATE TRIGGER copy INSTEAD OF INSERT ON inbox BEGIN
                  INSERT INTO words VALUES (new.x); INSERT INTO boxes
                      VALUES (NULL, new.x, new.x); END");
-    for sql in statements {
-        let command = |count| SqlCommand::new(&sql, vec![sql::SqlValue::Integer(count)]);
-        let counts: Vec<i64> = (1..10_000).collect();
-        let edge =
-            counts.partition_point(|count| warm.imported().apply(command(*count)).is_ok()) as i64;
-        assert!((2..9_000).contains(&edge), "{sql:.80}: {edge}");
-        for count in [edge + 1, edge] {
-            let (mut used, mut restarted, mut imported) =
-                (warm.imported(), warm.imported(), warm.imported());
-            for store in [&mut used, &mut restarted, &mut imported] {
-                (0..3).for_each(|_| drop(store.apply(command(0)).unwrap()));
-            }
-            restarted.restart();
-            let mut imported = imported.imported();
-            let expected = used.apply(command(count));
-            assert_eq!(expected.is_ok(), count == edge, "{sql:.80}: {count}");
-            for other in [&mut restarted, &mut imported] {
-                assert_eq!(other.apply(command(count)), expected, "{sql:.80}: {count}");
-                assert!(other.digest == used.digest, "{sql:.80}: {count}");
-                assert!(other.export() == used.export(), "{sql:.80}: {count}");
-            }
+    let command = |count| SqlCommand::new(sql, vec![sql::SqlValue::Integer(count)]);
+    let counts: Vec<i64> = (1..10_000).collect();
+    let edge =
+        counts.partition_point(|count| warm.imported().apply(command(*count)).is_ok()) as i64;
+    assert!((2..9_000).contains(&edge), "{sql:.80}: {edge}");
+    for count in [edge + 1, edge] {
+        let (mut used, mut restarted, mut imported) =
+            (warm.imported(), warm.imported(), warm.imported());
+        for store in [&mut used, &mut restarted, &mut imported] {
+            (0..3).for_each(|_| drop(store.apply(command(0)).unwrap()));
+        }
+        restarted.restart();
+        let mut imported = imported.imported();
+        let expected = used.apply(command(count));
+        assert_eq!(expected.is_ok(), count == edge, "{sql:.80}: {count}");
+        for other in [&mut restarted, &mut imported] {
+            assert_eq!(other.apply(command(count)), expected, "{sql:.80}: {count}");
+            assert!(other.digest == used.digest, "{sql:.80}: {count}");
+            assert!(other.export() == used.export(), "{sql:.80}: {count}");
         }
     }
 }
