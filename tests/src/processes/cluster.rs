@@ -163,7 +163,11 @@ impl Cluster {
         run_command(command).assert_ok();
         let addresses = (1..).zip(addresses).collect();
         let (nodes, machines) = (BTreeMap::new(), BTreeMap::new());
-        Cluster { app, layout, nodes, addresses, http: BTreeMap::new(), machines, folder }
+        let http = BTreeMap::new();
+        let cluster = Cluster { app, layout, nodes, addresses, http, machines, folder };
+        // Each node fills its segments with zeros, and most tests write only a few kilobytes.
+        cluster.set_segment_bytes(2 << 20);
+        cluster
     }
 
     /// Starts a counter cluster with three voters, and waits until its nodes are ready.
@@ -197,10 +201,6 @@ impl Cluster {
     /// If a node does not become ready.
     pub fn started_app_with_layout(app: &'static str, layout: RoleLayout) -> Cluster {
         let mut cluster = Cluster::create(app, layout, &["init"]);
-        // Each node fills its segments with zeros, and most tests write only a few kilobytes.
-        let segment =
-            ClusterFile::load(&cluster.file()).expect("the file is valid").log.segment_bytes;
-        cluster.edit(&format!("segment_bytes = {segment}"), "segment_bytes = 2097152");
         cluster.start_all();
         cluster.await_caught_up();
         cluster
@@ -274,6 +274,15 @@ impl Cluster {
         let text = fs::read_to_string(self.file()).expect("the cluster file can be read");
         assert!(text.contains(from), "no {from:?} in {text}");
         fs::write(self.file(), text.replace(from, to)).expect("the cluster file can be written");
+    }
+
+    /// Sets the size of log segments in the cluster file.
+    ///
+    /// # Panics
+    /// If the file is invalid.
+    pub fn set_segment_bytes(&self, bytes: u64) {
+        let old = ClusterFile::load(&self.file()).expect("the file is valid").log.segment_bytes;
+        self.edit(&format!("segment_bytes = {old}"), &format!("segment_bytes = {bytes}"));
     }
 
     /// Starts all nodes of the layout that are not running, and waits until they are ready.

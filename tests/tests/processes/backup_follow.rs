@@ -61,7 +61,9 @@ fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
 
 #[test]
 fn a_hundred_random_slots_are_restored_despite_crashes_of_the_backup_and_the_leader() {
-    let mut cluster = Cluster::started_with_http("counter", &["init"]);
+    let mut cluster = Cluster::with_http("counter", &["init"]);
+    cluster.set_segment_bytes(paxos_actors::log::LogOptions::default().segment_bytes);
+    cluster.start_all();
     let options = ["--base-every", "1s"];
     let mut follower = follow(&cluster, &options);
     let load = Load::start(cluster.client_config(), 2, "hits");

@@ -110,7 +110,7 @@ fn a_backup_without_a_quorum_needs_an_option_and_is_marked_as_incomplete() {
 fn a_backup_is_taken_from_an_up_to_date_node() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 20000");
-    cluster.edit("segment_bytes = 16777216", "segment_bytes = 65536");
+    cluster.set_segment_bytes(65536);
     cluster.edit("fetch_bytes_per_second = 67108864", "fetch_bytes_per_second = 500");
     cluster.start_all();
     let leader = cluster.leader();

@@ -13,7 +13,7 @@ const CLIENTS: u64 = 8;
 fn with_frequent_snapshots(layout: RoleLayout) -> Cluster {
     let mut cluster = Cluster::init_with_layout(layout);
     cluster.edit("every_bytes = 33554432", "every_bytes = 20000");
-    cluster.edit("segment_bytes = 16777216", "segment_bytes = 65536");
+    cluster.set_segment_bytes(65536);
     cluster.start_all();
     cluster
 }
@@ -97,7 +97,7 @@ fn fetched_bytes(cluster: &Cluster, node: u64) -> Option<u64> {
 fn clus4_a_node_that_is_killed_during_a_fetch_continues_it() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 20000");
-    cluster.edit("segment_bytes = 16777216", "segment_bytes = 65536");
+    cluster.set_segment_bytes(65536);
     cluster.edit("fetch_bytes_per_second = 67108864", "fetch_bytes_per_second = 8000");
     cluster.start_all();
     cluster.incr("hits", 1);
@@ -195,7 +195,7 @@ fn disk4_a_node_with_a_damaged_or_missing_snapshot_does_not_start() {
 fn a_node_reads_trimmed_slots_from_the_disks_of_its_peers() {
     let mut cluster = Cluster::init();
     cluster.edit("every_bytes = 33554432", "every_bytes = 5000");
-    cluster.edit("segment_bytes = 16777216", "segment_bytes = 16384");
+    cluster.set_segment_bytes(16384);
     for node in [1, 2] {
         let settings = cluster.node_folder(node).join("settings.toml");
         fs::write(settings, "catch_up_bytes = 100_000_000\n").unwrap();
