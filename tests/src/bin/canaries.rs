@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::num::NonZero;
-use std::ops::Range;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -31,27 +30,43 @@ struct Arguments {
     /// Show how many seeds that takes in three separate ranges
     #[arg(long)]
     ranges: bool,
+    /// First try the seed that caught each canary in the table of this file
+    #[arg(long, value_name = "FILE", conflicts_with = "ranges")]
+    #[arg(value_parser = |path: &str| std::fs::read_to_string(path))]
+    recorded: Option<String>,
     /// Number of worker processes [default: number of processor cores]
     #[arg(long, value_name = "N")]
     jobs: Option<NonZero<usize>>,
     /// Run one canary in this process, from this seed on
     #[arg(long, requires = "canaries", hide = true)]
     worker: Option<u64>,
+    /// The seed that the worker runs before its range
+    #[arg(long, requires = "worker", hide = true)]
+    likely: Option<u64>,
 }
 
 fn main() -> ExitCode {
-    let Arguments { canaries, ranges, jobs, worker: first } = Arguments::parse();
+    let Arguments { canaries, ranges, recorded, jobs, worker: first, likely } = Arguments::parse();
     if let Some(first) = first {
-        return worker(canaries[0], first..first + SEEDS);
+        return worker(canaries[0], likely.into_iter().chain(first..first + SEEDS));
     }
     let canaries = if canaries.is_empty() { all().collect() } else { canaries };
     let jobs = jobs.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
-    report(&canaries, if ranges { &STARTS } else { &STARTS[..1] }, jobs)
+    let starts = if ranges { &STARTS } else { &STARTS[..1] };
+    report(&canaries, starts, &recorded.unwrap_or_default(), jobs)
+}
+
+/// The seed of the first range that caught a canary, according to its [`row`] in a table.
+fn recorded_seed(table: &str, canary: &Canary) -> Option<u64> {
+    let start = format!("| `{}` |", canary.id);
+    let seeds = table.lines().rfind(|row| row.starts_with(&start))?.rsplit('|').nth(1)?;
+    let needed: u64 = seeds.split(',').next()?.trim().parse().ok()?;
+    (2..=SEEDS).contains(&needed).then(|| needed - 1)
 }
 
 /// Runs seeds until the canary is caught. Prints each seed before it runs, so that the parent
 /// process knows the seed of a panic.
-fn worker(canary: &Canary, seeds: Range<u64>) -> ExitCode {
+fn worker(canary: &Canary, seeds: impl Iterator<Item = u64>) -> ExitCode {
     for seed in seeds {
         println!("seed {seed}");
         if let Some(catch) = canary.run(seed) {
@@ -73,10 +88,11 @@ struct Outcome {
 }
 
 /// Runs a canary in a worker process, and reads its output.
-fn run_worker(canary: &Canary, first: u64) -> std::io::Result<Outcome> {
+fn run_worker(canary: &Canary, first: u64, likely: Option<u64>) -> std::io::Result<Outcome> {
     let start = Instant::now();
     let mut child = Command::new(std::env::current_exe()?)
         .args([canary.id, "--worker", &first.to_string()])
+        .args(likely.map(|seed| format!("--likely={seed}")))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -102,7 +118,7 @@ fn run_worker(canary: &Canary, first: u64) -> std::io::Result<Outcome> {
 }
 
 /// Runs canaries in all ranges, and prints one table row for each, in order.
-fn report(canaries: &[&Canary], starts: &[u64], jobs: usize) -> ExitCode {
+fn report(canaries: &[&Canary], starts: &[u64], table: &str, jobs: usize) -> ExitCode {
     let tasks: Vec<(usize, u64)> = (0..canaries.len())
         .flat_map(|place| starts.iter().map(move |start| (place, *start)))
         .collect();
@@ -112,7 +128,8 @@ fn report(canaries: &[&Canary], starts: &[u64], jobs: usize) -> ExitCode {
             scope.spawn(|| {
                 while let Some((place, start)) = tasks.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let canary = canaries[*place];
-                    let outcome = run_worker(canary, *start).unwrap_or_else(|error| Outcome {
+                    let outcome = run_worker(canary, *start, recorded_seed(table, canary));
+                    let outcome = outcome.unwrap_or_else(|error| Outcome {
                         caught: None,
                         message: format!("cannot run the worker: {error}"),
                         took: Duration::ZERO,
