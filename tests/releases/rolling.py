@@ -10,6 +10,7 @@ from pathlib import Path
 
 from answers import ask, ask_restored, require_same
 from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, until
+from old_frames import remove_key_from_frames
 from relay import Relay
 
 NODES = (1, 2, 3)
@@ -228,6 +229,7 @@ def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identit
     """As after a crash between the slot of the switch and the new format number."""
     cluster.await_caught_up()
     cluster.stop(1)
+    remove_key_from_frames((cluster.folder / IDENTITY).parent)
     (cluster.folder / IDENTITY).write_bytes(old_identity)
     refusal = cluster.attempt(cluster.serve_line(1))
     # A snapshot may cover the switch already, or the version of the service may have risen first.

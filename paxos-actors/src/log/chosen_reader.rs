@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use paxos_core::{Ballot, Record, Recovered, Slot, Value};
 use rustix::io::Errno;
 
+use super::checksum::Checksum;
 use super::disk::{Disk, DiskError};
-use super::frame::{self, Checksum, FrameError, HEADER};
+use super::frame::{self, FrameError, HEADER};
 use super::recovery::slot_of;
 use super::retained::{LogReaderId, RetainedLog};
 use super::segment::{self, FRAMES_FROM};
@@ -112,7 +113,7 @@ impl ChosenReader {
                 }
                 return Some(file.is_complete);
             }
-            Ok(block) => match cursor.add_frames(self.checksum, &block) {
+            Ok(block) => match cursor.add_frames(&self.checksum, &block) {
                 Ok(()) => return Some(true),
                 // The log may be writing this frame, but not one of a trimmed slot.
                 Err(_) if !file.is_complete && !self.log.has_trimmed(cursor.next) => {
@@ -176,14 +177,14 @@ impl SegmentCursor {
     }
 
     /// Adds the whole frames at the start of a block. Fails if there is none.
-    fn add_frames(&mut self, checksum: Checksum, block: &[u8]) -> Result<(), FrameError> {
+    fn add_frames(&mut self, checksum: &Checksum, block: &[u8]) -> Result<(), FrameError> {
         let start = self.offset;
         self.add_frame(checksum, block)?;
         while self.add_frame(checksum, &block[self.offset - start..]).is_ok() {}
         Ok(())
     }
 
-    fn add_frame(&mut self, checksum: Checksum, bytes: &[u8]) -> Result<(), FrameError> {
+    fn add_frame(&mut self, checksum: &Checksum, bytes: &[u8]) -> Result<(), FrameError> {
         let (_, body) = frame::parse_start(checksum, self.segment, bytes, self.offset)?;
         frame::decode(body)?.into_iter().for_each(|record| self.add(record));
         self.offset += HEADER + body.len();
@@ -298,7 +299,7 @@ mod tests {
     fn a_lack_of_file_descriptors_does_not_look_like_a_missing_slot() {
         let log = RetainedLog::default();
         log.on_written(1, segment::Extent { highest: Slot(5), bytes: 100 });
-        let checksum = Checksum::new(ClusterId(1), NodeId(1));
+        let checksum = Checksum::new(ClusterId(1), NodeId(1), None);
         let mut reader = ChosenReader::new(Box::new(NoDescriptors), checksum, log);
         let answers = [5, 6].map(|slot| reader.read(LogReaderId::Client(1), Slot(slot), 1, 1));
         assert_eq!(answers, [None, Some(Vec::new())]);

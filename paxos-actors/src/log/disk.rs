@@ -125,6 +125,18 @@ pub trait Disk: fmt::Debug {
     fn free_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Draws a secret for checksums, which no user may guess. Default: random bytes of the
+    /// operating system. A simulated disk returns the same bytes in every run.
+    ///
+    /// # Errors
+    /// If the system has no random numbers.
+    fn fill_secret(&self, secret: &mut [u8]) -> Result<(), DiskError> {
+        getrandom::fill(secret).map_err(|error| {
+            let source = io::Error::other(format!("no random numbers: {error}"));
+            DiskError::new(DiskOperation::Prepare, self.path(), source)
+        })
+    }
 }
 
 /// The state of a file preparation.

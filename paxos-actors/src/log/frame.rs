@@ -1,20 +1,19 @@
 //! Frames: the encoding of one group on disk.
 
-use paxos_core::{ClusterId, NodeId, Record};
+use paxos_core::Record;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
+use super::checksum::Checksum;
+
 /// Bytes before the body of a frame.
 pub(super) const HEADER: usize = 32;
-
-/// The format of frames.
-pub(super) const VERSION: u8 = 1;
 
 /// The maximum size of a group in bytes. The body of its frame, including a head, still fits into
 /// the length field. The limit keeps an invalid group from filling the disk.
 pub(super) const BODY_MAX: usize = 1 << 30;
 
-const CRC: std::ops::Range<usize> = 28..32;
+const CHECKSUM: std::ops::Range<usize> = 28..32;
 
 /// The fields of a frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,25 +58,6 @@ pub enum FrameError {
     Undecodable,
 }
 
-/// The part of every checksum that identifies the cluster and the node. Each checksum also covers
-/// the segment number and the offset, so a stale, misplaced or foreign frame never parses.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Checksum(u32);
-
-impl Checksum {
-    pub(super) fn new(cluster: ClusterId, node: NodeId) -> Self {
-        let owner = crc32c::crc32c(&cluster.0.to_le_bytes());
-        Checksum(crc32c::crc32c_append(owner, &node.0.to_le_bytes()))
-    }
-
-    fn of(self, segment: u32, offset: u64, frame: &[u8]) -> u32 {
-        let crc = crc32c::crc32c_append(self.0, &segment.to_le_bytes());
-        let crc = crc32c::crc32c_append(crc, &offset.to_le_bytes());
-        let crc = crc32c::crc32c_append(crc, &frame[..CRC.start]);
-        crc32c::crc32c_append(crc, &frame[CRC.end..])
-    }
-}
-
 /// Clears `buffer` and reserves space for a header. The caller appends the body.
 pub(super) fn begin(buffer: &mut Vec<u8>) {
     buffer.clear();
@@ -96,24 +76,24 @@ pub(super) fn encode(buffer: &mut Vec<u8>, head: Option<&Record>, records: &[Rec
 /// Writes the header of a frame. The body must be complete.
 pub(super) fn finish(
     frame: &mut [u8],
-    checksum: Checksum,
+    checksum: &Checksum,
     segment: u32,
     offset: u64,
     header: Header,
 ) {
     let length = (frame.len() - HEADER) as u32;
     frame[0..4].copy_from_slice(&length.to_le_bytes());
-    frame[4..8].copy_from_slice(&[VERSION, 0, 0, 0]);
+    frame[4..8].copy_from_slice(&checksum.signature((segment, offset)));
     frame[8..16].copy_from_slice(&header.group.to_le_bytes());
     frame[16..24].copy_from_slice(&header.mark.to_le_bytes());
     frame[24..28].copy_from_slice(&header.first.to_le_bytes());
-    let crc = checksum.of(segment, offset, frame);
-    frame[CRC].copy_from_slice(&crc.to_le_bytes());
+    let sum = checksum.of((segment, offset), &frame[..CHECKSUM.start], &frame[HEADER..]);
+    frame[CHECKSUM].copy_from_slice(&sum.to_le_bytes());
 }
 
 /// Parses the frame at `offset` of a segment into its header and its body.
 pub(super) fn parse(
-    checksum: Checksum,
+    checksum: &Checksum,
     segment: u32,
     bytes: &[u8],
     offset: usize,
@@ -128,21 +108,28 @@ pub(super) fn size(bytes: &[u8]) -> Option<usize> {
 
 /// Like [`parse`], for the bytes of a segment from `offset` on.
 pub(super) fn parse_start(
-    checksum: Checksum,
+    checksum: &Checksum,
     segment: u32,
     rest: &[u8],
     offset: usize,
 ) -> Result<(Header, &[u8]), FrameError> {
     let (head, _) = rest.split_first_chunk::<HEADER>().ok_or(FrameError::Truncated)?;
     let length = u32_at(head, 0) as usize;
-    if length == 0 || length > 2 * BODY_MAX || head[4] == 0 || head[5..8] != [0; 3] {
+    if length == 0 || length > 2 * BODY_MAX || head[4] == 0 {
+        return Err(FrameError::Header);
+    }
+    let position = (segment, offset as u64);
+    let signature = checksum.signature(position);
+    if head[5..8] != signature[1..] {
         return Err(FrameError::Header);
     }
     let frame = rest.get(..HEADER + length).ok_or(FrameError::Truncated)?;
-    if checksum.of(segment, offset as u64, frame) != u32_at(head, CRC.start) {
+    if checksum.of(position, &head[..CHECKSUM.start], &frame[HEADER..])
+        != u32_at(head, CHECKSUM.start)
+    {
         return Err(FrameError::Checksum);
     }
-    if head[4] != VERSION {
+    if head[4] != signature[0] {
         return Err(FrameError::Version(head[4]));
     }
     let header = Header { group: u64_at(head, 8), mark: u64_at(head, 16), first: u32_at(head, 24) };
@@ -179,13 +166,15 @@ fn u64_at(header: &[u8; HEADER], at: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use paxos_core::{ClusterId, NodeId};
+
     use super::*;
 
     const OWNER: (ClusterId, NodeId) = (ClusterId(7), NodeId(1));
 
     #[test]
     fn a15_zeros_never_parse() {
-        let checksum = Checksum::new(OWNER.0, OWNER.1);
+        let checksum = &Checksum::new(OWNER.0, OWNER.1, None);
         for offset in 0..64 {
             assert_eq!(parse(checksum, 1, &[0; 128], offset), Err(FrameError::Header));
         }
@@ -196,17 +185,18 @@ mod tests {
         let header = Header { group: 2, mark: 1, first: 1 };
         let mut frame = Vec::new();
         encode(&mut frame, None, &[]);
-        finish(&mut frame, Checksum::new(OWNER.0, OWNER.1), 1, 40, header);
+        finish(&mut frame, &Checksum::new(OWNER.0, OWNER.1, None), 1, 40, header);
         let mut bytes = vec![0; 40];
         bytes.extend(&frame);
         let read = |cluster, node, segment| {
-            parse(Checksum::new(cluster, node), segment, &bytes, 40).map(|(header, _)| header)
+            parse(&Checksum::new(cluster, node, None), segment, &bytes, 40)
+                .map(|(header, _)| header)
         };
         assert_eq!(read(OWNER.0, OWNER.1, 1), Ok(header));
         assert_eq!(read(ClusterId(8), OWNER.1, 1), Err(FrameError::Checksum));
         assert_eq!(read(OWNER.0, NodeId(2), 1), Err(FrameError::Checksum));
         assert_eq!(read(OWNER.0, OWNER.1, 2), Err(FrameError::Checksum));
-        let moved = parse(Checksum::new(OWNER.0, OWNER.1), 1, &frame, 0);
+        let moved = parse(&Checksum::new(OWNER.0, OWNER.1, None), 1, &frame, 0);
         assert_eq!(moved, Err(FrameError::Checksum));
     }
 }

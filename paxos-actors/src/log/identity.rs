@@ -9,9 +9,10 @@ use paxos_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::checksum::{Checksum, ChecksumSecret, FrameKey};
 use super::disk::{Disk, DiskError};
 use super::error::{FormatError, OpenError};
-use super::frame::{self, Checksum, Header};
+use super::frame::{self, Header};
 use super::lock::LOCK;
 use super::own_files::IDENTITY;
 use super::segment;
@@ -48,6 +49,8 @@ pub(crate) struct DirectoryState {
     pub(crate) lease: Option<Duration>,
     /// Formats before that of [`FrameworkVersion::V3`] leave this out.
     pub(crate) ancestry: StoredAncestry,
+    /// Formats before that of [`FrameworkVersion::V3`] have none.
+    pub(crate) key: Option<FrameKey>,
 }
 
 /// What a node remembers about old disks: its own runs, and the forks that such disks have caused.
@@ -58,10 +61,6 @@ pub(crate) struct StoredAncestry {
 }
 
 impl DirectoryState {
-    fn new(version: FrameworkVersion) -> Self {
-        DirectoryState { version, lease: None, ancestry: StoredAncestry::default() }
-    }
-
     /// The ancestry, if the format has it.
     pub(super) fn stored_ancestry(&self) -> Option<&StoredAncestry> {
         (self.version >= FrameworkVersion::V3).then_some(&self.ancestry)
@@ -97,10 +96,18 @@ impl DataIdentity {
 /// # Errors
 /// See [`FormatError`].
 pub fn format(disk: &mut dyn Disk, identity: &DataIdentity) -> Result<(), FormatError> {
+    format_with_version(disk, identity, FrameworkVersion::V1)
+}
+
+fn format_with_version(
+    disk: &mut dyn Disk,
+    identity: &DataIdentity,
+    version: FrameworkVersion,
+) -> Result<(), FormatError> {
     if let Some(found) = disk.list()?.into_iter().find(|name| name != LOCK) {
         return Err(FormatError::NotEmpty { path: disk.path().to_owned(), found });
     }
-    write_first_files(disk, identity, Life::FIRST, FrameworkVersion::V1)
+    write_first_files(disk, identity, Life::FIRST, version)
 }
 
 /// Like [`format()`], for a life that [`Client::rejoin`](paxos_net::Client::rejoin) has just
@@ -130,12 +137,15 @@ fn write_first_files(
     life: Life,
     version: FrameworkVersion,
 ) -> Result<(), FormatError> {
-    let checksum = Checksum::new(identity.cluster, identity.node);
+    let secret = (version >= FrameworkVersion::V3).then(|| ChecksumSecret::draw(disk));
+    let key = secret.transpose()?.map(|secret| FrameKey { secret, from: (0, 0) });
+    let checksum = Checksum::new(identity.cluster, identity.node, key.as_ref());
     let mut first = vec![0; segment::FRAMES_FROM];
-    first.extend(first_frame(checksum, life));
+    first.extend(first_frame(&checksum, life));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let text = encode(identity, &DirectoryState::new(version));
+    let state = DirectoryState { version, lease: None, ancestry: StoredAncestry::default(), key };
+    let text = encode(identity, &state);
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
     Ok(())
@@ -150,17 +160,7 @@ pub fn format_for_new_cluster(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
 ) -> Result<(), FormatError> {
-    format(disk, identity)?;
-    Ok(set_format(disk, identity, FrameworkVersion::LATEST)?)
-}
-
-/// Marks a new data directory with the format of a version. Earlier releases then refuse it.
-pub(crate) fn set_format(
-    disk: &mut dyn Disk,
-    identity: &DataIdentity,
-    version: FrameworkVersion,
-) -> Result<(), DiskError> {
-    set_state(disk, identity, &DirectoryState::new(version))
+    format_with_version(disk, identity, FrameworkVersion::LATEST)
 }
 
 /// Changes the identity file in one step, durably.
@@ -211,8 +211,10 @@ struct IdentityFile {
     lease: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ancestry: Option<StoredAncestry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<FrameKey>,
     /// The CRC-32C of `identity`, serialized without white space. From format 9 on, it also covers
-    /// the format, since one flipped bit turns 8 into 9, then the lease, and then the ancestry.
+    /// the format, since one flipped bit turns 8 into 9, then the lease, the ancestry and the key.
     crc32c: u32,
 }
 
@@ -242,8 +244,12 @@ fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, DirectoryState), O
     };
     let file: IdentityFile =
         serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
-    let state =
-        DirectoryState { version, lease: file.lease, ancestry: file.ancestry.unwrap_or_default() };
+    let state = DirectoryState {
+        version,
+        lease: file.lease,
+        ancestry: file.ancestry.unwrap_or_default(),
+        key: file.key,
+    };
     if file.crc32c != crc(&file.identity, &state) {
         return Err(damaged("its checksum is wrong".to_owned()));
     }
@@ -256,6 +262,7 @@ fn encode(identity: &DataIdentity, state: &DirectoryState) -> Vec<u8> {
         identity: identity.clone(),
         lease: state.lease,
         ancestry: state.stored_ancestry().cloned(),
+        key: state.key.clone(),
         crc32c: crc(identity, state),
     };
     serde_json::to_vec_pretty(&file).expect("an identity is plain data")
@@ -270,13 +277,16 @@ fn crc(identity: &DataIdentity, state: &DirectoryState) -> u32 {
     };
     let crc =
         lease.map_or(crc, |lease| crc32c::crc32c_append(crc, &lease.as_nanos().to_le_bytes()));
-    state.stored_ancestry().map_or(crc, |ancestry| {
+    let crc = state.stored_ancestry().map_or(crc, |ancestry| {
         let text = serde_json::to_vec(ancestry).expect("an ancestry is plain data");
         crc32c::crc32c_append(crc, &text)
+    });
+    state.key.as_ref().map_or(crc, |key| {
+        crc32c::crc32c_append(crc, &serde_json::to_vec(key).expect("a key is plain data"))
     })
 }
 
-fn first_frame(checksum: Checksum, life: Life) -> Vec<u8> {
+fn first_frame(checksum: &Checksum, life: Life) -> Vec<u8> {
     let head = Record::Head {
         promised: Ballot::ZERO,
         trimmed: Slot::default(),

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use paxos_core::{ClusterId, NodeId, Record, Recovered};
 
+use super::checksum::Checksum;
 use super::disk::Disk;
 use super::error::OpenError;
-use super::frame::Checksum;
 use super::identity::{self, DataIdentity};
 use super::lock::DirectoryLock;
 use super::read_times::ReadTimes;
@@ -36,8 +36,9 @@ impl Inspection {
         cluster: ClusterId,
         node: NodeId,
     ) -> Result<Self, OpenError> {
-        let (identity, _) = identity::read(disk.as_mut(), cluster, node)?;
-        let reader = Reader::new(disk.as_mut(), Checksum::new(cluster, node), true)?;
+        let (identity, state) = identity::read(disk.as_mut(), cluster, node)?;
+        let checksum = Checksum::new(cluster, node, state.key.as_ref());
+        let reader = Reader::new(disk.as_mut(), &checksum, true)?;
         Ok(Inspection { disk, identity, reader, _lock: lock })
     }
 
@@ -47,8 +48,8 @@ impl Inspection {
         identity: DataIdentity,
         decode: DecodeRecords,
     ) -> Result<Self, OpenError> {
-        let checksum = Checksum::new(identity.cluster, identity.node);
-        let mut reader = Reader::new(disk.as_mut(), checksum, true)?;
+        let checksum = Checksum::new(identity.cluster, identity.node, None);
+        let mut reader = Reader::new(disk.as_mut(), &checksum, true)?;
         reader.decode = decode;
         Ok(Inspection { disk, identity, reader, _lock: None })
     }

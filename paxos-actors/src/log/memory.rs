@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use paxos_core::Random;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation};
 
@@ -377,6 +378,12 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
 
     fn free_bytes(&self) -> Option<u64> {
         self.lock().faults.no_space.then_some(0)
+    }
+
+    fn fill_secret(&self, secret: &mut [u8]) -> Result<(), DiskError> {
+        let mut random = Random::new(1);
+        secret.fill_with(|| random.draw() as u8);
+        Ok(())
     }
 }
 

@@ -14,6 +14,7 @@
 //!
 //! `docs/reference/storage-format.md` in the repository describes the files.
 
+mod checksum;
 mod chosen_reader;
 mod directory;
 mod disk;
@@ -41,15 +42,14 @@ mod staging;
 mod system;
 mod writer;
 
+pub(crate) use checksum::FrameKey;
 pub use chosen_reader::ChosenReader;
 pub use directory::Directory;
 pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
 pub use identity::{DataIdentity, format, format_for_new_cluster, format_for_rejoin};
-pub(crate) use identity::{
-    FormatHeader, belongs_to_log, read as read_identity, replace_identity, set_format,
-};
+pub(crate) use identity::{FormatHeader, belongs_to_log, read as read_identity, replace_identity};
 pub use inspection::Inspection;
 pub(crate) use lock::LOCK;
 pub use lock::{DirectoryLock, LockError};

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use paxos_core::{Record, Recovered, Slot};
 
+use super::checksum::{Checksum, PLAIN_VERSION};
 use super::disk::Disk;
 use super::error::OpenError;
-use super::frame::{self, Checksum, FrameError, HEADER, Header};
+use super::frame::{self, FrameError, HEADER, Header};
 use super::parallel;
 use super::read_times::{ReadTimes, timed};
 use super::salvage::hidden_release;
@@ -57,7 +58,7 @@ pub(super) struct Tail {
 /// Marks determine the end of the log. An unreadable frame is damage if any frame or seal marks it
 /// as synced. Otherwise it is a torn tail, and no message that left this node depends on it or on a
 /// later frame.
-pub(super) fn read(disk: &mut dyn Disk, checksum: Checksum) -> Result<Found, OpenError> {
+pub(super) fn read(disk: &mut dyn Disk, checksum: &Checksum) -> Result<Found, OpenError> {
     let mut reader = Reader::new(disk, checksum, false)?;
     while reader.segment(disk)?.is_some() {}
     let unmarked = reader.unmarked.front().map_or(reader.end, |(_, offset)| *offset);
@@ -81,7 +82,7 @@ pub(super) fn read(disk: &mut dyn Disk, checksum: Checksum) -> Result<Found, Ope
 /// the first segment of a new log.
 fn first_segment(
     disk: &mut dyn Disk,
-    checksum: Checksum,
+    checksum: &Checksum,
     present: &[u32],
     bytes: &mut Vec<u8>,
 ) -> Result<u32, OpenError> {
@@ -108,7 +109,7 @@ struct CheckedFrame<'a> {
 
 /// The frames of a segment before the first invalid one, and the offset and the fault of that one.
 fn checked_frames(
-    checksum: Checksum,
+    checksum: &Checksum,
     number: u32,
     bytes: &[u8],
 ) -> (Vec<CheckedFrame<'_>>, (usize, FrameError)) {
@@ -169,7 +170,7 @@ impl Reader {
     /// Lists the segments. Fails if one is missing.
     pub(super) fn new(
         disk: &mut dyn Disk,
-        checksum: Checksum,
+        checksum: &Checksum,
         keep: bool,
     ) -> Result<Self, OpenError> {
         let names = disk.list()?;
@@ -185,7 +186,7 @@ impl Reader {
             return Err(damage.unwrap_or_else(|| missing(disk, number)));
         }
         Ok(Reader {
-            checksum,
+            checksum: checksum.clone(),
             first,
             last,
             released,
@@ -249,7 +250,7 @@ impl Reader {
         let (number, last) = (report.number, report.number == self.last);
         let path = report.path.clone();
         self.unmarked.clear();
-        match segment::read_seal(self.checksum, number, bytes) {
+        match segment::read_seal(&self.checksum, number, bytes) {
             Ok(Some(_)) if last => return Err(missing(disk, number + 1)),
             Ok(Some(seal)) => {
                 self.mark = self.mark.max(seal.mark);
@@ -271,7 +272,7 @@ impl Reader {
         let lost = self.group == 0 || (last && self.group < self.mark);
         match trouble {
             FrameError::Version(found) => {
-                let (found, known) = (found.into(), frame::VERSION.into());
+                let (found, known) = (found.into(), PLAIN_VERSION.into());
                 Err(OpenError::NewerFormat { path, found, known })
             }
             _ if clean && !lost => Ok(end),
@@ -285,7 +286,7 @@ impl Reader {
 
     /// Processes frames up to the first invalid one.
     fn frames(&mut self, bytes: &[u8], report: &mut SegmentReport) -> (usize, FrameError) {
-        let (frames, (end, trouble)) = checked_frames(self.checksum, report.number, bytes);
+        let (frames, (end, trouble)) = checked_frames(&self.checksum, report.number, bytes);
         let (started, decode) = (Instant::now(), self.decode);
         let decoded = parallel::map(end, frames.iter(), |frame| decode(frame.body));
         let rejected = frames.iter().zip(decoded).find_map(|(frame, records)| {
@@ -339,7 +340,7 @@ impl Reader {
                 offset += ZEROS.len() - HEADER;
                 continue;
             }
-            match frame::parse(self.checksum, number, bytes, offset) {
+            match frame::parse(&self.checksum, number, bytes, offset) {
                 Ok((header, body)) if self.group == 0 || plausible.contains(&header.group) => {
                     self.mark = self.mark.max(header.mark);
                     found = found.or(Some(offset as u64));

@@ -2,9 +2,10 @@
 
 use paxos_core::{Record, Recovered, Slot};
 
+use super::checksum::{Checksum, FrameKey};
 use super::disk::{Disk, DiskError};
 use super::error::OpenError;
-use super::frame::{self, Checksum, HEADER, Header};
+use super::frame::{self, HEADER, Header};
 use super::identity::DataIdentity;
 use super::segment::{self, FRAMES_FROM};
 
@@ -16,7 +17,7 @@ struct IntactFrames<'a> {
 }
 
 impl<'a> IntactFrames<'a> {
-    fn of(checksum: Checksum, number: u32, bytes: &'a [u8]) -> Self {
+    fn of(checksum: &Checksum, number: u32, bytes: &'a [u8]) -> Self {
         const ZEROS: [u8; 512] = [0; 512];
         let zeros = bytes.rchunks(ZEROS.len()).take_while(|chunk| ZEROS.starts_with(chunk));
         let written = &bytes[..bytes.len().saturating_sub(zeros.count() * ZEROS.len())];
@@ -42,9 +43,10 @@ impl<'a> IntactFrames<'a> {
 pub(crate) fn salvage(
     disk: &mut dyn Disk,
     identity: &DataIdentity,
+    key: Option<&FrameKey>,
     damage: &mut Vec<String>,
 ) -> Result<(Recovered, Slot), DiskError> {
-    let checksum = Checksum::new(identity.cluster, identity.node);
+    let checksum = &Checksum::new(identity.cluster, identity.node, key);
     let present: Vec<_> = disk.list()?.iter().filter_map(|name| segment::number(name)).collect();
     let folder = disk.path().to_owned();
     let path = |number| folder.join(segment::name(number)).display().to_string();
@@ -80,7 +82,7 @@ pub(crate) fn salvage(
 /// after a release say that the log begins later.
 pub(super) fn hidden_release(
     disk: &mut dyn Disk,
-    checksum: Checksum,
+    checksum: &Checksum,
     present: &[u32],
     missing: u32,
 ) -> Option<OpenError> {
@@ -120,7 +122,7 @@ mod tests {
         let chosen = |slot| Record::Chosen { slot, ballot: Ballot::ZERO, value: Some(Value::Noop) };
         log.append(&[Slot(1), Slot(3)].map(chosen)).unwrap();
         log.idle().unwrap();
-        let (recovered, highest) = salvage(&mut disk, &identity, &mut Vec::new()).unwrap();
+        let (recovered, highest) = salvage(&mut disk, &identity, None, &mut Vec::new()).unwrap();
         assert_eq!((recovered.chosen(Slot::FIRST).len(), highest), (1, Slot(3)));
     }
 }

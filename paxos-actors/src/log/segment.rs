@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use paxos_core::Slot;
 
-use super::frame::{self, Checksum, FrameError, Header};
+use super::checksum::Checksum;
+use super::frame::{self, FrameError, Header};
 
 /// The offset of the first frame of a segment. The sector before it is reserved for the seal.
 /// Writing the seal therefore never touches a frame, and one sector cannot be torn.
@@ -68,7 +69,7 @@ pub(crate) fn is_log_file(name: &str) -> bool {
 }
 
 /// Encodes the seal of a segment. It records that the group `mark` is synced in a later segment.
-pub(super) fn seal(checksum: Checksum, segment: u32, mark: u64, first: u32) -> Vec<u8> {
+pub(super) fn seal(checksum: &Checksum, segment: u32, mark: u64, first: u32) -> Vec<u8> {
     let mut seal = Vec::new();
     frame::begin(&mut seal);
     // A body is never empty. This one is the encoding of no records.
@@ -79,7 +80,7 @@ pub(super) fn seal(checksum: Checksum, segment: u32, mark: u64, first: u32) -> V
 
 /// Reads the seal at the start of a segment; `None` if the segment is not sealed.
 pub(super) fn read_seal(
-    checksum: Checksum,
+    checksum: &Checksum,
     segment: u32,
     bytes: &[u8],
 ) -> Result<Option<Header>, FrameError> {

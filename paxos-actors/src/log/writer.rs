@@ -6,10 +6,11 @@ use std::time::Duration;
 use paxos_core::{ClusterId, Fork, FrameworkVersion, NodeId, Record, Recovered, RunAncestry};
 use serde::Deserialize;
 
+use super::checksum::{Checksum, ChecksumSecret, FrameKey};
 use super::chosen_reader::ChosenReader;
-use super::disk::{Disk, Preparation};
+use super::disk::{Disk, DiskError, DiskOperation, Preparation};
 use super::error::{LogError, OpenError};
-use super::frame::{self, BODY_MAX, Checksum, HEADER, Header};
+use super::frame::{self, BODY_MAX, HEADER, Header};
 use super::identity::{self, DataIdentity, DirectoryState, StoredAncestry};
 use super::recovery::{self, Found};
 use super::retained::RetainedLog;
@@ -120,8 +121,8 @@ impl Log {
         options: LogOptions,
     ) -> Result<(Log, Recovered, DataIdentity), OpenError> {
         let (identity, directory) = identity::read(disk.as_mut(), cluster, node)?;
-        let checksum = Checksum::new(cluster, node);
-        let found = recovery::read(disk.as_mut(), checksum)?;
+        let checksum = Checksum::new(cluster, node, directory.key.as_ref());
+        let found = recovery::read(disk.as_mut(), &checksum)?;
         tracing::info!("read the log: {}", found.read_times);
         let (log, recovered) = Log::resume(disk, identity.clone(), directory, options, found)?;
         Ok((log, recovered, identity))
@@ -177,12 +178,17 @@ impl Log {
             if !log.unmarked {
                 return Ok(false);
             }
-            let rolled = log.write(None, &[])?;
-            log.sync()?;
-            log.unmarked = false;
-            log.finish_roll(rolled)?;
+            log.write_mark()?;
             Ok(true)
         })
+    }
+
+    /// Writes and syncs a frame without records.
+    fn write_mark(&mut self) -> Result<(), LogError> {
+        let rolled = self.write(None, &[])?;
+        self.sync()?;
+        self.unmarked = false;
+        self.finish_roll(rolled)
     }
 
     /// Releases the segments at the beginning of the log in which every record belongs to a slot
@@ -264,7 +270,11 @@ impl Log {
 
     /// A reader of the chosen values, if the disk has [`Disk::for_reading`].
     pub fn chosen_reader(&self) -> Option<ChosenReader> {
-        Some(ChosenReader::new(self.disk.for_reading()?, self.checksum, self.retained.clone()))
+        Some(ChosenReader::new(
+            self.disk.for_reading()?,
+            self.checksum.clone(),
+            self.retained.clone(),
+        ))
     }
 
     /// The incarnation: the number of starts of this node, including this one.
@@ -297,9 +307,26 @@ impl Log {
         })
     }
 
-    /// Marks the data directory with the format of a higher version.
-    pub(crate) fn raise_format(&mut self, version: FrameworkVersion) -> Result<(), LogError> {
-        self.change_directory(DirectoryState { version, ..self.directory.clone() })
+    /// Gives the data directory the format of `version`, if that is higher. Call it only after the
+    /// cluster has switched: programs without that version then refuse the directory.
+    ///
+    /// # Errors
+    /// See [`LogError`].
+    pub fn raise_format(&mut self, version: FrameworkVersion) -> Result<(), LogError> {
+        let version = version.clamp(self.version(), FrameworkVersion::LATEST);
+        let state = DirectoryState { version, ..self.directory.clone() };
+        if version < FrameworkVersion::V3 || state.key.is_some() {
+            return self.change_directory(state);
+        }
+        self.stop_on_error(|log| {
+            // After a crash, the log must not end before the position of the key.
+            log.sync()?;
+            let secret = ChecksumSecret::draw(log.disk.as_ref())?;
+            let key = FrameKey { secret, from: (log.segment, log.end) };
+            log.change_directory(DirectoryState { key: Some(key.clone()), ..state })?;
+            log.checksum.set_key(key);
+            log.write_mark()
+        })
     }
 
     /// The runs of this node, and the forks that it knows.
@@ -332,9 +359,11 @@ impl Log {
 
     fn change_directory(&mut self, state: DirectoryState) -> Result<(), LogError> {
         self.stop_on_error(|log| {
+            // If the next start may find the key or not, no kind of frame is safe to write.
+            let adds_key = state.key.is_some() && log.directory.key.is_none();
             match identity::set_state(log.disk.as_mut(), &log.identity, &state) {
                 Ok(()) => log.directory = state,
-                Err(error) if error.is_no_space() => {
+                Err(error) if error.is_no_space() && !(adds_key && may_have_renamed(&error)) => {
                     return Err(LogError::NoSpace { path: error.path });
                 }
                 Err(error) => return Err(error.into()),
@@ -363,7 +392,7 @@ impl Log {
         let mut log = Log {
             disk,
             options,
-            checksum: Checksum::new(identity.cluster, identity.node),
+            checksum: Checksum::new(identity.cluster, identity.node, directory.key.as_ref()),
             identity,
             directory,
             state: Recovered::default(),
@@ -449,7 +478,7 @@ impl Log {
         records.iter().for_each(|record| apply_to_head(&mut self.state, record));
         self.group += 1;
         let header = Header { group: self.group, mark: self.synced, first: self.first };
-        frame::finish(&mut self.buffer, self.checksum, self.segment, self.end, header);
+        frame::finish(&mut self.buffer, &self.checksum, self.segment, self.end, header);
         self.disk.write_at(&self.name, self.end, &self.buffer)?;
         self.end += self.buffer.len() as u64;
         let known = self.extents.entry(self.segment).or_default();
@@ -518,7 +547,7 @@ impl Log {
     }
 
     fn seal(&mut self, segment: u32) -> Result<(), LogError> {
-        let seal = segment::seal(self.checksum, segment, self.synced, self.first);
+        let seal = segment::seal(&self.checksum, segment, self.synced, self.first);
         let name = segment::name(segment);
         self.disk.write_at(&name, 0, &seal)?;
         Ok(self.disk.sync(&name)?)
@@ -623,6 +652,10 @@ impl Log {
     fn segment_bytes(&self) -> u64 {
         self.options.segment_bytes.max(1).next_multiple_of(SEGMENT_GRAIN)
     }
+}
+
+fn may_have_renamed(error: &DiskError) -> bool {
+    matches!(error.operation, DiskOperation::Rename | DiskOperation::SyncDirectory)
 }
 
 fn head_of(state: &Recovered) -> Record {

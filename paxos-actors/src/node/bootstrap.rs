@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use paxos_core::membership::MembershipError;
 use paxos_core::{
-    ClusterId, ElectionOptions, ElectionPolicy, FrameworkVersion, Member, MemberRole, Membership,
-    NodeId, Quorums, RestoreError, SessionLimits, StateMachine, format_duration,
+    ClusterId, ElectionOptions, ElectionPolicy, Member, MemberRole, Membership, NodeId, Quorums,
+    RestoreError, SessionLimits, StateMachine, format_duration,
 };
 use paxos_net::authority::LEAF_LIFE;
 use paxos_net::certs::CertsError;
@@ -409,9 +409,9 @@ fn create(
         let home = node_folder(folder, node);
         let genesis = genesis.clone();
         let identity = DataIdentity { cluster, node, genesis, role: member.role };
-        create_node_folder(&home, &authority, &identity)?;
+        let mut data = create_unformatted_folder(&home, &authority, &identity, &member.address)?;
         // A new cluster has no members of an earlier release, so it need not wait for any.
-        log::set_format(&mut Directory::new(home.join(DATA)), &identity, FrameworkVersion::LATEST)?;
+        log::format_for_new_cluster(&mut data, &identity)?;
         fill(&identity, &home.join(DATA))?;
         if let Some(priority) = priorities.get(&node) {
             write(home.join(NodeSettings::FILE), &format!("priority = {priority}\n"))?;
@@ -455,14 +455,24 @@ pub fn create_node_folder_at(
     identity: &DataIdentity,
     address: &str,
 ) -> Result<(), InitError> {
+    let mut data = create_unformatted_folder(folder, authority, identity, address)?;
+    Ok(log::format(&mut data, identity)?)
+}
+
+/// Saves the certificate of a node, and returns its empty data directory.
+fn create_unformatted_folder(
+    folder: &Path,
+    authority: &Authority,
+    identity: &DataIdentity,
+    address: &str,
+) -> Result<Directory, InitError> {
     if folder.exists() {
         return Err(InitError::Folder { path: folder.to_owned() });
     }
     let (peer, host) =
         (Identity::peer(identity.cluster, identity.node), HostName::of_address(address));
     authority.issue_with_names(&peer, LEAF_LIFE, host.as_slice())?.save(folder)?;
-    log::format(&mut Directory::create(folder.join(DATA))?, identity)?;
-    Ok(())
+    Ok(Directory::create(folder.join(DATA))?)
 }
 
 fn random<const N: usize>() -> Result<[u8; N], InitError> {

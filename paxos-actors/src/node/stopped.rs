@@ -9,8 +9,8 @@ use super::replay::{LogReplay, LogReplayError, failed};
 use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::{
-    DataIdentity, Directory, DirectoryLock, Disk, IDENTITY, OpenError, SNAPSHOTS, SnapshotContent,
-    read_identity, salvage, snapshot_end, snapshot_name,
+    DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, OpenError, SNAPSHOTS,
+    SnapshotContent, read_identity, salvage, snapshot_end, snapshot_name,
 };
 use crate::runtime::database_folder::{CONVERTED, LIVE};
 use crate::runtime::service::AnyService;
@@ -20,6 +20,7 @@ pub struct StoppedNode {
     service: AnyService,
     data: PathBuf,
     identity: DataIdentity,
+    key: Option<FrameKey>,
     forks: ForkCheck,
     _lock: Option<DirectoryLock>,
 }
@@ -65,7 +66,7 @@ impl StoppedNode {
         let service = AnyService::newest_of::<S>();
         service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
         let forks = ForkCheck::new(node, &state.ancestry.forks);
-        Ok(StoppedNode { service, data: data.to_owned(), identity, forks, _lock })
+        Ok(StoppedNode { service, data: data.to_owned(), identity, key: state.key, forks, _lock })
     }
 
     /// The cluster and the node.
@@ -88,7 +89,12 @@ impl StoppedNode {
         }
         let end = Slot(last.map_or(u64::MAX, |last| last.0.saturating_add(1)));
         let mut damage = Vec::new();
-        let log = salvage(&mut Directory::new(&self.data), &self.identity, &mut damage);
+        let log = salvage(
+            &mut Directory::new(&self.data),
+            &self.identity,
+            self.key.as_ref(),
+            &mut damage,
+        );
         let (log, highest) = log.map_err(failed)?;
         let names = match Directory::new(self.data.join(SNAPSHOTS)).list() {
             Err(error) if error.is_not_found() => Vec::new(),

@@ -1,7 +1,7 @@
 //! Crashes and failing disks: every acknowledged record must survive.
 
 use paxos_actors::log::{DiskSpace, LogError, MemoryDisk, OpenError};
-use paxos_core::{Random, Record, Recovered, Slot};
+use paxos_core::{FrameworkVersion, Random, Record, Recovered, Slot};
 
 use crate::support::*;
 
@@ -58,6 +58,9 @@ impl Ledger {
             if random.below(4) == 0 && log.idle().is_err() {
                 return;
             }
+            if random.below(12) == 0 && log.raise_format(FrameworkVersion::V3).is_err() {
+                return;
+            }
         }
     }
 }
@@ -66,7 +69,7 @@ impl Ledger {
 fn disk1_acknowledged_records_survive_every_crash() {
     for seed in 0..4000 {
         let mut random = Random::new(seed);
-        let machine = Machine::new();
+        let machine = if seed % 4 == 0 { Machine::new() } else { Machine::with_format_8() };
         let mut ledger = Ledger::default();
         for run in 0..6 {
             // In some runs the disk stops during an operation, in some during recovery.
@@ -168,8 +171,8 @@ fn disk7_a_full_disk_accepts_promises_and_later_values_again() {
     assert_eq!(machine.open().unwrap().1.accepted.len() as u64, acknowledged + 1);
 }
 
-/// Runs a log through several segments, a trim, a release and restarts, up to the first failure.
-/// Returns the acknowledged records and the attempted ones.
+/// Runs a log through several segments, a trim, a release, restarts and the switch to format 10,
+/// up to the first failure. Returns the acknowledged records and the attempted ones.
 fn live(machine: &Machine) -> (Recovered, Recovered) {
     let mut acknowledged = Recovered::default();
     let mut attempted = Recovered::default();
@@ -187,7 +190,7 @@ fn live(machine: &Machine) -> (Recovered, Recovered) {
             }
             group.iter().for_each(|record| acknowledged.absorb(record.clone()));
             let done = if slot % 2 == 0 { log.idle().map(|_| 0) } else { log.release() };
-            if done.is_err() {
+            if done.is_err() || (*slot == 8 && log.raise_format(FrameworkVersion::V3).is_err()) {
                 return (acknowledged, attempted);
             }
         }
@@ -215,7 +218,7 @@ fn assert_between(
 
 #[test]
 fn a20_disk12_the_log_survives_a_disk_failure_after_every_operation() {
-    let formatted = Machine::new().copy();
+    let formatted = Machine::with_format_8().copy();
     let whole = Machine::with(formatted.clone());
     live(&whole);
     let operations = whole.at().changes() - formatted.changes();

@@ -9,8 +9,7 @@ use paxos_core::{ClusterId, NodeId, Record, Recovered};
 use crate::support::*;
 
 /// A log with a few groups of every kind. `marked` says whether the last one is marked as synced.
-fn small_log(marked: bool) -> (MemoryDisk, Vec<Vec<Record>>) {
-    let machine = Machine::new();
+fn small_log(machine: Machine, marked: bool) -> (MemoryDisk, Vec<Vec<Record>>) {
     let mut log = machine.start();
     let groups = vec![
         vec![promised(1)],
@@ -25,6 +24,10 @@ fn small_log(marked: bool) -> (MemoryDisk, Vec<Vec<Record>>) {
         assert!(log.idle().unwrap());
     }
     (machine.copy(), groups)
+}
+
+fn both_formats(marked: bool) -> [(Machine, bool); 2] {
+    [(Machine::with_format_8(), marked), (Machine::new(), marked)]
 }
 
 /// Checks that the recovered state is that of a prefix of the groups. `least` is the minimum number
@@ -63,8 +66,8 @@ fn open_damaged(disk: &MemoryDisk, what: &str) -> Result<Recovered, (String, u64
 
 #[test]
 fn a_log_truncated_at_any_byte_is_a_prefix_or_refused() {
-    for marked in [false, true] {
-        let (disk, groups) = small_log(marked);
+    for (machine, marked) in [false, true].into_iter().flat_map(both_formats) {
+        let (disk, groups) = small_log(machine, marked);
         let bytes = disk.contents(FIRST).unwrap().to_vec();
         let offsets = frames(&bytes);
         for zeros in [false, true] {
@@ -98,8 +101,8 @@ fn a_log_truncated_at_any_byte_is_a_prefix_or_refused() {
 
 #[test]
 fn a_log_with_any_bit_flipped_is_a_prefix_or_refused() {
-    for marked in [false, true] {
-        let (disk, groups) = small_log(marked);
+    for (machine, marked) in [false, true].into_iter().flat_map(both_formats) {
+        let (disk, groups) = small_log(machine, marked);
         let bytes = disk.contents(FIRST).unwrap().to_vec();
         let offsets = frames(&bytes);
         let end = *offsets.last().unwrap();
@@ -132,7 +135,12 @@ fn a_log_with_any_bit_flipped_is_a_prefix_or_refused() {
 
 #[test]
 fn an_identity_with_any_bit_flipped_is_refused_or_the_same() {
-    let (disk, _) = small_log(false);
+    flip_each_bit_of_identity(Machine::with_format_8());
+    flip_each_bit_of_identity(Machine::new());
+}
+
+fn flip_each_bit_of_identity(machine: Machine) {
+    let (disk, _) = small_log(machine, false);
     for offset in 0..disk.contents("identity.json").unwrap().len() {
         for bit in 0..8 {
             let mut disk = disk.clone();
@@ -312,7 +320,7 @@ fn disk15_foreign_and_invalid_identities_are_refused() {
 
 #[test]
 fn disk15_another_format_version_is_refused() {
-    let machine = Machine::new();
+    let machine = Machine::with_format_8();
     let other = |from: &str, to: &str| {
         machine.change("identity.json", |bytes| {
             let text = String::from_utf8(bytes.clone()).unwrap();

@@ -1,14 +1,14 @@
 //! The bytes on disk, and reading them back.
 
 use paxos_actors::log::{FormatError, OpenError};
-use paxos_core::{NodeId, PeerRun, Record, Slot, Value};
+use paxos_core::{FrameworkVersion, NodeId, PeerRun, Record, Slot, Value};
 use proptest::prelude::*;
 
 use crate::support::*;
 
 #[test]
 fn golden_bytes_of_a_small_log() {
-    let machine = Machine::new();
+    let machine = Machine::with_format_8();
     let mut log = machine.start();
     log.append(&[promised(3), accepted(1, 3, "hi")]).unwrap();
     log.append(&[chosen(1, 3)]).unwrap();
@@ -18,8 +18,20 @@ fn golden_bytes_of_a_small_log() {
 }
 
 #[test]
+fn golden_bytes_after_the_switch_to_format_10() {
+    let machine = Machine::with_format_8();
+    let mut log = machine.start();
+    log.raise_format(FrameworkVersion::V3).unwrap();
+    log.append(&[promised(3), accepted(1, 3, "hi")]).unwrap();
+    let bytes = machine.bytes(FIRST);
+    let file: serde_json::Value = serde_json::from_slice(&machine.bytes("identity.json")).unwrap();
+    assert_eq!(file["key"]["from"], serde_json::json!([1, 592]));
+    assert_eq!(format!("{}{}", hex(&bytes[592..]), file["crc32c"]), GOLDEN_KEYED);
+}
+
+#[test]
 fn the_identity_file_is_readable_text() {
-    let text = String::from_utf8(Machine::new().bytes("identity.json")).unwrap();
+    let text = String::from_utf8(Machine::with_format_8().bytes("identity.json")).unwrap();
     assert!(text.contains("\"format\": 8"), "{text}");
     assert!(text.contains("\"cluster\": \"0000000000000000000000000000feed\""), "{text}");
     assert!(text.contains("10.0.0.3:7000"), "{text}");
@@ -176,6 +188,9 @@ fn hex(bytes: &[u8]) -> String {
         })
         .collect()
 }
+
+/// The frame of the switch, a group, and the checksum of the identity file.
+const GOLDEN_KEYED: &str = "";
 
 /// The header and body of five frames: the one of the format, the one of the start, two groups, and
 /// the mark.

@@ -27,7 +27,7 @@ fn folder() -> PathBuf {
 
 /// Two runs of a node with every kind of record, several segments, and a trimmed log.
 fn script() -> (Machine, Recovered) {
-    let machine = Machine::new();
+    let machine = Machine::with_format_8();
     let mut log = machine.start();
     let mut written = Recovered::default();
     let mut group = |log: &mut paxos_actors::log::Log, records: &[Record]| {

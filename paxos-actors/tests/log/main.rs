@@ -16,6 +16,7 @@ mod snapshots;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 mod support;
+mod switch;
 mod torn_commands;
 mod trim;
 #[path = "../../../paxos-core/tests/support/values.rs"]

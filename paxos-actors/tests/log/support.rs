@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_actors::log::{
     DataIdentity, FormatError, Log, LogOptions, MemoryDisk, OpenError, format,
+    format_for_new_cluster,
 };
 use paxos_core::{
     Ballot, ClusterId, MemberRole, Membership, NodeId, Random, Record, Recovered, Slot,
@@ -33,6 +34,13 @@ impl Machine {
         machine
     }
 
+    /// A machine whose frames have a CRC.
+    pub fn with_format_8() -> Self {
+        let machine = Machine::blank();
+        format(&mut machine.disk.clone(), &identity()).unwrap();
+        machine
+    }
+
     pub fn blank() -> Self {
         Machine { disk: MemoryDisk::new().shared() }
     }
@@ -43,7 +51,7 @@ impl Machine {
     }
 
     pub fn format(&self) -> Result<(), FormatError> {
-        format(&mut self.disk.clone(), &identity())
+        format_for_new_cluster(&mut self.disk.clone(), &identity())
     }
 
     pub fn open(&self) -> Result<(Log, Recovered), OpenError> {
@@ -141,6 +149,15 @@ pub fn frames(bytes: &[u8]) -> Vec<usize> {
         at += 32 + length;
         offsets.push(at);
     }
+}
+
+/// Gives a frame the CRC for an offset of the segment with this name.
+pub fn set_crc(frame: &mut [u8], name: &str, offset: usize) {
+    let segment: u32 = name[4..14].parse().unwrap();
+    let owner = [&CLUSTER.0.to_le_bytes()[..], &NODE.0.to_le_bytes()].concat();
+    let place = [&segment.to_le_bytes()[..], &(offset as u64).to_le_bytes()].concat();
+    let crc = crc32c::crc32c(&[&owner[..], &place, &frame[..28], &frame[32..]].concat());
+    frame[28..32].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// The mark of the frame at an offset.

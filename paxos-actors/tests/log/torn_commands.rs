@@ -25,8 +25,7 @@ struct LastWrite {
 
 impl LastWrite {
     /// The trimmed segment had a command with the bytes `old` at `offset` of the file.
-    fn new((offset, old): (usize, &[u8]), last: &[u8]) -> Self {
-        let machine = Machine::new();
+    fn new(machine: Machine, (offset, old): (usize, &[u8]), last: &[u8]) -> Self {
         let (mut log, _) = open(&machine).unwrap();
         let mut vote = |slot, command: &[u8]| {
             let value = batch(slot, bytes::Bytes::copy_from_slice(command));
@@ -70,14 +69,17 @@ fn open(machine: &Machine) -> Result<(Log, Recovered), OpenError> {
 #[test]
 fn a_trimmed_command_does_not_hide_that_a_write_is_torn() {
     let old = POLYNOMIAL.map(|byte| byte ^ FILLER);
-    LastWrite::new((SIZE / 2, &old), &vec![FILLER; SIZE / 4]).tear(SIZE / 2);
+    LastWrite::new(Machine::with_format_8(), (SIZE / 2, &old), &vec![FILLER; SIZE / 4])
+        .tear(SIZE / 2);
 }
 
 /// The bytes after the last frame supply the middle of the header, with its mark.
 #[test]
 fn a_header_in_a_trimmed_command_does_not_stop_a_start() {
     let offset = SIZE * 5 / 8 - 10;
-    let write = |old: &[u8], length| LastWrite::new((offset, old), &vec![FILLER; length]);
+    let write = |old: &[u8], length| {
+        LastWrite::new(Machine::with_format_8(), (offset, old), &vec![FILLER; length])
+    };
     let trial = write(&[], SIZE / 8);
     let end = frames(&trial.machine.bytes(&trial.name)).pop().unwrap();
     let length = SIZE / 8 + (offset - 16 - end);
@@ -85,22 +87,31 @@ fn a_header_in_a_trimmed_command_does_not_stop_a_start() {
     let trial = write(&[], length);
     let mut frame = trial.machine.bytes(&trial.name)[offset..][..33].to_vec();
     frame[..10].copy_from_slice(&[1, 0, 0, 0, 1, 0, 0, 0, 0, 1]);
-    let segment: u32 = trial.name[4..14].parse().unwrap();
-    let owner = [&CLUSTER.0.to_le_bytes()[..], &NODE.0.to_le_bytes()].concat();
-    let place = [&segment.to_le_bytes()[..], &(offset as u64).to_le_bytes()].concat();
-    let crc = crc32c::crc32c(&[&owner[..], &place, &frame[..28], &frame[32..]].concat());
-    frame[28..32].copy_from_slice(&crc.to_le_bytes());
+    set_crc(&mut frame, &trial.name, offset);
     frame[10..24].fill(FILLER);
     write(&frame, length).tear(offset);
 }
 
-/// A known limit: see `docs/reference/storage-format.md`.
 #[test]
-#[should_panic = "a torn vote is read"]
-fn a_command_can_hide_that_its_own_write_is_torn() {
+fn a_frame_in_a_torn_command_does_not_stop_a_start() {
+    let write = |command: &[u8]| LastWrite::new(Machine::new(), (SIZE / 2, &[]), command);
+    let mut command = vec![b'w'; SIZE / 4];
+    let trial = write(&command);
+    let bytes = trial.machine.bytes(&trial.name);
+    let start = bytes.windows(8).position(|it| it == [b'w'; 8]).unwrap();
+    // Its mark says that the torn group was synced.
+    let frame = &mut command[SIZE / 8..][..33];
+    frame.fill(0);
+    (frame[0], frame[4], frame[8], frame[16]) = (1, 1, 201, 200);
+    set_crc(frame, &trial.name, start + SIZE / 8);
+    write(&command).tear(start + SECTOR);
+}
+
+#[test]
+fn a_command_does_not_hide_that_its_own_write_is_torn() {
     let mut command = vec![0; SIZE / 4];
     command[SIZE / 8..][..POLYNOMIAL.len()].copy_from_slice(&POLYNOMIAL);
-    let write = LastWrite::new((SIZE / 2, &[]), &command);
+    let write = LastWrite::new(Machine::new(), (SIZE / 2, &[]), &command);
     let bytes = write.machine.bytes(&write.name);
     write.tear(bytes.windows(POLYNOMIAL.len()).position(|it| it == POLYNOMIAL).unwrap());
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use paxos_core::{FrameworkVersion, NodeId, Slot, StateMachine};
+use paxos_core::{NodeId, Slot, StateMachine};
 use serde::Serialize;
 
 use super::error::MigrationError;
@@ -148,8 +148,7 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     fn run(&self, options: LogOptions, allow_foreign_commands: bool) -> Result<(), MigrationError> {
         let mut disk = Directory::create(self.to)?;
-        log::format(&mut disk, &self.identity)?;
-        log::set_format(&mut disk, &self.identity, FrameworkVersion::LATEST)?;
+        log::format_for_new_cluster(&mut disk, &self.identity)?;
         let covered = self.snapshots()?;
         let mut values = ValueConverter::new(self.service);
         let trimmed = self.log(options, &mut values)?;

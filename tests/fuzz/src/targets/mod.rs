@@ -172,6 +172,9 @@ fn new_log() -> Arc<Mutex<MemoryDisk>> {
         role: MemberRole::Voter,
     };
     format(&mut disk.clone(), &identity).expect("an empty disk can be formatted");
+    // The segment then has frames with both kinds of checksum.
+    let (mut log, _) = open_log(&disk).expect("a new log can be opened");
+    log.raise_format(FrameworkVersion::LATEST).expect("the disk has space");
     disk
 }
 

@@ -210,6 +210,10 @@ impl Disk for FaultyDisk {
         self.disk.remove(name)
     }
 
+    fn fill_secret(&self, secret: &mut [u8]) -> Result<(), DiskError> {
+        self.disk.fill_secret(secret)
+    }
+
     fn sync_dir(&mut self) -> Result<(), DiskError> {
         match self.bug {
             DiskBug::NoDirectorySync => Ok(()),

@@ -83,7 +83,9 @@ impl Host {
         let genesis = &plan.membership;
         let mut disk = MemoryDisk::new().shared();
         let identity = DataIdentity { cluster: CLUSTER, node: me, genesis: genesis.clone(), role };
-        log::format(&mut disk, &identity).expect("a new disk has no faults");
+        // Node 2 keeps the frames of earlier releases.
+        let format = if me == NodeId(2) { log::format } else { log::format_for_new_cluster };
+        format(&mut disk, &identity).expect("a new disk has no faults");
         let (durable, paused_until) = (Recovered::default(), Time(0));
         let (damaged, lost) = (false, false);
         Host {
