@@ -1,10 +1,11 @@
-//! The checksums of frames.
+//! The checksums of bytes that a power cut can tear.
 //!
 //! A CRC is linear, so a user can write a command whose CRC survives the loss of a sector, or which
-//! contains a valid frame. From data format 10 on, checksums therefore depend on a secret.
+//! contains a valid frame. These checksums depend on a secret, in the log from data format 10 on.
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::Hasher;
 use std::sync::{Arc, OnceLock};
 
 use paxos_core::{ClusterId, NodeId};
@@ -18,7 +19,7 @@ pub(super) const PLAIN_VERSION: u8 = 1;
 const KEYED_VERSION: u8 = 2;
 
 /// The usual size of a secret of XXH3.
-const SECRET_BYTES: usize = 192;
+pub(super) const SECRET_BYTES: usize = 192;
 
 /// The number of a segment, and an offset in it.
 pub(super) type FramePosition = (u32, u64);
@@ -45,7 +46,14 @@ pub(crate) struct FrameKey {
 /// cryptographic hash, so its results could reveal the secret.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct ChecksumSecret([u8; SECRET_BYTES]);
+pub(super) struct ChecksumSecret(pub(super) [u8; SECRET_BYTES]);
+
+/// The keyed hash of a file that grows.
+#[derive(Clone)]
+pub(super) struct RunningHash {
+    pub(super) secret: ChecksumSecret,
+    hasher: XxHash3_64,
+}
 
 impl Checksum {
     pub(super) fn new(cluster: ClusterId, node: NodeId, key: Option<&FrameKey>) -> Self {
@@ -98,6 +106,28 @@ impl ChecksumSecret {
 
     fn hash(&self, bytes: &[u8]) -> u64 {
         XxHash3_64::oneshot_with_secret(&self.0, bytes).expect("the secret is long enough")
+    }
+}
+
+impl RunningHash {
+    pub(super) fn new(secret: ChecksumSecret) -> Self {
+        // For up to 240 bytes, XXH3 uses the seed instead of the secret.
+        let hasher = XxHash3_64::with_seed_and_secret(secret.hash(&[]), secret.0);
+        RunningHash { secret, hasher: hasher.expect("the secret is long enough") }
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) {
+        self.hasher.write(bytes);
+    }
+
+    pub(super) fn value(&self) -> u64 {
+        self.hasher.finish()
+    }
+}
+
+impl fmt::Debug for RunningHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunningHash").finish_non_exhaustive()
     }
 }
 

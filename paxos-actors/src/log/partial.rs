@@ -1,13 +1,14 @@
 //! A partly received snapshot of a peer, and how a node resumes the fetch after a restart.
 //!
 //! A second file contains two marks. Each mark states the number of bytes written from the
-//! beginning of the snapshot and their CRC-32C. The newest mark is written with every chunk. The
+//! beginning of the snapshot and their keyed hash. The newest mark is written with every chunk. The
 //! synced mark is written once all bytes that it covers are synced. After a restart both marks are
 //! compared with the snapshot file, and a mark that does not match is ignored. Bytes beyond the
 //! synced mark are written again, because bytes that can be read may never have reached the disk.
 
 use paxos_core::Manifest;
 
+use super::checksum::{ChecksumSecret, RunningHash, SECRET_BYTES};
 use super::disk::{Disk, DiskError};
 use super::snapshot_file::{CHUNK, HEADER, manifest_of};
 
@@ -25,17 +26,17 @@ const SECTOR: u64 = 512;
 const SYNCED: u64 = 0;
 const NEWEST: u64 = SECTOR;
 
-/// The size of a mark in bytes: the number of bytes (8) and their CRC-32C (4).
-const MARK: usize = 12;
+/// The size of a mark in bytes: the number of bytes (8), their hash (8), and its secret.
+const MARK: usize = 16 + SECRET_BYTES;
 
 /// A partly received snapshot.
 ///
-/// Invariant: `crc32c` is the checksum of the first `written` bytes of the file.
+/// Invariant: `hash` covers the first `written` bytes of the file.
 #[derive(Debug)]
 pub(super) struct Partial {
     manifest: Manifest,
     written: u64,
-    crc32c: u32,
+    hash: RunningHash,
     /// The number of bytes that are synced.
     synced: u64,
 }
@@ -43,9 +44,10 @@ pub(super) struct Partial {
 impl Partial {
     /// Starts an empty partial snapshot and replaces any earlier one.
     pub(super) fn begin(disk: &mut dyn Disk, manifest: Manifest) -> Result<Self, DiskError> {
+        let hash = RunningHash::new(ChecksumSecret::draw(disk)?);
         disk.create(SNAPSHOT, manifest.bytes)?;
         disk.create(MARKS, 2 * SECTOR)?;
-        Ok(Partial { manifest, written: 0, crc32c: 0, synced: 0 })
+        Ok(Partial { manifest, written: 0, hash, synced: 0 })
     }
 
     /// The partial snapshot that an earlier run left, if it is valid and newer than the stored
@@ -85,30 +87,31 @@ impl Partial {
         for place in [SYNCED, NEWEST] {
             let bytes = disk.read_at(MARKS, place, MARK)?;
             if let Some((written, rest)) = bytes.split_first_chunk()
-                && let Ok(crc32c) = rest.try_into()
+                && let Some((hash, secret)) = rest.split_first_chunk()
+                && let Ok(secret) = secret.try_into().map(ChecksumSecret)
             {
-                marks.push((u64::from_le_bytes(*written), u32::from_le_bytes(crc32c), place));
+                let (written, hash) = (u64::from_le_bytes(*written), u64::from_le_bytes(*hash));
+                marks.push((written, hash, place, secret));
             }
         }
-        marks.sort_unstable();
-        let mut found = Partial { manifest, written: 0, crc32c: 0, synced: 0 };
-        let (mut at, mut crc32c) = (0, 0);
+        marks.sort_by_key(|(written, ..)| *written);
         // There is no mark for the last chunk: the file then becomes a stored snapshot.
-        let plausible =
-            |mark: &(u64, u32, u64)| mark.0 >= HEADER as u64 && mark.0 < found.manifest.bytes;
-        marks.retain(plausible);
-        'marks: for (written, marked, place) in marks {
+        marks.retain(|(written, ..)| (HEADER as u64..manifest.bytes).contains(written));
+        let Some((.., secret)) = marks.first() else { return Ok(None) };
+        let (mut at, mut hash) = (0, RunningHash::new(secret.clone()));
+        let mut found = Partial { manifest, written: 0, hash: hash.clone(), synced: 0 };
+        'marks: for (written, marked, place, _) in marks {
             while at < written {
                 let length = (written - at).min(CHUNK as u64) as usize;
                 let bytes = disk.read_at(SNAPSHOT, at, length)?;
                 if bytes.len() < length {
                     break 'marks;
                 }
-                crc32c = crc32c::crc32c_append(crc32c, &bytes);
+                hash.append(&bytes);
                 at += length as u64;
             }
-            if crc32c == marked {
-                (found.written, found.crc32c) = (at, crc32c);
+            if hash.value() == marked {
+                (found.written, found.hash) = (at, hash.clone());
                 if place == SYNCED {
                     found.synced = at;
                 }
@@ -151,7 +154,7 @@ impl Partial {
     ) -> Result<(), DiskError> {
         disk.write_at(SNAPSHOT, self.written, chunk)?;
         self.written += chunk.len() as u64;
-        self.crc32c = crc32c::crc32c_append(self.crc32c, chunk);
+        self.hash.append(chunk);
         if self.written >= self.manifest.bytes {
             return Ok(());
         }
@@ -172,7 +175,8 @@ impl Partial {
     fn mark(&self, disk: &mut dyn Disk, place: u64) -> Result<(), DiskError> {
         let mut mark = [0; MARK];
         mark[..8].copy_from_slice(&self.written.to_le_bytes());
-        mark[8..].copy_from_slice(&self.crc32c.to_le_bytes());
+        mark[8..16].copy_from_slice(&self.hash.value().to_le_bytes());
+        mark[16..].copy_from_slice(&self.hash.secret.0);
         disk.write_at(MARKS, place, &mark)
     }
 

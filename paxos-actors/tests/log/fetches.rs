@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use paxos_actors::log::{ChunkResult, MemoryDisk, SnapshotError, Snapshots};
 use paxos_core::{ClusterId, Manifest, Random, Slot};
 
-use crate::support::cut_power;
+use crate::support::{POLYNOMIAL, cut_power};
 
 const PARTIAL: &str = "fetched.tmp";
 const MARKS: &str = "fetched.marks";
@@ -146,6 +146,21 @@ fn disk4_a_fetch_does_not_resume_from_damaged_files() {
     peer.send(&mut open(&disk).unwrap(), 2).unwrap();
     disk.lock().flip(PARTIAL, 1400, 3);
     assert!(matches!(peer.send(&mut open(&disk).unwrap(), 9).unwrap(), ChunkResult::Complete(_)));
+}
+
+#[test]
+fn a_crafted_state_does_not_hide_a_lost_sector() {
+    let (mut state, disk) = (vec![0; 3000], MemoryDisk::new().shared());
+    state[600..][..POLYNOMIAL.len()].copy_from_slice(&POLYNOMIAL);
+    let mut snapshots = open(&MemoryDisk::new().shared()).unwrap();
+    snapshots.save(Slot(9), &state).unwrap();
+    let mut peer = Peer { manifest: snapshots.stored()[0].clone(), snapshots, chunk: 700 };
+    peer.send(&mut open(&disk).unwrap(), 2).unwrap();
+    let mut torn = disk.lock().contents(PARTIAL).unwrap().to_vec();
+    torn[512..1024].fill(0);
+    disk.lock().overwrite(PARTIAL, torn);
+    peer.send(&mut open(&disk).unwrap(), 9).unwrap();
+    assert_eq!(open(&disk).unwrap().newest().unwrap(), Some(state));
 }
 
 #[test]

@@ -21,6 +21,9 @@ pub const FRAMES_FROM: usize = 512;
 pub const FIRST: &str = "log-0000000001.seg";
 pub const SECOND: &str = "log-0000000002.seg";
 
+/// An exclusive or with these bytes changes no CRC-32C.
+pub const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+
 /// A disk that outlives the logs opened on it.
 pub struct Machine {
     pub disk: Arc<Mutex<MemoryDisk>>,

@@ -12,9 +12,6 @@ const SIZE: usize = 128 << 10;
 const FILLER: u8 = b'v';
 const LAST_SLOT: u64 = 10;
 
-/// An exclusive or with these bytes changes no CRC-32C.
-const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
-
 /// A log whose last vote is not acknowledged. It lies in the file of a trimmed segment.
 struct LastWrite {
     machine: Machine,
