@@ -1,12 +1,17 @@
 //! A file with the values of consecutive slots: a frame with a head, then frames with values.
 
 use paxos_core::{ClusterId, Slot, Value};
+use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The length of the body, its checksum, and a checksum of both. With the last one, a damaged
+/// The length of the body, its hash, and a checksum of both. With the last one, a damaged
 /// length does not look like an unfinished write.
-const FRAME_HEADER: usize = 12;
+const FRAME_HEADER: usize = 24;
+const HASH_END: usize = 20;
+
+/// Fewer zeros at the end of a file are no sign of a lost write.
+const LOST_BYTES_MIN: usize = 12;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct SlotFileHead {
@@ -55,7 +60,7 @@ impl SlotFile {
         // After a power loss, zeros can take the place of the last write.
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         if file.flaw == Some(FileFlaw::Damaged)
-            && bytes.len() - written >= FRAME_HEADER
+            && bytes.len() - written >= LOST_BYTES_MIN
             && Self::decode(cluster, first, &bytes[..written]).flaw != file.flaw
         {
             file.flaw = Some(FileFlaw::Cut);
@@ -105,20 +110,27 @@ fn frame(body: &impl Serialize) -> Vec<u8> {
 /// Fills the header at the start of a frame.
 fn with_header(mut frame: Vec<u8>) -> Vec<u8> {
     let (header, body) = frame.split_at_mut(FRAME_HEADER);
-    let start = [body.len() as u32, crc32c::crc32c(body)].map(u32::to_le_bytes).concat();
-    header[..8].copy_from_slice(&start);
-    header[8..].copy_from_slice(&crc32c::crc32c(&start).to_le_bytes());
+    header[..4].copy_from_slice(&(body.len() as u32).to_le_bytes());
+    header[4..HASH_END].copy_from_slice(&hash(body));
+    let crc = crc32c::crc32c(&header[..HASH_END]);
+    header[HASH_END..].copy_from_slice(&crc.to_le_bytes());
     frame
+}
+
+/// A crafted command could keep its CRC although a power cut has lost a part of it.
+fn hash(body: &[u8]) -> [u8; 16] {
+    let whole = digest(&SHA256, body);
+    std::array::from_fn(|at| whole.as_ref()[at])
 }
 
 fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
     let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER>().ok_or(FileFlaw::Cut)?;
     let number = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
-    if crc32c::crc32c(&header[..8]) != number(8) {
+    if crc32c::crc32c(&header[..HASH_END]) != number(HASH_END) {
         return Err(FileFlaw::Damaged);
     }
     let (body, rest) = rest.split_at_checked(number(0) as usize).ok_or(FileFlaw::Cut)?;
-    if crc32c::crc32c(body) != number(4) {
+    if hash(body) != header[4..HASH_END] {
         return Err(FileFlaw::Damaged);
     }
     *bytes = rest;
@@ -159,6 +171,18 @@ mod tests {
             bytes[place] ^= bits;
             assert_eq!(values(&bytes), all);
         }
+    }
+
+    #[test]
+    fn a_crafted_command_does_not_hide_a_lost_write() {
+        // Zeros in the place of these bytes change no CRC-32C.
+        let bytes = vec![0xf1, 0x76, 0xec, 0x05, 0x01].into();
+        let value = Value::Commands(Batch { stamp: Time(1), by: Ballot::ZERO, bytes });
+        let (cluster, first) = (ClusterId(7), Slot(5));
+        let mut file = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
+        file.extend(SlotFile::encode(first, &[value]));
+        file.last_chunk_mut::<5>().unwrap().fill(0);
+        assert!(SlotFile::decode(cluster, first, &file).values.is_empty());
     }
 
     #[test]
