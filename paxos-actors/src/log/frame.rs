@@ -92,12 +92,12 @@ pub(super) fn finish(
 }
 
 /// Parses the frame at `offset` of a segment into its header and its body.
-pub(super) fn parse(
+pub(super) fn parse<'a>(
     checksum: &Checksum,
     segment: u32,
-    bytes: &[u8],
+    bytes: &'a [u8],
     offset: usize,
-) -> Result<(Header, &[u8]), FrameError> {
+) -> Result<(Header, &'a [u8]), FrameError> {
     parse_start(checksum, segment, &bytes[offset..], offset)
 }
 
@@ -107,12 +107,12 @@ pub(super) fn size(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Like [`parse`], for the bytes of a segment from `offset` on.
-pub(super) fn parse_start(
+pub(super) fn parse_start<'a>(
     checksum: &Checksum,
     segment: u32,
-    rest: &[u8],
+    rest: &'a [u8],
     offset: usize,
-) -> Result<(Header, &[u8]), FrameError> {
+) -> Result<(Header, &'a [u8]), FrameError> {
     let (head, _) = rest.split_first_chunk::<HEADER>().ok_or(FrameError::Truncated)?;
     let length = u32_at(head, 0) as usize;
     if length == 0 || length > 2 * BODY_MAX || head[4] == 0 {

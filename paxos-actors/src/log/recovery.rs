@@ -108,11 +108,11 @@ struct CheckedFrame<'a> {
 }
 
 /// The frames of a segment before the first invalid one, and the offset and the fault of that one.
-fn checked_frames(
+fn checked_frames<'a>(
     checksum: &Checksum,
     number: u32,
-    bytes: &[u8],
-) -> (Vec<CheckedFrame<'_>>, (usize, FrameError)) {
+    bytes: &'a [u8],
+) -> (Vec<CheckedFrame<'a>>, (usize, FrameError)) {
     // These lengths are unchecked. After a wrong one, the results are ignored.
     let (mut offsets, mut end) = (Vec::new(), FRAMES_FROM.min(bytes.len()));
     while let Some(size) = frame::size(&bytes[end..])
