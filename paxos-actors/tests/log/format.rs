@@ -190,7 +190,11 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// The frame of the switch, a group, and the checksum of the identity file.
-const GOLDEN_KEYED: &str = "";
+const GOLDEN_KEYED: &str = "\
+01000000020000000300000000000000020000000000000001000000ee259d9c 00
+12000000020442a70400000000000000030000000000000001000000a33acf70 \
+020103020102010302010101000000026869
+514279075";
 
 /// The header and body of five frames: the one of the format, the one of the start, two groups, and
 /// the mark.
