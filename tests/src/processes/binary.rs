@@ -97,7 +97,7 @@ struct Message {
 }
 
 /// The folder with the programs of the running test's profile.
-pub(super) fn profile_dir() -> PathBuf {
+fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("every program has a path");
     // <target directory>/<profile>/deps/<test>, or <target directory>/<profile>/<program>
     let folder = program.ancestors().skip(1).find(|path| !path.ends_with("deps"));

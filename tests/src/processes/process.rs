@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::processes::CommandOutput;
-use crate::processes::binary::{COUNTER, app, profile_dir};
+use crate::processes::binary::{COUNTER, app};
 use crate::processes::wait::{TIMEOUT, until};
 
 /// A child process with piped stdin, stdout and stderr. Dropping it kills the process.
@@ -32,11 +32,6 @@ pub fn counter_command<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) 
 pub fn app_command<A: AsRef<OsStr>>(name: &str, arguments: impl IntoIterator<Item = A>) -> Command {
     let mut command = Command::new(app(name));
     command.env_remove("PAXOS_CLUSTER").env_remove("RUST_LOG").env("NO_COLOR", "1");
-    // Clearing huge pages takes a tenth of the time of tests with short-lived processes. Release
-    // builds keep them, because they serve measurements.
-    if profile_dir().ends_with("debug") {
-        command.env("MIMALLOC_ALLOW_THP", "0");
-    }
     command.args(arguments);
     command
 }
