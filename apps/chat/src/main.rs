@@ -23,7 +23,7 @@ use crate::commands::tail::TailRoom;
 use crate::commands::verify::VerifyRoom;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -69,6 +69,7 @@ fn program() -> Program<ChatService> {
 }
 
 fn main() -> ExitCode {
+    paxos_allocator::keep_freed_memory();
     program().run_with(|command, output| match command {
         Command::Say(say) => say.run(output),
         Command::Tail(tail) => tail.run(output),

@@ -26,7 +26,7 @@ use crate::commands::watch::WatchCounter;
 /// glibc's allocator is slow when one thread frees memory that another one allocated. A node does
 /// this with every command.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -58,6 +58,7 @@ fn program() -> Program<ShortCounters> {
 }
 
 fn main() -> ExitCode {
+    paxos_allocator::keep_freed_memory();
     program().run_with(|command, output| match command {
         Command::Incr(incr) => incr.run(output),
         Command::Get(get) => get.run(output),

@@ -30,7 +30,7 @@ use crate::commands::show::ShowLock;
 use crate::commands::watch::WatchLock;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -79,6 +79,7 @@ fn program() -> Program<LockServiceV2> {
 }
 
 fn main() -> ExitCode {
+    paxos_allocator::keep_freed_memory();
     let program = program();
     let words = commands::compat::output_flag::disambiguate(
         program.command::<Command>(),
