@@ -244,11 +244,11 @@ codec = "{codec}"
 policy = "{}"{}
 # Time between two heartbeats.
 heartbeat_interval = "{}"
-# A leader that was silent for this long is suspected, except by "phi" and "external". Allow for
+# A leader that was silent for this long is suspected, except by phi-ranked and external. Allow for
 # several heartbeats, or working leaders are replaced.
 suspect_after = "{}"
-# With "heartbeat", a campaign starts at a random moment within this time. With a failure detector,
-# each further candidate waits this much longer.
+# With heartbeat-random, a campaign starts at a random moment within this time. With the other
+# policies, each further candidate waits this much longer.
 spread = "{}"
 # How long a leader waits for its successor to catch up during a leadership transfer.
 transfer_timeout = "{}"
