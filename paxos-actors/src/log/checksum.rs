@@ -15,8 +15,8 @@ use twox_hash::XxHash3_64;
 use super::disk::{Disk, DiskError};
 
 /// The version of the frames before [`FrameKey::from`].
-pub(super) const PLAIN_VERSION: u8 = 1;
-const KEYED_VERSION: u8 = 2;
+const PLAIN_VERSION: u8 = 1;
+pub(super) const KEYED_VERSION: u8 = 2;
 
 /// The usual size of a secret of XXH3.
 pub(super) const SECRET_BYTES: usize = 192;
@@ -70,6 +70,11 @@ impl Checksum {
         let mut signature = (key.secret.hash(&[]) as u32).to_le_bytes();
         signature[0] = KEYED_VERSION;
         self.key.set((key, signature)).expect("the key of a log never changes");
+    }
+
+    /// Whether the log was synced beyond this position when it got its key.
+    pub(super) fn precedes_key(&self, position: FramePosition) -> bool {
+        self.key.get().is_some_and(|(key, _)| position < key.from)
     }
 
     /// The version of the frame at this position, and the three bytes after it. They are secret

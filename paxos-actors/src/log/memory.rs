@@ -47,6 +47,7 @@ pub struct MemoryDisk {
     /// Changes of file names that are not synced, in order.
     pending: Vec<Change>,
     prepared: Option<Result<(), (String, io::ErrorKind)>>,
+    directory_error: Option<io::ErrorKind>,
     next: u64,
     changes: u64,
 }
@@ -97,6 +98,11 @@ impl MemoryDisk {
         self.prepared = None;
         let named: Vec<u64> = self.names.values().copied().collect();
         self.files.retain(|id, _| named.contains(id));
+    }
+
+    /// Makes the next sync of the directory fail with this error.
+    pub fn fail_next_directory_sync(&mut self, kind: io::ErrorKind) {
+        self.directory_error = Some(kind);
     }
 
     /// The number of changes attempted so far: see [`Faults::stop_after`].
@@ -367,6 +373,9 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
     fn sync_dir(&mut self) -> Result<(), DiskError> {
         let mut disk = self.lock();
         disk.change(DiskOperation::SyncDirectory, ".")?;
+        if let Some(kind) = disk.directory_error.take() {
+            return Err(error(DiskOperation::SyncDirectory, ".", kind));
+        }
         disk.durable = disk.names.clone();
         disk.pending.clear();
         Ok(())

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use paxos_core::{Record, Recovered, Slot};
 
-use super::checksum::{Checksum, PLAIN_VERSION};
+use super::checksum::{Checksum, KEYED_VERSION};
 use super::disk::Disk;
 use super::error::OpenError;
 use super::frame::{self, FrameError, HEADER, Header};
+use super::own_files::IDENTITY;
 use super::parallel;
 use super::read_times::{ReadTimes, timed};
 use super::salvage::hidden_release;
@@ -269,10 +270,15 @@ impl Reader {
         // The very first frame was synced before the directory had an identity, so it cannot be
         // missing. Frames missing at the end of an earlier segment are detected by the group
         // numbers in the next one.
-        let lost = self.group == 0 || (last && self.group < self.mark);
+        let is_short = self.group < self.mark || self.checksum.precedes_key((number, end as u64));
+        let lost = self.group == 0 || (last && is_short);
         match trouble {
+            FrameError::Version(..=KEYED_VERSION) => Err(OpenError::DamagedIdentity {
+                path: disk.path().join(IDENTITY),
+                reason: "it lacks the key of the log, and may be an earlier copy".to_owned(),
+            }),
             FrameError::Version(found) => {
-                let (found, known) = (found.into(), PLAIN_VERSION.into());
+                let (found, known) = (found.into(), KEYED_VERSION.into());
                 Err(OpenError::NewerFormat { path, found, known })
             }
             _ if clean && !lost => Ok(end),

@@ -1,5 +1,7 @@
 //! A log of an earlier format gets its key.
 
+use std::io::ErrorKind;
+
 use paxos_actors::log::{
     Directory, Disk, LogError, LogReaderId, OpenError, format_for_new_cluster,
 };
@@ -63,8 +65,29 @@ fn an_identity_from_before_the_switch_does_not_drop_later_votes() {
         assert_eq!(Machine::with(machine.copy()).open().unwrap().1.promised, ballot(7));
         machine.at().overwrite(IDENTITY, old);
         let error = machine.open().err().unwrap();
-        assert!(matches!(error, OpenError::NewerFormat { .. } | OpenError::Damaged { .. }));
+        assert!(matches!(error, OpenError::DamagedIdentity { .. } | OpenError::Damaged { .. }));
     }
+}
+
+#[test]
+fn a_log_that_ends_before_the_switch_is_damaged() {
+    let machine = Machine::with_format_8();
+    let (mut log, old) = (machine.start(), machine.bytes(FIRST));
+    log.append(&[promised(7)]).unwrap();
+    log.raise_format(FrameworkVersion::V3).unwrap();
+    machine.at().overwrite(FIRST, old);
+    assert!(matches!(machine.open(), Err(OpenError::Damaged { .. })));
+}
+
+#[test]
+fn nothing_is_written_while_a_full_disk_leaves_the_switch_uncertain() {
+    let machine = Machine::with_format_8();
+    let mut log = machine.start();
+    log.append(&[promised(7)]).unwrap();
+    machine.at().fail_next_directory_sync(ErrorKind::StorageFull);
+    assert!(log.raise_format(FrameworkVersion::V3).is_err());
+    assert!(matches!(log.append(&[promised(8)]), Err(LogError::GivenUp { .. })));
+    assert_eq!(machine.open().unwrap().1.promised, ballot(7));
 }
 
 #[test]
