@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use crate::http;
-use crate::load::{Measurement, Operation, Process, WARM_UP, Workload, free_ports};
+use crate::load::{Measurement, Operation, Process, Workload, free_ports};
 
 /// An increment without padding has about this many bytes.
 const INCREMENT_BYTES: usize = 8;
@@ -38,7 +38,7 @@ pub async fn measure(
     workload: Workload,
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
-    let Workload { operation, clients, connections, nodes, rate } = workload;
+    let Workload { operation, clients, connections, nodes, rate, warm_up } = workload;
     let (option, value) = match operation {
         Operation::Command { bytes } => ("--payload", (bytes - INCREMENT_BYTES).to_string()),
         Operation::Http => return measure_http(program, workload, duration).await,
@@ -50,7 +50,7 @@ pub async fn measure(
         .args(["bench", "-o", "json", "--quiet"])
         .args(["--clients", &clients.to_string(), "--connections", &connections.to_string()])
         .args(["--nodes", &nodes.to_string()])
-        .arg(format!("--warm-up={}ms", WARM_UP.as_millis()))
+        .arg(format!("--warm-up={}ms", warm_up.as_millis()))
         .args((!short_calls).then_some("--no-short-calls"))
         .args(rate.map(|rate| format!("--rate={rate}")))
         .args(["--duration", &format!("{}s", duration.as_secs()), option, &value]);

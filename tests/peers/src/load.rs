@@ -18,7 +18,7 @@ use self::pace::Pace;
 /// The pause of a client after a failed call, as in `counter bench`.
 const FAILURE_DELAY: Duration = Duration::from_millis(5);
 
-/// For this long, the load runs without being measured.
+/// The default of [`Workload::warm_up`].
 pub const WARM_UP: Duration = Duration::from_millis(500);
 
 /// The operation, the number of clients, and the number of connections that they share.
@@ -30,13 +30,15 @@ pub struct Workload {
     pub nodes: usize,
     /// The operations per second of all clients together; `None`: as many as possible.
     pub rate: Option<u64>,
+    /// For this long, the load runs without being measured.
+    pub warm_up: Duration,
 }
 
 impl Workload {
     /// Three nodes at full load, with at most 64 connections.
     pub const fn of(operation: Operation, clients: usize) -> Self {
         let connections = if clients < 64 { clients } else { 64 };
-        Workload { operation, clients, connections, nodes: 3, rate: None }
+        Workload { operation, clients, connections, nodes: 3, rate: None, warm_up: WARM_UP }
     }
 }
 
@@ -88,7 +90,7 @@ pub async fn measure(
     call: impl AsyncFn(usize) -> anyhow::Result<()> + 'static,
 ) -> anyhow::Result<Measurement> {
     let call = Rc::new(call);
-    run_clients(workload, WARM_UP, call.clone()).await?;
+    run_clients(workload, workload.warm_up, call.clone()).await?;
     run_clients(workload, duration, call).await
 }
 

@@ -47,6 +47,9 @@ struct Line {
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
+    /// Seconds of load before each measurement; the memory of a new node still grows [default: 0.5]
+    #[arg(long, value_name = "SECONDS")]
+    warm_up: Option<u64>,
     /// Measure only these systems, for example to profile one
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<System>,
@@ -131,7 +134,7 @@ fn main() -> anyhow::Result<()> {
         Some(Command::Latency) => runtime.block_on(line.compare_latency()),
         Some(Command::Overload(overload)) => {
             let duration = Duration::from_secs(line.seconds);
-            runtime.block_on(overload.run(&line.counter, line.rounds, duration))
+            runtime.block_on(overload.run(&line.counter, line.rounds, line.warm_up(), duration))
         }
         Some(Command::Failover) => runtime.block_on(line.compare_failover()),
         Some(Command::Store { keys, fill_bytes, get_seconds }) => {
@@ -153,6 +156,10 @@ fn main() -> anyhow::Result<()> {
 }
 
 impl Line {
+    fn warm_up(&self) -> Duration {
+        self.warm_up.map_or(load::WARM_UP, Duration::from_secs)
+    }
+
     fn workloads(&self) -> Vec<Workload> {
         let is_chosen = |name: &str| self.rows.is_empty() || self.rows.iter().any(|it| it == name);
         WORKLOADS.into_iter().filter(|(name, _)| is_chosen(name)).map(|(_, it)| it).collect()
@@ -277,6 +284,7 @@ impl Line {
 
     async fn measure(&self, system: System, workload: Workload) -> anyhow::Result<Measurement> {
         let duration = Duration::from_secs(self.seconds);
+        let workload = Workload { warm_up: self.warm_up(), ..workload };
         match system {
             System::Etcd => etcd::measure(workload, duration).await,
             System::Counter | System::NoShortCalls => {

@@ -65,7 +65,13 @@ struct Arrivals {
 }
 
 impl Overload {
-    pub async fn run(&self, program: &Path, rounds: u32, duration: Duration) -> anyhow::Result<()> {
+    pub async fn run(
+        &self,
+        program: &Path,
+        rounds: u32,
+        warm_up: Duration,
+        duration: Duration,
+    ) -> anyhow::Result<()> {
         println!(
             "round   capacity/s succeeded/s  % capacity   their p99   % refused   their p50   \
              their p99      failed new leaders   normal in  (times in ms)"
@@ -75,7 +81,7 @@ impl Overload {
         };
         let mut rows = Vec::new();
         for round in 1..=rounds {
-            let row = LocalSet::new().run_until(self.measure(program, duration)).await?;
+            let row = LocalSet::new().run_until(self.measure(program, warm_up, duration)).await?;
             print(&round.to_string(), &row);
             rows.push(row);
         }
@@ -85,7 +91,12 @@ impl Overload {
     }
 
     /// Returns the columns of the table.
-    async fn measure(&self, program: &Path, duration: Duration) -> anyhow::Result<Vec<f64>> {
+    async fn measure(
+        &self,
+        program: &Path,
+        warm_up: Duration,
+        duration: Duration,
+    ) -> anyhow::Result<Vec<f64>> {
         let cluster = Cluster::start(program, 3)?;
         let folder = cluster.folder.path();
         let mut config = ClientConfig::load(folder.join("cluster.toml"), folder.join("client"))?;
@@ -95,7 +106,7 @@ impl Overload {
         // An increment is the first variant of the commands.
         let command = Bytes::from([vec![0], service::command()].concat());
         let observer = Client::new(config.clone())?;
-        let capacity = self.capacity(clients.clone(), command.clone(), duration).await?;
+        let capacity = self.capacity(clients.clone(), command.clone(), warm_up, duration).await?;
         let changes_before = leader_changes(&observer).await?;
 
         let limited = |client: Client| match self.call_limit {
@@ -146,6 +157,7 @@ impl Overload {
         &self,
         clients: Vec<Client>,
         command: Bytes,
+        warm_up: Duration,
         duration: Duration,
     ) -> anyhow::Result<f64> {
         let operation = Operation::Command { bytes: command.len() };
@@ -154,7 +166,7 @@ impl Overload {
             clients[number % clients.len()].execute(command.clone()).await?;
             Ok(())
         };
-        Ok(load::measure(workload, duration, call).await?.per_second)
+        Ok(load::measure(Workload { warm_up, ..workload }, duration, call).await?.per_second)
     }
 }
 
