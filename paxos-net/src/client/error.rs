@@ -18,7 +18,8 @@ pub enum ClientError {
     /// The cluster was busy until the deadline. A client with a
     /// [call limit](crate::Client::with_call_limit) does not wait for it.
     #[error(
-        "the cluster was busy until the deadline: send fewer requests at once, or allow more time"
+        "the cluster was busy until the deadline, or the call limit is reached: send fewer \
+         requests at once, or allow more time"
     )]
     Busy,
     /// The command, or the answer to a query, is too long.
