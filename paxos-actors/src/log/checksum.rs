@@ -1,6 +1,6 @@
 //! The checksums of bytes that a power cut can tear.
 //!
-//! A CRC is linear, so a user can write a command whose CRC survives the loss of a sector, or which
+//! A CRC is linear, so a user can write a command that keeps its CRC without a sector, or that
 //! contains a valid frame. These checksums depend on a secret, in the log from data format 10 on.
 
 use std::cmp::Ordering;
