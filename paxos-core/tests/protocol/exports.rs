@@ -132,3 +132,16 @@ fn no_export_is_requested_while_another_peer_may_have_the_log() {
         assert_eq!(requests.map(|effects| requested_offset(&effects)), [None, Some(0)]);
     }
 }
+
+#[test]
+fn only_the_refusal_of_the_requested_chunk_ends_a_fetch() {
+    for (peer, offset, repeated) in [(1, 600, None), (2, 600, Some(600)), (1, 300, Some(600))] {
+        let mut receiver = node(3, Vec::new());
+        local(&mut receiver, 0, LocalMessage::PartialSnapshot { snapshot: EXPORT, offset: 600 });
+        offer(&mut receiver, 1);
+        let snapshot = Manifest::unexported(Slot(90));
+        let refusal = SnapshotMessage::Chunk { snapshot, offset, bytes: [][..].into() };
+        handle(&mut receiver, 0, Input::Message(NodeId(peer), Message::Snapshot(refusal)));
+        assert_eq!(requested_offset(&handle(&mut receiver, 1, Input::Timeout)), repeated);
+    }
+}

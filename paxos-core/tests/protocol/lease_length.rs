@@ -38,6 +38,16 @@ fn the_lease_grows_after_one_second() {
 }
 
 #[test]
+fn the_lease_shrinks_by_a_third_or_to_its_initial_length() {
+    let after = |initial, round_trip| {
+        proposed(initial, LeaseSetting::default(), &[(200, 2000), (round_trip, 11_000)])
+    };
+    assert_eq!(after(100, 133), [600, 400]);
+    assert_eq!(after(100, 150), [600]);
+    assert_eq!(after(500, 1), [600, 500]);
+}
+
+#[test]
 fn peaks_and_small_changes_leave_the_lease_alone() {
     let phases = [(100, 2000), (400, 900), (100, 100), (1, 9000), (80, 60_000)];
     assert_eq!(proposed(100, LeaseSetting::default(), &phases), [300]);

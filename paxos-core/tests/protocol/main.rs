@@ -2,16 +2,19 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod announcements;
+mod campaigns;
 mod content_hashes;
 mod durability;
 mod exports;
 mod golden;
+mod granted_leases;
 mod hooks;
 mod late_batches;
 mod learner;
 mod lease_length;
 mod local_orders;
 mod measurements;
+mod peer_snapshots;
 mod priorities;
 mod quorums;
 mod random_messages;

@@ -100,3 +100,12 @@ fn a_transfer_waits_for_the_preferred_node_unless_it_names_another_one() {
     assert_eq!(Leader::new().successor(None), Some(PREFERRED));
     assert_eq!(Leader::new().successor(Some(OTHER)), Some(OTHER));
 }
+
+#[test]
+fn a_leader_does_not_hand_back_to_a_node_with_its_own_priority() {
+    let mut leader = Leader::new();
+    let priority = ExtendedInput::Priority { node: ME, priority: 1, reaches_quorum: true };
+    leader.role.handle_extended(Time(0), &priority, &mut Vec::new());
+    leader.run(10_000, &[OTHER, PREFERRED]);
+    assert!(!leader.has_begun_a_transfer());
+}

@@ -1,9 +1,9 @@
 //! Tests of the status that each role reports.
 
 use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, Election, ElectionMessage, ElectionOptions, Heartbeat,
-    Input, LocalMessage, Manifest, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage,
-    ProposerOptions, Role, Slot, SnapshotSync, SnapshotSyncOptions, Status, Time,
+    Acceptor, AcceptorMessage, Ballot, CampaignOrder, Election, ElectionMessage, ElectionOptions,
+    Heartbeat, Input, LocalMessage, Manifest, Message, NodeId, Promise, Proposal, Proposer,
+    ProposerMessage, ProposerOptions, Role, Slot, SnapshotSync, SnapshotSyncOptions, Status, Time,
 };
 
 use crate::support::genesis;
@@ -113,4 +113,10 @@ fn the_election_role_reports_the_leader_and_reachable_peers_until_they_time_out(
         receive(&mut election, 200 + silence, PEER, message);
         assert_eq!(status(&election).false_suspicions, false_suspicions);
     }
+}
+
+#[test]
+fn an_order_of_campaigns_prints_as_in_the_settings() {
+    let names = [CampaignOrder::Random, CampaignOrder::Ranked].map(|order| order.to_string());
+    assert_eq!(names, ["random", "ranked"]);
 }

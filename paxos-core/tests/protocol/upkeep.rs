@@ -1,15 +1,15 @@
-//! The duties of a node, and the guards of a leader that gives up its ballot.
+//! The duties of a node beside the protocol.
 
 use std::time::Duration;
 
 use paxos_core::upkeep::{
-    AppliedSlots, Readings, ReplicaSummary, UpkeepEffect, UpkeepInput, UpkeepOptions,
+    AppliedSlots, Readings, ReplicaSummary, SettingRefusal, UpkeepEffect, UpkeepInput,
+    UpkeepOptions, UpkeepStatus,
 };
 use paxos_core::{
-    Acceptor, AcceptorMessage, Ballot, Batch, Configurations, DivergenceCheck, Effect,
-    ElectionPhase, ExtendedMessage, Input, LeaderChange, LocalMessage, MembershipStatus, Message,
-    NodeId, Proposal, Proposer, ProposerMessage, ProposerOptions, Quorums, Refusal, Replica, Role,
-    Time, Upkeep, Value,
+    Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
+    ExtendedEntry, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange, LinkMeasurement,
+    LocalMessage, MembershipStatus, NodeId, Proposal, Refusal, Replica, Slot, Time, Upkeep, Value,
 };
 
 use crate::sum::Sum;
@@ -35,17 +35,23 @@ impl Leader {
     fn elect_among(count: u64) -> (Self, Vec<UpkeepEffect>) {
         let configurations = Configurations::genesis(voters(count));
         let replica = Replica::<Sum>::new(configurations.clone());
+        let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types());
+        options.initial_lease = 100 * MS;
         let upkeep = Upkeep::new(
-            UpkeepOptions::new(ME, 1, Replica::<Sum>::types()),
+            options,
             MembershipStatus { configurations, settled: true },
             DivergenceCheck::new(ME, 1, 0),
             Some(ReplicaSummary::of(&replica)),
         );
         let mut leader = Leader { upkeep, replica, now: Time(0) };
-        let took = Some(ElectionPhase::Elect(MS));
-        let change = LeaderChange { leader: Some(BALLOT), why: String::new(), took };
-        let effects = leader.handle(UpkeepInput::Leader(change));
+        let effects = leader.lead_under(BALLOT);
         (leader, effects)
+    }
+
+    fn lead_under(&mut self, ballot: Ballot) -> Vec<UpkeepEffect> {
+        let took = Some(ElectionPhase::Elect(MS));
+        let change = LeaderChange { leader: Some(ballot), why: String::new(), took };
+        self.handle(UpkeepInput::Leader(change))
     }
 
     fn handle(&mut self, input: UpkeepInput) -> Vec<UpkeepEffect> {
@@ -60,7 +66,8 @@ impl Leader {
         let mut slots = AppliedSlots::default();
         for (_, proposal) in proposals(effects) {
             let Proposal::Commands(bytes) = proposal else { panic!("{proposal:?}") };
-            let value = Value::Commands(Batch { stamp: self.now, by: BALLOT, bytes });
+            let by = self.upkeep.status().leader.unwrap();
+            let value = Value::Commands(Batch { stamp: self.now, by, bytes });
             let slot = self.replica.next();
             self.replica.apply(slot, &value).unwrap();
             slots.add(slot, &value, self.replica.log_digest());
@@ -142,77 +149,78 @@ fn a_slow_announcement_is_repeated_once_so_that_a_slow_cluster_becomes_idle() {
     }
 }
 
-/// A proposer of five voters, of which two choose a value and four elect a leader.
-struct Candidate {
-    proposer: Proposer,
-    sent: Vec<Effect>,
-}
-
-impl Candidate {
-    fn campaign(given_up: Option<Ballot>) -> Self {
-        let mut membership = voters(5);
-        membership.quorums = Quorums::flexible((1..=5).map(NodeId), 4, 2).unwrap();
-        let genesis = Configurations::genesis(membership);
-        let proposer = Proposer::new(ME, 1, ProposerOptions::default(), genesis);
-        let mut candidate = Candidate { proposer, sent: Vec::new() };
-        candidate.receive(Time(0), ME, Message::Local(LocalMessage::Campaign { given_up }));
-        candidate
-    }
-
-    fn receive(&mut self, now: Time, from: NodeId, message: Message) {
-        self.proposer.handle(now, Input::Message(from, message), &mut self.sent);
-    }
-
-    /// Runs the timer. These acceptors answer what the proposer has sent.
-    fn step(&mut self, now: Time, acceptors: &mut [Acceptor]) {
-        self.proposer.handle(now, Input::Timeout, &mut self.sent);
-        for effect in std::mem::take(&mut self.sent) {
-            let Effect::Send(envelope) = effect else { continue };
-            let Some(acceptor) = acceptors.get_mut(envelope.to.0 as usize - 1) else { continue };
-            let mut out = Vec::new();
-            acceptor.handle(now, Input::Message(ME, envelope.message), &mut out);
-            let answers = out.into_iter().flat_map(|effect| match effect {
-                Effect::Send(answer) => vec![answer],
-                Effect::Persist(persist) => persist.then,
-                _ => Vec::new(),
-            });
-            for answer in answers.filter(|it| matches!(it.message, Message::Proposer(_))) {
-                self.receive(now, answer.from, answer.message);
-            }
-        }
-    }
-}
-
-fn acceptors() -> Vec<Acceptor> {
-    (1..=5).map(|id| Acceptor::new(NodeId(id))).collect()
-}
-
 #[test]
-fn a_successor_takes_promises_that_have_waited_for_a_slow_sync() {
-    let old = Ballot { node: NodeId(2), ..BALLOT };
-    for (given_up, leads) in [(Some(old), true), (None, false)] {
-        let mut candidate = Candidate::campaign(given_up);
-        candidate.step(Time(0).after(900 * MS), &mut acceptors());
-        assert_eq!(candidate.proposer.leads(), leads);
+fn only_a_lag_below_half_of_the_corrected_one_is_new() {
+    for (second_lag, repeats) in [(2999 * MS, 1), (3000 * MS, 0)] {
+        let (mut leader, effects) = Leader::elect();
+        let correction = leader.commit(&effects, 6000 * MS);
+        assert_eq!(proposals(&leader.commit(&correction, second_lag)).len(), repeats);
     }
 }
 
 #[test]
-fn a_rejected_leader_campaigns_again_only_if_enough_acceptors_answer() {
-    for (running, keeps_its_ballot) in [(3, true), (4, false)] {
-        let (mut candidate, mut acceptors) = (Candidate::campaign(None), acceptors());
-        candidate.step(Time(0), &mut acceptors);
-        let ballot = candidate.proposer.ballot().unwrap();
-        let promised = Ballot { round: 9, node: NodeId(3), incarnation: 1 };
-        let first = paxos_core::Slot::FIRST;
-        let prepare = AcceptorMessage::Prepare { ballot: promised, first, given_up: None };
-        drop(acceptors[2].step(Time(0), NodeId(3), prepare));
-        let nack = ProposerMessage::Nack { ballot, promised };
-        candidate.receive(Time(0), NodeId(3), Message::Proposer(nack));
-        for step in 1..40 {
-            candidate.step(Time(0).after(50 * MS * step), &mut acceptors[..running]);
+fn each_leadership_of_a_node_has_its_own_first_batch() {
+    let (mut leader, effects) = Leader::elect();
+    leader.commit(&effects, MS);
+    assert_eq!(leader.upkeep.status().first_batch, Some(Slot::FIRST));
+    let (effects, next) = (leader.lead_under(Ballot { round: 2, ..BALLOT }), leader.replica.next());
+    assert_eq!(leader.upkeep.status().first_batch, None);
+    leader.commit(&effects, MS);
+    assert_eq!(leader.upkeep.status().first_batch, Some(next));
+}
+
+#[test]
+fn a_call_counts_as_blocked_after_five_seconds_and_until_it_returns() {
+    let (mut leader, _) = Leader::elect();
+    for tenths in 0..=60 {
+        let mut readings = Readings::at(Time(0).after(100 * MS * tenths), DATE);
+        readings.service_call = Some(if tenths < 55 { 1 } else { 2 });
+        leader.upkeep.handle(readings, UpkeepInput::Timeout, &mut Vec::new());
+        assert_eq!(leader.upkeep.status().is_blocked, (50..55).contains(&tenths), "{tenths}");
+    }
+}
+
+#[test]
+fn a_leader_with_far_peers_extends_the_lease() {
+    let (mut leader, effects) = Leader::elect_among(3);
+    leader.commit(&effects, MS);
+    let far = [2, 3].map(|peer| (NodeId(peer), LinkMeasurement::of_round_trip(200 * MS)));
+    for _ in 0..30 {
+        let effects = leader.handle(UpkeepInput::Measured(far.into_iter().collect()));
+        leader.commit(&effects, 50 * MS);
+    }
+    assert_eq!(leader.upkeep.status().lease, 600 * MS);
+}
+
+#[test]
+fn settings_can_change_from_the_second_version_on() {
+    for version in FrameworkVersion::supported() {
+        let mut status = UpkeepStatus::new(ME, version, Duration::ZERO);
+        status.leader = Some(BALLOT);
+        let result = status.propose_setting(&ExtendedEntry::Lease(LeaseChange::Follow), false);
+        let expected = (version == FrameworkVersion::V1).then_some(SettingRefusal::Unsupported);
+        assert_eq!(result.err(), expected, "{version:?}");
+    }
+}
+
+#[test]
+fn the_node_that_is_ahead_finds_that_a_peer_has_applied_other_values() {
+    let check_after = |node, stamps: &[u64]| {
+        let (mut leader, effects) = Leader::elect();
+        leader.commit(&effects, MS);
+        let mut check = DivergenceCheck::new(NodeId(node), 1, 0);
+        check.on_restored(leader.replica.log_digest());
+        for stamp in stamps {
+            let batch = Batch { stamp: Time(*stamp), by: BALLOT, bytes: [][..].into() };
+            leader.replica.apply(leader.replica.next(), &Value::Commands(batch)).unwrap();
+            check.on_applied(leader.replica.log_digest());
         }
-        assert!(candidate.proposer.leads(), "{running} acceptors");
-        assert_eq!(candidate.proposer.ballot() == Some(ballot), keeps_its_ballot);
+        check
+    };
+    for (stamp, expected) in [(2, vec![]), (3, vec![(DivergedPart::Values, Slot(3)..Slot(5))])] {
+        let report = check_after(2, &[1, stamp]).report().unwrap();
+        let found = check_after(1, &[1, 2, 4]).on_report(NodeId(2), &report);
+        let found: Vec<_> = found.into_iter().map(|it| (it.subject, it.slots)).collect();
+        assert_eq!(found, expected);
     }
 }
