@@ -11,7 +11,7 @@ const ME: NodeId = NodeId(1);
 const BALLOT: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };
 const SNAPSHOT_END: Slot = Slot(5);
 
-/// An empty learner with a window of 4 slots, whose three peers have snapshots.
+/// An empty learner with a window of 4 slots. Its three peers have snapshots.
 fn lagging_learner() -> Learner {
     let mut learner = Learner::new(ME, Configurations::genesis(voters(4).with_alpha(4).unwrap()));
     for peer in 2..=4 {

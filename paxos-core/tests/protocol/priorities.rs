@@ -102,7 +102,7 @@ fn a_transfer_waits_for_the_preferred_node_unless_it_names_another_one() {
 }
 
 #[test]
-fn a_leader_does_not_hand_back_to_a_node_with_its_own_priority() {
+fn a_leader_does_not_hand_back_to_a_node_with_equal_priority() {
     let mut leader = Leader::new();
     let priority = ExtendedInput::Priority { node: ME, priority: 1, reaches_quorum: true };
     leader.role.handle_extended(Time(0), &priority, &mut Vec::new());
