@@ -16,7 +16,10 @@ use paxos_model::{
 // The allocator of the apps.
 use paxos_tests as _;
 
-const USAGE: &str = "usage: model [NAME...] | model --large | model --planted | model --help";
+const USAGE: &str = "usage: model [NAME... | --small | --large | --planted | --help]";
+
+/// The default configurations with more than a million states.
+const NOT_SMALL: [&str; 5] = ["nacks", "crashes", "inside", "pages", "rounds"];
 
 enum Width {
     Left(usize),
@@ -68,6 +71,7 @@ Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 us
 Examples:
   model              check all configurations
   model nacks        check one configuration
+  model --small      omit the configurations with more than a million states
   model --large      check larger configurations, which takes a few minutes
   model --planted    check that each planted bug is found";
 
@@ -84,6 +88,10 @@ impl Search {
         let log = Configuration::standard().into_iter().map(Search::Log);
         let leases = LeaseLengths::standard().into_iter().map(Search::Leases);
         log.chain(leases).chain(RejoinSearch::standard().into_iter().map(Search::Rejoin)).collect()
+    }
+
+    fn small() -> Vec<Self> {
+        Self::standard().into_iter().filter(|search| !NOT_SMALL.contains(&search.name())).collect()
     }
 
     fn large() -> Vec<Self> {
@@ -120,6 +128,7 @@ fn main() -> ExitCode {
             true
         }
         ["--planted"] => planted(),
+        ["--small"] => search(&Search::small()),
         ["--large"] => search(&Search::large()),
         _ => match select(&arguments) {
             Ok(configurations) => search(&configurations),
