@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of seeds that a worker process runs.
 const SEEDS_PER_WORKER: u64 = 50;
 
-/// The real time that one seed may take. A run that takes longer is stuck. At the lowest priority
-/// beside a build, a worker gets only about 13 s of processor time within it.
+/// The real time that one seed may take. A run that takes longer is stuck. The limit is long,
+/// because CI runs seeds at the lowest priority beside builds.
 const SEED_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The interval between two progress messages.

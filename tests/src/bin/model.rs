@@ -19,7 +19,7 @@ use paxos_tests as _;
 const USAGE: &str = "usage: model [NAME... | --small | --large | --planted | --help]";
 
 /// The default configurations with more than a million states.
-const NOT_SMALL: [&str; 5] = ["nacks", "crashes", "inside", "pages", "rounds"];
+const LONG_SEARCHES: [&str; 5] = ["nacks", "crashes", "inside", "pages", "rounds"];
 
 enum Width {
     Left(usize),
@@ -91,7 +91,9 @@ impl Search {
     }
 
     fn small() -> Vec<Self> {
-        Self::standard().into_iter().filter(|search| !NOT_SMALL.contains(&search.name())).collect()
+        let mut searches = Self::standard();
+        searches.retain(|search| !LONG_SEARCHES.contains(&search.name()));
+        searches
     }
 
     fn large() -> Vec<Self> {
