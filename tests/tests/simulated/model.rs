@@ -101,6 +101,7 @@ fn leases(until: u64, restarts: u64, bug: LeaseBug) -> LeaseVerdict {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn no_leases_overlap_in_any_small_history() {
     let LeaseVerdict { states, overlap, both } = leases(3, 0, LeaseBug::None);
     println!("{states} states");
@@ -110,6 +111,7 @@ fn no_leases_overlap_in_any_small_history() {
 /// The old leader knows only the old membership, and learns of the change at any time. Two time
 /// steps are enough to detect the planted bug. Four would mean six million states.
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn no_leases_overlap_if_a_leader_lags_behind_a_membership_change() {
     let bug = LeaseBug::None;
     let model = Leases { until: 1, rounds: 1, restarts: 0, changed: true, bug };

@@ -16,13 +16,25 @@ const MS: Duration = Duration::from_millis(1);
 
 #[test]
 fn planned_steps_cause_short_outages_while_nodes_are_down_or_have_just_started() {
+    let counts = run_planned_steps(30);
+    assert!(counts.planned_steps > 10, "{counts:?}");
+}
+
+#[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
+fn planned_steps_cause_short_outages_in_300_seeds() {
+    let counts = run_planned_steps(300);
+    assert!(counts.planned_steps > 200 && counts.blocked_services > 10, "{counts:?}");
+    assert!(counts.late_batches > 5, "{counts:?}");
+}
+
+fn run_planned_steps(seeds: u64) -> Counts {
     let mut counts = Counts::default();
-    for seed in 0..300 {
+    for seed in 0..seeds {
         let report = run_with(seed, Plan::with_planned_steps);
         counts += report.unwrap_or_else(|why| panic!("seed {seed}: {why}")).counts;
     }
-    assert!(counts.planned_steps > 200 && counts.blocked_services > 10, "{counts:?}");
-    assert!(counts.late_batches > 5, "{counts:?}");
+    counts
 }
 
 #[test]
