@@ -2,16 +2,18 @@
 //! every promise and vote, recovery, order, equal states, exactly-once execution, linearizability
 //! and progress. These tests also check that the runs contain enough faults and operations.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use paxos_actors::log::{Disk, MemoryDisk};
 use paxos_core::{FrameworkVersion, MemberRole, NodeId, Quorums, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{
-    AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, ROUND_TRIP_MAX, Report,
-    Service, Settings, Situation, run, run_traced, run_with,
+    AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, PlantedBug, ROUND_TRIP_MAX,
+    Report, Service, Settings, Situation, run, run_traced, run_with, run_with_bug,
 };
 
 /// Number of seeds in the long sweep.
@@ -217,6 +219,28 @@ fn a_witness_trims_only_slots_that_survive_the_loss_of_a_disk() {
         plan.faults.insert(FaultKind::DiskLost, FaultRate::of_millis(2500, 0));
         plan
     });
+}
+
+/// Leaves a released segment on each disk, as a crash does that undoes its removal.
+struct ReleasedSegment;
+
+impl PlantedBug for ReleasedSegment {
+    fn disk(&mut self, _: NodeId, disk: &Arc<Mutex<MemoryDisk>>) -> Box<dyn Disk + Send> {
+        disk.lock().overwrite("log-0000000000.seg", vec![0; 4096]);
+        Box::new(disk.clone())
+    }
+}
+
+/// A node would rightly start if only the released segment were damaged.
+#[test]
+fn a_misdirected_write_hits_the_log_and_not_a_released_segment() {
+    let plan = |plan| {
+        let mut plan = short(plan, 5);
+        plan.faults.insert(FaultKind::MisdirectedWrite, FaultRate::of_millis(2500, 0));
+        plan
+    };
+    let report = run_with_bug(0, plan, &mut ReleasedSegment).unwrap();
+    assert!(report.situations.contains(&Situation::DamagedDiskHasReleasedSegment));
 }
 
 /// The nodes that have the trimmed slots may never return, so the leader must not wait for them.

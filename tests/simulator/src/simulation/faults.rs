@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use paxos_actors::log::DiskOperation;
+use paxos_actors::log::{DiskOperation, Inspection};
 use paxos_core::{
     ElectionMessage, Envelope, Input, LocalMessage, Message, NodeId, Recovered, RoleKind, Slot,
     Time,
@@ -11,7 +11,7 @@ use paxos_core::{
 use paxos_machines::partitions;
 
 use super::events::Event;
-use super::node::{Host, ROLE_KINDS, Running};
+use super::node::{CLUSTER, Host, ROLE_KINDS, Running};
 use super::old_disks::point_of;
 use super::plan::FaultKind;
 use super::situations::Situation;
@@ -276,9 +276,15 @@ impl World<'_> {
         self.snapshots.disk_lost(node);
         let random = &mut self.random;
         let Some(host) = self.hosts.get_mut(&node) else { return false };
+        // Excluded: damage in released segments that wait for their removal. No start reads them.
+        let log = Inspection::begin(Box::new(host.disk.clone()), None, CLUSTER, node);
+        let released = log.map_or(0, |log| log.released().len());
+        if released > 0 {
+            self.situations.record(Situation::DamagedDiskHasReleasedSegment);
+        }
         let mut disk = host.disk.lock();
         let names = disk.names();
-        let mut segments = names.iter().filter(|name| name.ends_with(".seg"));
+        let mut segments = names.iter().filter(|name| name.ends_with(".seg")).skip(released);
         let newest = names.iter().rfind(|name| name.ends_with(".snap"));
         let newest = newest.filter(|_| fault == FaultKind::BitFlip && random.below(2) == 0);
         let Some(name) = newest.or_else(|| segments.next()) else { return false };

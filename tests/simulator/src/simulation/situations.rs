@@ -21,6 +21,8 @@ pub enum Situation {
     LongPausesRemain,
     /// The only replica with the newest snapshot loses its disk, after a witness has trimmed slots.
     OnlySnapshotIsLost,
+    /// A disk is damaged while a released segment waits for its removal.
+    DamagedDiskHasReleasedSegment,
     /// An elected leader resigns, because it cannot learn the slots that an acceptor has trimmed.
     LeaderLacksTrimmedSlots,
     /// A leadership transfer has not occurred within the fault period, and finds no leader.
