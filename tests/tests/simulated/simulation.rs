@@ -221,7 +221,7 @@ fn a_witness_trims_only_slots_that_survive_the_loss_of_a_disk() {
     });
 }
 
-/// Leaves a released segment on each disk, as a crash does that undoes its removal.
+/// Leaves a released segment on each disk, as if a crash had undone its removal.
 struct ReleasedSegment;
 
 impl PlantedBug for ReleasedSegment {
