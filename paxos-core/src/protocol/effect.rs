@@ -92,6 +92,10 @@ pub enum ExtendedInput {
     Exports(Vec<Manifest>),
     /// The election role has reported [`ExtendedEffect::Beat`]. Only the proposer needs it.
     Beat,
+    /// From now on, this node [announces](crate::ExtendedEntry::Announce) the date in each of its
+    /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
+    /// overtake one.
+    AnnouncesDates,
 }
 
 /// The effects that were added after [`Effect`] was frozen.
@@ -241,7 +245,7 @@ pub enum Refusal {
     /// This node does not lead, or it accepts no commands because it transfers its leadership.
     #[error("this node does not lead")]
     NotLeader,
-    /// A queue is full.
+    /// A queue is full, or the date must be announced first.
     #[error("the queue is full: try again")]
     Busy,
 }

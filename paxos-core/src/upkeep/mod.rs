@@ -117,6 +117,8 @@ pub struct Upkeep {
     /// When this leadership proposes an empty batch, if it still needs one.
     first_batch_at: Option<Time>,
     report_at: Time,
+    /// Whether the roles have got [`ExtendedInput::AnnouncesDates`].
+    announces_dates: bool,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,
     /// Until when this leadership waits for the dates of peers.
@@ -153,6 +155,7 @@ impl Upkeep {
             own_batch: None,
             first_batch_at: None,
             report_at: Time(0),
+            announces_dates: false,
             retry_at: None,
             dates_until: Time(0),
             for_gateway: Vec::new(),
@@ -310,8 +313,13 @@ impl Upkeep {
 
     fn announce(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
         self.retry_at.take_if(|at| *at <= readings.now);
+        if self.leads_under().is_none() || self.upgrader.required() < FrameworkVersion::V2 {
+            return;
+        }
+        if !std::mem::replace(&mut self.announces_dates, true) {
+            out.push(UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
+        }
         if let Some(ballot) = self.proposes_under(readings)
-            && self.upgrader.required() >= FrameworkVersion::V2
             && !self.awaits_dates(readings.now)
         {
             let version = self.members.configurations.at(self.next()).service_version;

@@ -1,11 +1,15 @@
-//! Tests of the timestamps that a leader gives to batches, and of replicated time.
+//! Tests of the timestamps and the date that a leader gives to batches, and of replicated time.
+
+use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Ballot, Effect, ExtendedEntry, FrameworkVersion, Learner, LearnerMessage,
-    LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal, Proposer, ProposerMessage,
-    ProposerOptions, Record, Recovered, Refusal, Restored, Slot, Time,
+    AcceptorMessage, Announcer, Ballot, Effect, ExtendedEntry, ExtendedInput, FrameworkVersion,
+    Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal,
+    Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored,
+    Role, Slot, Time,
 };
 
+use crate::sum::Sum;
 use crate::support::{genesis, receive};
 use crate::values::batch;
 
@@ -32,19 +36,99 @@ fn stamp(leader: &mut Proposer, now: u64) -> Option<Time> {
     })
 }
 
+/// Proposes an announcement of the date, and returns whether it has got a slot.
+fn announce(leader: &mut Proposer, now: u64) -> bool {
+    let (ballot, date) = (leader.ballot().unwrap(), Duration::from_secs(9));
+    let mut announcer = Announcer::new(Replica::<Sum>::types());
+    let propose = announcer.propose(Time(now), ballot, date, 1).unwrap();
+    let effects = receive(leader, now, 1, Message::Local(propose));
+    effects.iter().any(|effect| matches!(effect, Effect::Proposed { ticket: 0, .. }))
+}
+
+fn campaign(proposer: &mut Proposer, now: u64) {
+    receive(proposer, now, 1, Message::Local(LocalMessage::Campaign { given_up: None }));
+}
+
+/// Two empty acceptors promise the ballot of the campaign.
+fn elect(candidate: &mut Proposer, now: u64) -> Vec<Effect> {
+    let (ballot, mut effects) = (candidate.ballot().unwrap(), Vec::new());
+    for node in [1, 2] {
+        let (first, next, trimmed, accepted) = (Slot(2), None, Slot(0), Vec::new());
+        let promise = ProposerMessage::Promise(Promise { ballot, first, next, trimmed, accepted });
+        effects.extend(receive(candidate, now, node, Message::Proposer(promise)));
+    }
+    assert!(candidate.leads());
+    effects
+}
+
 /// A leader that was elected at the time 30, and continues in slot 2.
 fn leader(options: ProposerOptions) -> Proposer {
     let mut leader = Proposer::new(ME, 1, options, genesis());
     advance(&mut leader, 10, 2, 500);
-    receive(&mut leader, 20, 1, Message::Local(LocalMessage::Campaign { given_up: None }));
-    for node in [1, 2] {
-        let ballot = Ballot { round: 1, node: ME, incarnation: 1 };
-        let (first, next, trimmed, accepted) = (Slot(2), None, Slot(0), Vec::new());
-        let page = Promise { ballot, first, next, trimmed, accepted };
-        receive(&mut leader, 30, node, Message::Proposer(ProposerMessage::Promise(page)));
-    }
-    assert!(leader.leads());
+    campaign(&mut leader, 20);
+    elect(&mut leader, 30);
     leader
+}
+
+/// Such a leader, which has announced the date in slot 3.
+fn leader_with_date(options: ProposerOptions) -> Proposer {
+    let mut leader = leader(options);
+    leader.handle_extended(Time(30), &ExtendedInput::AnnouncesDates, &mut Vec::new());
+    assert_eq!(stamp(&mut leader, 31), None, "the date is missing");
+    assert!(announce(&mut leader, 32));
+    leader
+}
+
+#[test]
+fn commands_that_have_waited_for_a_campaign_do_not_precede_its_date() {
+    let mut leader = leader_with_date(ProposerOptions::default());
+    let resign = LocalMessage::Resign { ballot: leader.ballot().unwrap() };
+    receive(&mut leader, 40, 1, Message::Local(resign));
+    campaign(&mut leader, 41);
+    assert_eq!(stamp(&mut leader, 42), None);
+
+    let refusal = Effect::Refuse { ticket: 42, refusal: Refusal::Busy };
+    assert!(elect(&mut leader, 43).contains(&refusal));
+    assert!(announce(&mut leader, 44));
+    assert!(stamp(&mut leader, 45).is_some());
+}
+
+#[test]
+fn after_a_failed_transfer_commands_wait_for_a_date_that_it_has_refused() {
+    for (announces_at, needs_date) in [(None, false), (Some(39), true), (Some(41), true)] {
+        let options = ProposerOptions { in_flight_max: 2, ..ProposerOptions::default() };
+        let mut leader = leader_with_date(options);
+        for now in 39..=41 {
+            if now == 40 {
+                let (ballot, until) = (leader.ballot().unwrap(), Time(50));
+                let pause = LocalMessage::PauseProposals { ballot, until };
+                receive(&mut leader, now, 1, Message::Local(pause));
+            } else if announces_at == Some(now) {
+                assert!(!announce(&mut leader, now));
+            } else {
+                assert_eq!(stamp(&mut leader, now), None);
+            }
+        }
+        advance(&mut leader, 45, 4, 500);
+        assert_eq!(stamp(&mut leader, 50).is_none(), needs_date, "{announces_at:?}");
+        advance(&mut leader, 51, 5, 500);
+        assert!(announce(&mut leader, 52));
+        assert!(stamp(&mut leader, 53).is_some());
+    }
+}
+
+#[test]
+fn a_queue_full_of_commands_cannot_starve_the_date() {
+    let options = ProposerOptions { in_flight_max: 2, queue_max: 1, ..ProposerOptions::default() };
+    let mut leader = leader_with_date(options);
+    assert_eq!(stamp(&mut leader, 40), None);
+    assert!(!announce(&mut leader, 41));
+
+    let refusal = Effect::Refuse { ticket: 40, refusal: Refusal::Busy };
+    assert!(advance(&mut leader, 42, 4, 500).contains(&refusal));
+    assert_eq!(stamp(&mut leader, 43), None);
+    assert!(announce(&mut leader, 44));
+    assert!(stamp(&mut leader, 45).is_some());
 }
 
 /// Its keys may have expired while the process was suspended, and a new stamp would hide that.

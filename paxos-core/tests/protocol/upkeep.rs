@@ -8,8 +8,9 @@ use paxos_core::upkeep::{
 };
 use paxos_core::{
     Ballot, Batch, Configurations, DivergedPart, DivergenceCheck, Effect, ElectionPhase,
-    ExtendedEntry, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange, LinkMeasurement,
-    LocalMessage, MembershipStatus, NodeId, Proposal, Refusal, Replica, Slot, Time, Upkeep, Value,
+    ExtendedEntry, ExtendedInput, ExtendedMessage, FrameworkVersion, LeaderChange, LeaseChange,
+    LinkMeasurement, LocalMessage, MembershipStatus, NodeId, Proposal, Refusal, Replica, Slot,
+    Time, Upkeep, Value,
 };
 
 use crate::sum::Sum;
@@ -92,6 +93,14 @@ fn the_gateway_learns_of_a_leadership_after_its_announcement() {
     let (_, effects) = Leader::elect();
     assert!(matches!(effects.last(), Some(UpkeepEffect::Leader(_))), "{effects:?}");
     assert_eq!(proposals(&effects).len(), 2, "the announcement, and the switch of a new cluster");
+}
+
+#[test]
+fn the_proposer_expects_a_date_even_before_the_leader_can_announce_one() {
+    let expects = |it: &_| matches!(it, UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
+    let (mut leader, effects) = Leader::elect_among(3);
+    assert!(effects.iter().any(expects), "{effects:?}");
+    assert!(!leader.handle(UpkeepInput::Timeout).iter().any(expects));
 }
 
 #[test]

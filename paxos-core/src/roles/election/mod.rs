@@ -560,7 +560,10 @@ impl Role for Election {
                 };
             }
             ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
-            ExtendedInput::LeaseStored | ExtendedInput::Exports(_) | ExtendedInput::Beat => {}
+            ExtendedInput::LeaseStored
+            | ExtendedInput::Exports(_)
+            | ExtendedInput::Beat
+            | ExtendedInput::AnnouncesDates => {}
         }
         self.on_time(now, out);
     }

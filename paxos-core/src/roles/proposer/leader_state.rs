@@ -55,6 +55,9 @@ pub(crate) struct LeaderState {
     pub(crate) reported_all_chosen: bool,
     /// Replicated time, and the local time at which it had this value.
     pub(crate) clock: (Time, Time),
+    /// An announcement of the date has a slot, and none was refused since then.
+    #[serde(default)]
+    pub(crate) has_date: bool,
     /// The slot and the time stamp of the newest batch of this leadership. Recorded only while a
     /// timer of the state machine is set.
     pub(crate) stamped: Option<(Slot, Time)>,
@@ -100,6 +103,7 @@ impl LeaderState {
             paused_until: Time(0),
             reported_all_chosen: false,
             clock: (Time(0), now),
+            has_date: false,
             stamped: None,
             empty_wanted: false,
             empty_after: Time(0),

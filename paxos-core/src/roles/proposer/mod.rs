@@ -21,6 +21,7 @@ use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::version::VersionEnvelope;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
+use crate::extension::ExtendedEntry;
 use crate::protocol::effect::{Effect, ExtendedInput, Input, Refusal, Role};
 use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
@@ -84,6 +85,10 @@ impl Default for ProposerOptions {
 ///
 /// Invariant: its promises and its lease come from the [lives](crate::Life) that are members in
 /// slot `next`. It proposes nothing for a slot in which other lives are members.
+///
+/// Invariant: after [`ExtendedInput::AnnouncesDates`], new commands get a slot only after an
+/// [announcement](ExtendedEntry::Announce) under the same ballot. If the proposer refuses an
+/// announcement, commands need another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
     me: NodeId,
@@ -112,6 +117,9 @@ pub struct Proposer {
     /// See [`Proposer::with_early_batches`].
     #[serde(default)]
     has_early_batches: bool,
+    /// See [`ExtendedInput::AnnouncesDates`].
+    #[serde(default)]
+    announces_dates: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -123,10 +131,19 @@ struct WaitingProposal {
 }
 
 impl WaitingProposal {
-    /// Entries of the framework have no keys, and an announcement must stay ahead of the commands.
     fn has_waited_too_long(&self, now: Time) -> bool {
+        self.since.after(QUEUE_TIME_MAX) <= now
+    }
+
+    /// Entries of the framework have no keys and need no date, so they can wait for any time.
+    fn has_commands(&self) -> bool {
         let Proposal::Commands(bytes) = &self.proposal else { return false };
-        self.since.after(QUEUE_TIME_MAX) <= now && VersionEnvelope::split(bytes).is_none()
+        VersionEnvelope::split(bytes).is_none()
+    }
+
+    fn is_announcement(&self) -> bool {
+        let Proposal::Commands(bytes) = &self.proposal else { return false };
+        matches!(ExtendedEntry::decode(bytes), Some(ExtendedEntry::Announce(_)))
     }
 }
 
@@ -180,6 +197,7 @@ impl Proposer {
             timers: ProposerTimers::default(),
             lease: None,
             has_early_batches: false,
+            announces_dates: false,
         }
     }
 
@@ -298,10 +316,12 @@ impl Proposer {
                 break;
             } else if let Some(waiting) = self.queue.pop_front() {
                 let ticket = waiting.ticket;
-                if waiting.has_waited_too_long(now) {
+                let lacks_date = self.announces_dates && !leadership.has_date;
+                if waiting.has_commands() && (lacks_date || waiting.has_waited_too_long(now)) {
                     out.push(Effect::Refuse { ticket, refusal: Refusal::Busy });
                     continue;
                 }
+                leadership.has_date = leadership.has_date || waiting.is_announcement();
                 out.push(Effect::Proposed { ticket, slot });
                 waiting.proposal.stamped(leadership.stamp(now), leadership.ballot)
             } else if leadership.first_proposed.is_none() || slot < self.configurations.newest().0 {
@@ -433,12 +453,20 @@ impl Proposer {
             Some(_) => None,
         };
         match refusal {
-            Some(refusal) => out.push(Effect::Refuse { ticket: waiting.ticket, refusal }),
+            Some(refusal) => self.refuse(&waiting, refusal, out),
             None => {
                 self.queue.push_back(waiting);
                 self.propose_ready(now, out);
             }
         }
+    }
+
+    /// A refused announcement is repeated later, and commands must not overtake it.
+    fn refuse(&mut self, waiting: &WaitingProposal, refusal: Refusal, out: &mut Vec<Effect>) {
+        if let Some(leadership) = self.leadership.as_mut().filter(|_| waiting.is_announcement()) {
+            leadership.has_date = false;
+        }
+        out.push(Effect::Refuse { ticket: waiting.ticket, refusal });
     }
 
     /// Starts a `Confirm` round: asks the acceptors whether they have promised a higher ballot.
@@ -628,6 +656,7 @@ impl Role for Proposer {
         match input {
             ExtendedInput::Measured(measured) => self.on_measured(measured),
             ExtendedInput::Beat => self.on_beat(now, out),
+            ExtendedInput::AnnouncesDates => self.announces_dates = true,
             ExtendedInput::Lease(length) => {
                 let initial = self.configurations.at(self.next).lease;
                 self.lease = (*length != initial).then_some(*length);

@@ -25,8 +25,8 @@ impl Proposer {
             .filter(|leadership| leadership.elected && leadership.ballot == ballot);
         let Some(leadership) = leadership.filter(|it| it.paused_until <= until) else { return };
         (leadership.paused_until, leadership.reported_all_chosen) = (until, false);
-        for waiting in self.queue.drain(..) {
-            out.push(Effect::Refuse { ticket: waiting.ticket, refusal: Refusal::NotLeader });
+        for waiting in std::mem::take(&mut self.queue) {
+            self.refuse(&waiting, Refusal::NotLeader, out);
         }
         self.report_all_chosen(now, out);
     }
