@@ -313,7 +313,7 @@ impl Upkeep {
 
     fn announce(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
         self.retry_at.take_if(|at| *at <= readings.now);
-        if self.leads_under().is_none() || self.upgrader.required() < FrameworkVersion::V2 {
+        if self.upgrader.required() < FrameworkVersion::V2 {
             return;
         }
         if !std::mem::replace(&mut self.announces_dates, true) {

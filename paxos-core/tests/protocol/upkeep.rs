@@ -34,19 +34,24 @@ impl Leader {
     }
 
     fn elect_among(count: u64) -> (Self, Vec<UpkeepEffect>) {
+        let mut leader = Self::start(count, FrameworkVersion::LATEST);
+        let effects = leader.lead_under(BALLOT);
+        (leader, effects)
+    }
+
+    fn start(count: u64, stored: FrameworkVersion) -> Self {
         let configurations = Configurations::genesis(voters(count));
         let replica = Replica::<Sum>::new(configurations.clone());
         let mut options = UpkeepOptions::new(ME, 1, Replica::<Sum>::types());
         options.initial_lease = 100 * MS;
+        options.stored = stored;
         let upkeep = Upkeep::new(
             options,
             MembershipStatus { configurations, settled: true },
             DivergenceCheck::new(ME, 1, 0),
             Some(ReplicaSummary::of(&replica)),
         );
-        let mut leader = Leader { upkeep, replica, now: Time(0) };
-        let effects = leader.lead_under(BALLOT);
-        (leader, effects)
+        Leader { upkeep, replica, now: Time(0) }
     }
 
     fn lead_under(&mut self, ballot: Ballot) -> Vec<UpkeepEffect> {
@@ -96,11 +101,14 @@ fn the_gateway_learns_of_a_leadership_after_its_announcement() {
 }
 
 #[test]
-fn the_proposer_expects_a_date_even_before_the_leader_can_announce_one() {
+fn from_the_second_version_on_the_proposer_expects_dates_before_its_first_campaign() {
     let expects = |it: &_| matches!(it, UpkeepEffect::Roles(ExtendedInput::AnnouncesDates));
-    let (mut leader, effects) = Leader::elect_among(3);
-    assert!(effects.iter().any(expects), "{effects:?}");
-    assert!(!leader.handle(UpkeepInput::Timeout).iter().any(expects));
+    for version in FrameworkVersion::supported() {
+        let mut node = Leader::start(3, version);
+        let effects = node.handle(UpkeepInput::Timeout);
+        assert_eq!(effects.iter().any(expects), version >= FrameworkVersion::V2, "{effects:?}");
+        assert!(!node.lead_under(BALLOT).iter().any(expects));
+    }
 }
 
 #[test]

@@ -461,7 +461,7 @@ impl Proposer {
         }
     }
 
-    /// A refused announcement is repeated later, and commands must not overtake it.
+    /// After a refused announcement, commands need another one.
     fn refuse(&mut self, waiting: &WaitingProposal, refusal: Refusal, out: &mut Vec<Effect>) {
         if let Some(leadership) = self.leadership.as_mut().filter(|_| waiting.is_announcement()) {
             leadership.has_date = false;

@@ -149,9 +149,7 @@ impl World<'_> {
     fn transfer_without_commands(&mut self, leader: NodeId) -> Result<(), String> {
         self.transfer_to(leader, None);
         self.run_for(NOTICED_WITHIN)?;
-        self.require("progress: the leader gets no fencing number", |world| {
-            world.running[&world.only_leader()?].upkeep.status().first_batch.map(drop)
-        })
+        self.require("progress: the leader gets no fencing number", Self::serving_leader).map(drop)
     }
 
     /// An idle leader fails with batches in its log, and returns after its successor was idle too.

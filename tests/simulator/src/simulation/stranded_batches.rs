@@ -34,13 +34,13 @@ impl World<'_> {
     pub(super) fn strand_batches(&mut self) -> Result<(), String> {
         // Excluded: stranded batches in a cluster that needs its leader. Without a successor, no
         // other value can take the slots before the batches.
-        let old = self.wait_for(STEP_MAX, Self::only_leader)?;
+        let old = self.wait_for(STEP_MAX, Self::serving_leader)?;
         let Some(old) = old.filter(|leader| self.can_lose(*leader)) else { return Ok(()) };
         let in_session = self.next_command_in_a_session();
         self.strand_at(old, in_session.clone())?;
 
         if let Some((leader, (identity, operation))) =
-            self.wait_for(STEP_MAX, Self::only_leader)?.zip(in_session)
+            self.wait_for(STEP_MAX, Self::serving_leader)?.zip(in_session)
         {
             self.propose(leader, &identity, vec![operation])?;
         }
@@ -55,6 +55,11 @@ impl World<'_> {
         }
         self.counts.strandings += 1;
         self.run_for(Duration::from_secs(3))
+    }
+
+    /// The only leader, once it has applied its first batch. Until then it may refuse commands.
+    pub(super) fn serving_leader(&self) -> Option<NodeId> {
+        self.only_leader().filter(|node| self.running[node].upkeep.status().first_batch.is_some())
     }
 
     /// The command that the first client would send next, with its identity.
@@ -91,7 +96,7 @@ impl World<'_> {
     }
 
     fn run_with_key(&mut self, key: &str) -> Result<(), String> {
-        let Some(leader) = self.wait_for(STEP_MAX, Self::only_leader)? else { return Ok(()) };
+        let Some(leader) = self.wait_for(STEP_MAX, Self::serving_leader)? else { return Ok(()) };
         self.propose(leader, IDENTITY, vec![with_key(key)])?;
         self.wait_for(STEP_MAX, |world| world.keys.has_run(IDENTITY, key).then_some(())).map(drop)
     }
