@@ -117,7 +117,7 @@ pub struct Upkeep {
     /// When this leadership proposes an empty batch, if it still needs one.
     first_batch_at: Option<Time>,
     report_at: Time,
-    /// Whether the roles have got [`ExtendedInput::AnnouncesDates`].
+    /// Whether [`ExtendedInput::AnnouncesDates`] was sent to the roles.
     announces_dates: bool,
     /// When a refused announcement is repeated.
     retry_at: Option<Time>,

@@ -36,7 +36,7 @@ fn stamp(leader: &mut Proposer, now: u64) -> Option<Time> {
     })
 }
 
-/// Proposes an announcement of the date, and returns whether it has got a slot.
+/// Proposes an announcement of the date, and returns whether it gets a slot.
 fn announce(leader: &mut Proposer, now: u64) -> bool {
     let (ballot, date) = (leader.ballot().unwrap(), Duration::from_secs(9));
     let mut announcer = Announcer::new(Replica::<Sum>::types());
@@ -70,7 +70,7 @@ fn leader(options: ProposerOptions) -> Proposer {
     leader
 }
 
-/// Such a leader, which has announced the date in slot 3.
+/// Like [`leader`], after it has announced the date in slot 3.
 fn leader_with_date(options: ProposerOptions) -> Proposer {
     let mut leader = leader(options);
     leader.handle_extended(Time(30), &ExtendedInput::AnnouncesDates, &mut Vec::new());

@@ -461,7 +461,7 @@ impl Proposer {
         }
     }
 
-    /// After a refused announcement, commands need another one.
+    /// If the proposal is an announcement, commands are refused until another one has a slot.
     fn refuse(&mut self, waiting: &WaitingProposal, refusal: Refusal, out: &mut Vec<Effect>) {
         if let Some(leadership) = self.leadership.as_mut().filter(|_| waiting.is_announcement()) {
             leadership.has_date = false;
