@@ -12,6 +12,9 @@ use crate::protocol::value::Proposal;
 /// The date is announced again if it is off by more than this.
 const TOLERANCE: Duration = Duration::from_millis(500);
 
+/// The clock of a peer counts as set back if its dates stay earlier for this long.
+const SET_BACK_AFTER: Duration = Duration::from_secs(5);
+
 /// After a refusal, the next proposal waits this long.
 pub(super) const RETRY: Duration = Duration::from_millis(10);
 
@@ -25,6 +28,8 @@ pub(super) const RETRY: Duration = Duration::from_millis(10);
 pub struct Announcer {
     types: ServiceTypes,
     peers: BTreeMap<NodeId, Reading>,
+    /// Since when the dates of a peer are ignored, because they may just be late.
+    doubted: BTreeMap<NodeId, Time>,
     /// The ballot and the version of the service at the last proposal, and its date.
     proposed: Option<((Ballot, u32), Reading)>,
     retry_at: Time,
@@ -52,6 +57,7 @@ impl Announcer {
         Announcer {
             types,
             peers: BTreeMap::new(),
+            doubted: BTreeMap::new(),
             proposed: None,
             retry_at: Time(0),
             correction: None,
@@ -62,11 +68,29 @@ impl Announcer {
     /// A peer has sent [`ExtendedMessage::Date`](crate::ExtendedMessage::Date).
     pub fn on_date(&mut self, now: Time, peer: NodeId, date: Duration) {
         self.peers.insert(peer, Reading { date, at: now });
+        self.doubted.remove(&peer);
+    }
+
+    /// Like [`on_date`](Self::on_date), but a date that has waited behind a stalled link does not
+    /// replace a timely one. It looks like a clock that was set back, so it counts only if such
+    /// dates keep coming. The own clock shows `own`.
+    ///
+    /// Invariant: a reading that is ahead of the own clock is replaced at once. A corrected clock
+    /// must not help the next wrong one to move the date, which never goes back.
+    pub(super) fn on_report(&mut self, now: Time, own: Duration, peer: NodeId, date: Duration) {
+        let may_be_late = self.peers.get(&peer).is_some_and(|known| {
+            let expected = known.date_at(now);
+            expected.saturating_sub(date) > TOLERANCE && expected.saturating_sub(own) <= TOLERANCE
+        });
+        if !may_be_late || now.since(*self.doubted.entry(peer).or_insert(now)) >= SET_BACK_AFTER {
+            self.on_date(now, peer, date);
+        }
     }
 
     /// Forgets the nodes that are no longer peers.
     pub fn retain(&mut self, peers: &[NodeId]) {
         self.peers.retain(|peer, _| peers.contains(peer));
+        self.doubted.retain(|peer, _| peers.contains(peer));
     }
 
     /// The peers whose dates are known.

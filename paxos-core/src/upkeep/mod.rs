@@ -245,7 +245,9 @@ impl Upkeep {
         out: &mut Vec<UpkeepEffect>,
     ) {
         match message {
-            ExtendedMessage::Date(date) => self.announcer.on_date(readings.now, from, date),
+            ExtendedMessage::Date(date) => {
+                self.announcer.on_report(readings.now, readings.date, from, date);
+            }
             ExtendedMessage::Digests(digests) => {
                 let found = self.divergence.on_report(from, &digests);
                 out.extend(found.into_iter().map(UpkeepEffect::Diverged));

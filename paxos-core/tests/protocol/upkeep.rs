@@ -133,6 +133,43 @@ fn a_leader_that_is_ahead_waits_for_the_date_of_a_peer_but_not_for_ever() {
     }
 }
 
+/// By how many ms the date of a new leader with a right clock is ahead. Before its election, it got
+/// these dates: the second of the arrival, the peer, and by how many ms its date was ahead then.
+fn error_after(dates: &[(u32, u64, i64)]) -> i64 {
+    let mut leader = Leader::start(3, FrameworkVersion::LATEST);
+    let right = |now: Time| (DATE + now.since(Time(0))).as_millis() as i64;
+    for &(second, peer, error) in dates {
+        leader.now = Time(0).after(second * 1000 * MS);
+        let date = Duration::from_millis((right(leader.now) + error) as u64);
+        leader.handle(UpkeepInput::Message(NodeId(peer), ExtendedMessage::Date(date)));
+    }
+    let effects = leader.lead_under(BALLOT);
+    leader.commit(&effects, Duration::ZERO);
+    leader.replica.date().unwrap().as_millis() as i64 - right(leader.now)
+}
+
+#[test]
+fn late_dates_of_a_peer_do_not_set_the_announcement_back() {
+    assert_eq!(error_after(&[(0, 2, 0), (60, 2, -59_000)]), 0);
+    assert_eq!(error_after(&[(0, 2, 0), (60, 2, -59_000), (64, 2, -62_000)]), 0);
+    // After a timely date, the next late one is doubted again.
+    assert_eq!(error_after(&[(0, 2, 0), (30, 2, -29_000), (31, 2, 0), (60, 2, -28_000)]), 0);
+}
+
+#[test]
+fn a_clock_that_was_set_back_counts_after_five_seconds_unless_the_step_is_small() {
+    assert_eq!(error_after(&[(0, 2, 0), (1, 2, -501), (5, 2, -501)]), 0);
+    assert_eq!(error_after(&[(0, 2, 0), (1, 2, -501), (5, 2, -501), (6, 2, -501)]), -501);
+    assert_eq!(error_after(&[(0, 2, 0), (1, 2, -500)]), -500);
+}
+
+#[test]
+fn a_corrected_clock_counts_at_once_and_does_not_help_the_next_wrong_one() {
+    for wrong in [-60_000, -501, 501, 60_000] {
+        assert_eq!(error_after(&[(0, 2, wrong), (1, 2, 0), (2, 3, wrong)]), 0, "{wrong}");
+    }
+}
+
 #[test]
 fn a_lag_is_corrected_although_a_larger_one_was_corrected_just_before() {
     let (mut leader, mut effects) = Leader::elect();
