@@ -3,7 +3,6 @@
 //! all of them.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::ptr::fn_addr_eq;
 use std::sync::Arc;
 
@@ -195,17 +194,8 @@ fn scenarios_of_canaries_pass_without_the_bugs() {
 }
 
 #[test]
-fn plans_of_canaries_pass_without_the_bugs() {
-    run_plans_without_bugs(0..1);
-}
-
-#[test]
 #[ignore = "slow: .ci/run 'long sweeps'"]
-fn plans_of_canaries_pass_in_more_seeds() {
-    run_plans_without_bugs(1..5);
-}
-
-fn run_plans_without_bugs(seeds: Range<u64>) {
+fn plans_of_canaries_pass_without_the_bugs() {
     let mut plans: Vec<fn(Plan) -> Plan> = Vec::new();
     for canary in all() {
         if let Detection::Seeds(plan) = canary.detected_by
@@ -215,7 +205,7 @@ fn run_plans_without_bugs(seeds: Range<u64>) {
         }
     }
     for plan in plans {
-        for seed in seeds.clone() {
+        for seed in 0..5 {
             run_with_bug(seed, plan, &mut NoPlantedBug).unwrap();
         }
     }

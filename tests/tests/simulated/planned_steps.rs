@@ -44,6 +44,7 @@ fn a_stall_during_the_shutdown_of_a_leader_adds_at_most_100_ms() {
 
 /// These stalls outlast the usual timeout of a campaign by far.
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn a_stall_of_up_to_600_ms_does_not_end_the_campaign_of_a_successor() {
     shut_down_leaders(40, 600 * MS);
 }

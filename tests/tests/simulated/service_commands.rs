@@ -94,6 +94,7 @@ fn assert_every_command_runs<S: StateMachine>(
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn simulated_clients_send_every_command_of_each_service() {
     assert_every_command_runs::<CounterService>(Service::Counter, |command| {
         vec![CounterRequest::decode(command).unwrap().to_command()]
@@ -107,6 +108,7 @@ fn simulated_clients_send_every_command_of_each_service() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn simulated_lock_clients_get_every_kind_of_reply() {
     let expected = "Opened Held Waiting Taken Renewed Released Closed Expired NotHolder NotYours \
                     HeldByOther Free OtherMode AlreadyStarted BadPeriod BadTimes";
@@ -117,6 +119,7 @@ fn simulated_lock_clients_get_every_kind_of_reply() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn followers_miss_no_message_of_a_forgotten_room() {
     for (version, situation) in
         [(2, Situation::FollowedRoomBeginsAgain), (3, Situation::ForgottenRoomContinues)]

@@ -93,6 +93,7 @@ fn two_hundred_seeds_pass_all_checks() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run 'long sweeps'"]
 fn clusters_with_mixed_frameworks_go_back_and_then_switch() {
     let run = |seed| run_with(seed, Plan::with_mixed_frameworks).unwrap();
     let did_both = (0..60).map(run).filter(|report| report.rollbacks > 0 && report.switched);
