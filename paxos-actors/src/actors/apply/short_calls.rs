@@ -93,7 +93,8 @@ impl ShortCallActor {
                 took_ms = self.delay.as_millis() as u64,
                 pause_s = pause.as_secs(),
                 "calls that the service declares short have delayed heartbeats, and move to their \
-                 own thread for a while: if this repeats, set `short_calls = false`"
+                 own thread for a while: if this repeats, set `short_calls = false` in \
+                 settings.toml and restart the node, or exempt slow queries in `is_short_query`"
             );
         }
         if self.router.load.applying.load(Ordering::Relaxed) == 0 {
