@@ -16,6 +16,7 @@ use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use parking_lot::{Mutex, RwLock};
 
+use crate::interruption::Interruption;
 use crate::layers::{Changes, Layers, failed};
 use crate::stored_keys::{MARK, are_unordered, stored_key, stored_value};
 use crate::system;
@@ -51,12 +52,13 @@ pub(crate) struct TreeShape {
     pub(crate) deletions: u64,
 }
 
-/// Its writes return false if the disk has no room for them.
+/// Its writes return false if the disk has no room for them, or if they are interrupted.
 pub(crate) struct TreeFiles {
     /// Each write holds a read lock, so that none runs while the files of a failed one are removed.
     writing: RwLock<()>,
     /// The tables that belong to a version of the tree.
     complete: Mutex<BTreeSet<u64>>,
+    interruption: Interruption,
     keyspace: Keyspace,
     database: Database,
 }
@@ -72,12 +74,18 @@ impl TreeShape {
 
 impl TreeFiles {
     pub(crate) fn open(folder: &Path, cache_bytes: u64) -> io::Result<Self> {
-        let builder = Database::builder(folder).cache_size(cache_bytes).worker_threads_unchecked(0);
-        let database = builder.open().map_err(failed)?;
+        let interruption = Interruption::default();
+        let filter = Arc::new(interruption.clone());
+        let database = Database::builder(folder)
+            .cache_size(cache_bytes)
+            .worker_threads_unchecked(0)
+            .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
+            .open()
+            .map_err(failed)?;
         let keyspace = database.keyspace("entries", keyspace_options).map_err(failed)?;
         sync_folders(folder)?;
-        let files =
-            TreeFiles { writing: RwLock::new(()), complete: Mutex::default(), keyspace, database };
+        let (writing, complete) = Default::default();
+        let files = TreeFiles { writing, complete, interruption, keyspace, database };
         files.note_complete_tables();
         Ok(files)
     }
@@ -119,6 +127,11 @@ impl TreeFiles {
     pub(crate) fn rewrite(&self, shape: &TreeShape, oldest_read: SeqNo) -> io::Result<bool> {
         let rewrite = || Ok(self.keyspace.tree.major_compact(TABLE_BYTES, oldest_read)?);
         Ok(self.can_rewrite(shape, 0) && self.write(rewrite)?)
+    }
+
+    /// Ends the running compaction or rewrite, and all later ones.
+    pub(crate) fn interrupt_compactions(&self) {
+        self.interruption.request();
     }
 
     /// Whether a rewrite would fit on the disk after this many further deletions.
@@ -182,6 +195,7 @@ impl TreeFiles {
         self.note_complete_tables();
         drop(writing);
         match written {
+            Err(error) if self.interruption.has_caused(&error) => Ok(false),
             Err(error)
                 if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
             {

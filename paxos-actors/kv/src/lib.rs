@@ -38,6 +38,7 @@
 
 mod export;
 mod files;
+mod interruption;
 mod layers;
 mod reader;
 mod service;

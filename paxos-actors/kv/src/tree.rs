@@ -37,7 +37,8 @@ const REWRITE_PAUSE: u32 = 4;
 /// How often the threads look for space, and for files that no reader needs any more.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// An LSM tree with its threads. A drop loses the changes that they have not written.
+/// An LSM tree with its threads. A drop loses the changes that they have not written, and the work
+/// of a running compaction.
 pub(crate) struct Tree {
     shared: Arc<SharedTree>,
     threads: Vec<JoinHandle<()>>,
@@ -163,6 +164,7 @@ impl Tree {
 impl Drop for Tree {
     fn drop(&mut self) {
         self.shared.work.lock().is_closing = true;
+        self.shared.files.interrupt_compactions();
         self.shared.changed.notify_all();
         for thread in self.threads.drain(..) {
             thread.join().ok();

@@ -1,6 +1,6 @@
 //! The store of ordered keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
 use disk_kv::{Entries, Store, StoreCommand, StoreQuery};
@@ -154,6 +154,29 @@ fn deletions_give_their_space_back() {
     until("the files have shrunk", || (store.bytes() < 1_500_000).then_some(()));
     store.crash();
     assert_eq!(store.query(ALL).unwrap().len(), 10);
+}
+
+#[test]
+fn a_stop_ends_a_compaction_early_and_loses_nothing() {
+    let mut store = BareStore::<KvStore<Writes>>::new();
+    let writes = (0..20_000u32).map(|key| (key.to_be_bytes().into(), Some(vec![7; 20])));
+    store.apply((writes.collect(), false)).unwrap();
+    store.sync();
+    let export = store.export();
+    let tables = store.folder.path().join("keys/keyspaces/1/tables");
+    let names = || -> BTreeSet<_> {
+        tables.read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect()
+    };
+    // A rewrite may be complete before the stop begins.
+    until("a stop has discarded a rewrite", || {
+        store.restart();
+        let before = names();
+        store.store().reclaim().unwrap();
+        until("a rewrite has begun", || (names() != before).then_some(()));
+        store.crash();
+        (names() == before).then_some(())
+    });
+    assert!(store.export() == export);
 }
 
 #[test]

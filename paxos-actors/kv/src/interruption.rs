@@ -1,0 +1,49 @@
+//! Ends a compaction early, so that a node does not wait for gigabytes when it stops.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fjall::compaction::filter::{
+    CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
+};
+
+/// A filter that keeps every entry, and fails once it is requested to. After an error of a filter,
+/// fjall keeps the old tables, and removes the new ones at its next start. Its own signal to stop
+/// is private.
+#[derive(Clone, Default)]
+pub(crate) struct Interruption(Arc<AtomicBool>);
+
+impl Interruption {
+    /// Applies to the running compaction and to all later ones.
+    pub(crate) fn request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_caused(&self, error: &io::Error) -> bool {
+        self.is_requested() && error.kind() == ErrorKind::Interrupted
+    }
+
+    fn is_requested(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl CompactionFilter for Interruption {
+    fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
+        match self.is_requested() {
+            true => Err(io::Error::from(ErrorKind::Interrupted).into()),
+            false => Ok(Verdict::Keep),
+        }
+    }
+}
+
+impl Factory for Interruption {
+    fn name(&self) -> &str {
+        "interruption"
+    }
+
+    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
+        Box::new(self.clone())
+    }
+}
