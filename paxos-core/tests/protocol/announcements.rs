@@ -65,6 +65,19 @@ fn the_date_advances_with_replicated_time() {
 }
 
 #[test]
+fn a_restored_cluster_forgets_the_date_and_its_time_advances_under_lower_ballots() {
+    let tick = |round, stamp| {
+        let by = Ballot { round, ..LEADER };
+        Value::Commands(Batch { stamp: Time(stamp), by, bytes: Default::default() })
+    };
+    let mut replica = announced::<Original>();
+    replica.apply(replica.next(), &tick(9, 100)).unwrap();
+    replica.begin_cluster(replica.configurations().clone(), 1000);
+    replica.apply(replica.next(), &tick(1, 200)).unwrap();
+    assert_eq!((replica.time(), replica.date()), (Time(200), None));
+}
+
+#[test]
 fn a_refused_announcement_is_proposed_again_after_ten_milliseconds() {
     let mut announcer = announcer();
     assert!(announcer.propose(Time(1), LEADER, DATE, 1).is_some());

@@ -4,12 +4,18 @@ use std::time::Duration;
 
 use paxos_core::roles::acceptor::{AcceptorReply, Unsynced};
 use paxos_core::{
-    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, Input, Message, NodeId,
-    ProposerMessage, Recovered, Role, Slot, Time, Value,
+    Acceptor, AcceptorMessage, AcceptorOptions, Ballot, Effect, ExtendedEffect, ExtendedInput,
+    Input, Message, NodeId, ProposerMessage, Recovered, Role, RoundId, Slot, Time, Value,
 };
 
 const HOLDER: Ballot = Ballot { round: 1, node: NodeId(2), incarnation: 1 };
 const RIVAL: Ballot = Ballot { round: 2, node: NodeId(3), incarnation: 1 };
+
+fn grants(acceptor: &mut Acceptor, id: RoundId) -> bool {
+    let confirm = AcceptorMessage::Confirm { ballot: HOLDER, round: id.0 };
+    let reply = acceptor.step(Time(1), HOLDER.node, confirm);
+    matches!(reply, AcceptorReply::Now(Unsynced::Confirmed { granted: true, .. }))
+}
 
 /// An acceptor that grants 100 ms at each of these times, and then blocks the rival's campaign.
 fn blocking_acceptor(grants: &[Time]) -> Acceptor {
@@ -45,4 +51,23 @@ fn a_blocked_campaign_gets_its_answer_only_when_the_lease_has_expired() {
     acceptor.handle(Time(300_001), Input::Timeout, &mut effects);
     let nack = Message::Proposer(ProposerMessage::Nack { ballot: RIVAL, promised });
     assert!(matches!(&effects[..], [Effect::Send(sent)] if sent.message == nack), "{effects:?}");
+}
+
+#[test]
+fn after_a_start_an_acceptor_is_silent_for_the_stored_length() {
+    let stored = Duration::from_millis(700);
+    let acceptor = Acceptor::new(NodeId(1)).with_stored_lease(stored, Time(5));
+    assert_eq!(acceptor.silent_until(), Time(700_005));
+}
+
+#[test]
+fn a_longer_lease_is_granted_only_once_its_length_is_stored() {
+    let mut acceptor = Acceptor::new(NodeId(1));
+    let length = Duration::from_millis(700);
+    assert!(!grants(&mut acceptor, RoundId::new(1, Some(length))));
+    assert_eq!(acceptor.poll_extended(), Some(ExtendedEffect::StoreLease(length)));
+    acceptor.handle_extended(Time(1), &ExtendedInput::Beat, &mut Vec::new());
+    assert!(!grants(&mut acceptor, RoundId::new(2, Some(length))));
+    acceptor.handle_extended(Time(1), &ExtendedInput::LeaseStored, &mut Vec::new());
+    assert!(grants(&mut acceptor, RoundId::new(3, Some(length))));
 }

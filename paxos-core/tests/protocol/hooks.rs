@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    Applied, Ballot, Batch, Configurations, Context, Membership, NodeId, Operation, Origin,
-    Outcome, Position, Rejection, Replica, SessionId, SessionLimits, Slot, StateMachine, Time,
-    Value,
+    Applied, Ballot, Batch, Configurations, Context, ExtendedEntry, FrameworkVersion, Membership,
+    NodeId, Operation, Origin, Outcome, Position, Rejection, Replica, SessionId, SessionLimits,
+    Slot, StateMachine, Time, Value,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -126,6 +126,14 @@ fn token(applied: &Applied) -> Option<u64> {
         Some(Outcome::Replied(reply)) => postcard::from_bytes(reply).unwrap(),
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn an_entry_of_the_framework_keeps_the_events_of_its_hooks() {
+    let by = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
+    let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V2).encode();
+    let applied = apply(&mut new(), &Value::Commands(Batch { stamp: Time(5), by, bytes }));
+    assert_eq!(topics(&applied), ["leader change"]);
 }
 
 #[test]

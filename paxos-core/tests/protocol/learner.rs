@@ -306,6 +306,15 @@ fn an_invalid_ballot_provides_no_value_and_causes_no_fetch() {
 }
 
 #[test]
+fn a_fetched_value_with_an_invalid_ballot_is_ignored() {
+    let mut learner = default_learner();
+    let chosen = vec![(ballot(Ballot::ROUND_MAX + 1, 2), value("x"))];
+    let fill = LearnerMessage::Fill { first: Slot::FIRST, chosen, end: Slot(2), snapshot: None };
+    receive(&mut learner, 0, 2, Message::Learner(fill));
+    assert_eq!(known(&learner), []);
+}
+
+#[test]
 fn only_peers_with_more_slots_are_asked() {
     let mut learner = default_learner();
     heartbeat_from(&mut learner, 0, 2, 1);

@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod announcements;
+mod beats;
 mod campaigns;
 mod content_hashes;
 mod durability;
 mod exports;
+mod followers;
 mod golden;
 mod granted_leases;
 mod hooks;

@@ -24,6 +24,14 @@ fn rejoin(known: &Configurations, node: NodeId) -> Reconfigure {
 }
 
 #[test]
+fn only_the_life_that_has_marked_a_ballot_gets_it_back() {
+    let lives = [Life::FIRST, second(), second().next().unwrap()];
+    for (marker, reader) in lives.iter().flat_map(|one| lives.map(|other| (*one, other))) {
+        assert_eq!(reader.unmark(marker.mark(BALLOT)) == BALLOT, marker == reader);
+    }
+}
+
+#[test]
 fn a_life_begins_with_its_membership_and_outlasts_later_changes() {
     let request = rejoin(&genesis(), THREE);
     let known = genesis().changed(Slot(4), &request).unwrap();

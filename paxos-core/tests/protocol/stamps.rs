@@ -4,23 +4,15 @@ use std::time::Duration;
 
 use paxos_core::{
     AcceptorMessage, Announcer, Ballot, Effect, ExtendedEntry, ExtendedInput, FrameworkVersion,
-    Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Promise, Proposal,
-    Proposer, ProposerMessage, ProposerOptions, Record, Recovered, Refusal, Replica, Restored,
-    Role, Slot, Time,
+    Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Proposal, Proposer,
+    ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time,
 };
 
 use crate::sum::Sum;
-use crate::support::{genesis, receive};
+use crate::support::{advance, campaign, elect, genesis, leader, receive};
 use crate::values::batch;
 
 const ME: NodeId = NodeId(1);
-
-/// Tells the leader the first slot not known to be chosen, and replicated time there.
-fn advance(leader: &mut Proposer, now: u64, next: u64, clock: u64) -> Vec<Effect> {
-    let (next, configurations, clock) = (Slot(next), genesis(), Time(clock));
-    let advanced = LocalMessage::Advanced { next, configurations, clock };
-    receive(leader, now, 1, Message::Local(advanced))
-}
 
 /// Proposes a batch and returns its timestamp.
 fn stamp(leader: &mut Proposer, now: u64) -> Option<Time> {
@@ -43,31 +35,6 @@ fn announce(leader: &mut Proposer, now: u64) -> bool {
     let propose = announcer.propose(Time(now), ballot, date, 1).unwrap();
     let effects = receive(leader, now, 1, Message::Local(propose));
     effects.iter().any(|effect| matches!(effect, Effect::Proposed { ticket: 0, .. }))
-}
-
-fn campaign(proposer: &mut Proposer, now: u64) {
-    receive(proposer, now, 1, Message::Local(LocalMessage::Campaign { given_up: None }));
-}
-
-/// Two empty acceptors promise the ballot of the campaign.
-fn elect(candidate: &mut Proposer, now: u64) -> Vec<Effect> {
-    let (ballot, mut effects) = (candidate.ballot().unwrap(), Vec::new());
-    for node in [1, 2] {
-        let (first, next, trimmed, accepted) = (Slot(2), None, Slot(0), Vec::new());
-        let promise = ProposerMessage::Promise(Promise { ballot, first, next, trimmed, accepted });
-        effects.extend(receive(candidate, now, node, Message::Proposer(promise)));
-    }
-    assert!(candidate.leads());
-    effects
-}
-
-/// A leader that was elected at the time 30, and continues in slot 2.
-fn leader(options: ProposerOptions) -> Proposer {
-    let mut leader = Proposer::new(ME, 1, options, genesis());
-    advance(&mut leader, 10, 2, 500);
-    campaign(&mut leader, 20);
-    elect(&mut leader, 30);
-    leader
 }
 
 /// Like [`leader`], after it has announced the date in slot 3.

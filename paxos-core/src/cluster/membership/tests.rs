@@ -83,10 +83,12 @@ fn r13_changes_that_break_the_cluster_are_invalid() {
     assert_eq!(invalid(witness_only), ChangeError::NoCandidate);
     let demoted = three().with_role(NodeId(2), MemberRole::Witness).unwrap();
     assert_eq!(invalid(demoted), ChangeError::FixedRole { node: NodeId(2) });
-    let mut too_many = three();
-    for node in 4..=MEMBERS_MAX + 1 {
-        too_many = too_many.added(MemberRole::Learner, format!("n{node}:1")).unwrap();
+    let mut most = three();
+    for node in 4..=MEMBERS_MAX {
+        most = most.added(MemberRole::Learner, format!("n{node}:1")).unwrap();
     }
+    let too_many = most.added(MemberRole::Learner, "last:1".to_owned()).unwrap();
+    assert!(genesis.changed(Slot(1), &change(1, Ok(most))).is_ok());
     assert_eq!(invalid(too_many), ChangeError::TooMany);
 }
 
