@@ -84,8 +84,13 @@ impl TreeFiles {
             .map_err(failed)?;
         let keyspace = database.keyspace("entries", keyspace_options).map_err(failed)?;
         sync_folders(folder)?;
-        let (writing, complete) = Default::default();
-        let files = TreeFiles { writing, complete, interruption, keyspace, database };
+        let files = TreeFiles {
+            writing: RwLock::new(()),
+            complete: Mutex::default(),
+            interruption,
+            keyspace,
+            database,
+        };
         files.note_complete_tables();
         Ok(files)
     }
@@ -129,7 +134,7 @@ impl TreeFiles {
         Ok(self.can_rewrite(shape, 0) && self.write(rewrite)?)
     }
 
-    /// Ends the running compaction or rewrite, and all later ones.
+    /// Ends the running compaction or rewrite at its next value, and all later ones.
     pub(crate) fn interrupt_compactions(&self) {
         self.interruption.request();
     }

@@ -8,9 +8,11 @@ use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
 
-/// A filter that keeps every entry, and fails once it is requested to. After an error of a filter,
-/// fjall keeps the old tables, and removes the new ones at its next start. Its own signal to stop
-/// is private.
+/// A filter that keeps every entry until [`Interruption::request`], and then fails. After an error
+/// of a filter, fjall keeps the old tables, and removes the new ones at its next start. fjall does
+/// not call a filter for deleted keys, so it first reads on to the next value.
+///
+/// Do not use fjall's stop signal instead: the compaction would install its incomplete tables.
 #[derive(Clone, Default)]
 pub(crate) struct Interruption(Arc<AtomicBool>);
 

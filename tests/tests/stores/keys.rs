@@ -157,7 +157,7 @@ fn deletions_give_their_space_back() {
 }
 
 #[test]
-fn a_stop_ends_a_compaction_early_and_loses_nothing() {
+fn a_shutdown_ends_a_compaction_early_and_loses_nothing() {
     let mut store = BareStore::<KvStore<Writes>>::new();
     let writes = (0..20_000u32).map(|key| (key.to_be_bytes().into(), Some(vec![7; 20])));
     store.apply((writes.collect(), false)).unwrap();
@@ -167,8 +167,8 @@ fn a_stop_ends_a_compaction_early_and_loses_nothing() {
     let names = || -> BTreeSet<_> {
         tables.read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect()
     };
-    // A rewrite may be complete before the stop begins.
-    until("a stop has discarded a rewrite", || {
+    // A rewrite may be complete before the shutdown begins.
+    until("a shutdown has discarded a rewrite", || {
         store.restart();
         let before = names();
         store.store().reclaim().unwrap();
