@@ -6,6 +6,7 @@ mod elections;
 mod findings;
 mod links;
 mod partitions;
+mod pauses;
 mod placement;
 mod reads;
 mod seeds;

@@ -1,14 +1,14 @@
 //! A cluster with a record of the messages between its nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::{
-    AcceptorMessage, ElectionMessage, Message, NodeId, ProposerMessage, RoundId, Slot,
-    SnapshotMessage,
+    AcceptorMessage, ElectionMessage, LocalMessage, Message, NodeId, ProposerMessage, RoundId,
+    Slot, SnapshotMessage,
 };
 use paxos_net::Client;
 use paxos_virtual::{
@@ -35,6 +35,8 @@ pub struct Seen {
     confirms_sent: BTreeMap<u64, Duration>,
     pub first_prepare: Option<Duration>,
     pub first_promise: Option<Duration>,
+    /// The nodes that have ever given up a leadership or a campaign.
+    pub resigned: BTreeSet<NodeId>,
     /// The size of the last snapshot of which a chunk has arrived.
     pub snapshot_bytes: u64,
     /// The first slot that each node has not applied.
@@ -175,6 +177,9 @@ impl Seen {
             }
             Message::Proposer(ProposerMessage::Promise(_)) => {
                 self.first_promise.get_or_insert(now);
+            }
+            Message::Local(LocalMessage::Resigned { ballot, .. }) => {
+                self.resigned.insert(ballot.node);
             }
             _ => {}
         }
