@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Random, ReadLevel, Slot};
+use paxos_core::{NodeId, Random, ReadLevel, Slot};
 use paxos_machines::{CLIENTS_MAX, FaultCounts, FaultInjector, Printed, Trace, in_virtual_time};
 use paxos_simulator::checkers::{counter_history, stale_reads};
 use paxos_simulator::simulation::Sum;
@@ -45,6 +45,8 @@ pub struct Report {
     pub slots: usize,
     /// The number of ballots that led.
     pub leaders: usize,
+    /// How often the value changed after all clients had finished.
+    pub late_changes: u64,
     /// The faults that happened, by kind.
     pub faults: FaultCounts,
     /// The virtual duration of the run.
@@ -106,7 +108,7 @@ async fn run_plan(
         while timeout(CHECK_INTERVAL, clients.wait()).await.is_err() {
             cluster.check().await?;
         }
-        let (slot, sum) = check_agreement(&mut cluster).await?;
+        let (slot, sum) = check_agreement(&mut cluster, report).await?;
         while !followers.reached(slot, sum) {
             sleep(CHECK_INTERVAL).await;
         }
@@ -184,15 +186,44 @@ async fn run_without_faults(
 }
 
 /// Checks that all replicas with intact disks return the same value once they have caught up.
-async fn check_agreement(cluster: &mut Cluster) -> Result<(Slot, u64), String> {
+///
+/// A command with an unknown outcome can still run after its client has finished. If the value of
+/// the cluster changes meanwhile, the comparison begins again.
+async fn check_agreement(
+    cluster: &mut Cluster,
+    report: &mut Report,
+) -> Result<(Slot, u64), String> {
+    let (mut next, mut value) = read_linearizable(cluster).await?;
+    while let Some((node, answer)) = find_other_answer(cluster, next, value).await? {
+        let before = value;
+        (next, value) = read_linearizable(cluster).await?;
+        if value == before {
+            return Err(format!("{node} answers {answer}, but the cluster answers {value}"));
+        }
+        report.late_changes += 1;
+    }
+    Ok((Slot(next.0 - 1), value))
+}
+
+/// The value of the cluster, and the first slot that it does not contain.
+async fn read_linearizable(cluster: &mut Cluster) -> Result<(Slot, u64), String> {
     let probe = cluster.client(PROBE, None)?;
-    let (next, value) = loop {
+    let read = loop {
         cluster.check().await?;
         if let Ok(read) = probe.query_as::<Sum>(&(), ReadLevel::Linearizable).await {
-            break (read.source.next, read.answer);
+            break read;
         }
     };
     probe.close().await;
+    Ok((read.source.next, read.answer))
+}
+
+/// The first replica that does not answer `value` once it has applied the slots before `next`.
+async fn find_other_answer(
+    cluster: &mut Cluster,
+    next: Slot,
+    value: u64,
+) -> Result<Option<(NodeId, u64)>, String> {
     for node in cluster.replicas() {
         let probe = cluster.client(PROBE, Some(node))?;
         probe.read_from(next);
@@ -208,8 +239,8 @@ async fn check_agreement(cluster: &mut Cluster) -> Result<(Slot, u64), String> {
         };
         probe.close().await;
         if answer != value {
-            return Err(format!("{node} answers {answer}, but the cluster answers {value}"));
+            return Ok(Some((node, answer)));
         }
     }
-    Ok((Slot(next.0 - 1), value))
+    Ok(None)
 }
