@@ -77,7 +77,8 @@ impl RoundTrips {
             self.minima[1] = self.minima[1].min(quic.smoothed);
         }
         self.last_wait = now.duration_since(sent);
-        // A stall of the handshake shows only now. Later on, one fast packet proves nothing.
+        // A far shorter round trip on a new connection means that the handshake had stalled. On an
+        // older one, a single fast packet must not erase the estimate.
         if (1..=FIRST_SAMPLES).contains(&self.samples) && self.last_wait + STALL < self.base() {
             (self.mean, self.variation) = (Some(self.last_wait), Duration::ZERO);
         }
@@ -134,8 +135,8 @@ impl RoundTrips {
     /// below its minimum. So the fastest round trips of a calm link seem to be the slowest ones.
     /// Such a sample counts as the minimum. One that was not held for even 8 µs looks the same.
     ///
-    /// An acknowledgement of reordered packets does not move the estimate, and so seems to confirm
-    /// it. After a stall, the estimate is far too high. No sample exceeds the wait of its packet.
+    /// An acknowledgement of reordered packets does not move the estimate, and so looks like a
+    /// sample equal to it. That is far too long after a stall, so the packet's wait limits it.
     fn last_sample(&self, quic: QuicEstimate) -> Duration {
         let before = self.smoothed.unwrap_or(quic.smoothed);
         let sample = (8 * quic.smoothed).saturating_sub(7 * before);

@@ -1,5 +1,5 @@
-//! A pause of a process looks like one very long round trip. It must not slow down the reaction to
-//! a fault that follows, although a failed link can no longer correct its measurement.
+//! A pause of a process looks like one very long round trip. If the link fails right afterwards,
+//! no packet corrects that measurement. The cluster must still react soon.
 
 use std::time::Duration;
 
@@ -11,24 +11,26 @@ use super::{MS, SECOND};
 
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// When the fault follows the end of the pause.
+/// The times from the end of the pause to the fault.
 const DELAYS_MS: [u32; 3] = [10, 40, 100];
 
-/// Pauses a node while a command is under way, and returns `delay` after it has resumed.
-async fn pause(world: &mut World, node: NodeId, delay: Duration) {
+/// A cluster and its leader, `delay` after a follower has resumed. The pause begins right after a
+/// command.
+async fn after_a_pause(delay: Duration) -> (World, NodeId) {
+    let mut world = World::led(3, LinkProfile::of(2 * MS)).await;
+    let (leader, follower) = (world.leader(), world.followers()[0]);
     world.cluster.checkers().allow_elections();
-    world.write(world.leader()).await;
-    world.cluster.pause(node, PAUSE);
+    world.write(leader).await;
+    world.cluster.pause(follower, PAUSE);
     world.pass(PAUSE + delay).await;
+    (world, leader)
 }
 
 #[test]
 fn a_leader_resigns_soon_if_it_is_cut_off_just_after_the_pause_of_a_follower() {
     for delay in DELAYS_MS {
         in_virtual_time(async {
-            let mut world = World::led(3, LinkProfile::of(2 * MS)).await;
-            let (leader, follower) = (world.leader(), world.followers()[0]);
-            pause(&mut world, follower, delay * MS).await;
+            let (mut world, leader) = after_a_pause(delay * MS).await;
             assert!(!world.seen.lock().resigned.contains(&leader));
             world.isolate(leader);
             let has_resigned = |world: &World| world.seen.lock().resigned.contains(&leader);
@@ -43,9 +45,7 @@ fn a_leader_resigns_soon_if_it_is_cut_off_just_after_the_pause_of_a_follower() {
 fn a_leader_is_replaced_soon_if_it_fails_just_after_the_pause_of_a_follower() {
     for delay in DELAYS_MS {
         in_virtual_time(async {
-            let mut world = World::led(3, LinkProfile::of(2 * MS)).await;
-            let (leader, follower) = (world.leader(), world.followers()[0]);
-            pause(&mut world, follower, delay * MS).await;
+            let (mut world, leader) = after_a_pause(delay * MS).await;
             world.cluster.crash(leader);
             let is_replaced = |world: &World| world.leader() != leader;
             let took = world.wait_until("another node leads", is_replaced).await;
