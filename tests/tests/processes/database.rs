@@ -144,6 +144,8 @@ fn a_backup_restores_the_database_and_calls_the_hook() {
 fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     let (mut cluster, mut other) = (started(), started());
     incr_often(&other, 0..20);
+    // A follower may lag, and a database belongs to no cluster before its first commit.
+    await_hits(&other, 2, 20);
     other.kill_all();
     let old = cluster.folder().join("old");
     incr_often(&cluster, 0..20);
@@ -182,6 +184,7 @@ fn a_wrong_database_is_refused_and_one_that_is_ahead_is_used() {
     refusal("is a link");
 
     incr_often(&cluster, 80..100);
+    await_hits(&cluster, 3, 100);
     cluster.kill(3);
     copy(database(&cluster, 3), database(&cluster, 1));
     cluster.start(1);
