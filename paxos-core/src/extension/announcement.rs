@@ -12,7 +12,7 @@ use crate::encoding::layout::{FieldCounts, TypeLayout};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Announcement {
-    /// The time since 1970 when the leader proposed this entry.
+    /// The time since 1970 when the leader gave this entry its slot.
     pub date: Duration,
     /// The types of the leader's program, if the cluster runs its version of the service.
     pub types: Option<ServiceTypes>,

@@ -105,7 +105,7 @@ impl Announcer {
 
     /// The replica of a leader has applied a batch, and has the date `applied`. The own clock shows
     /// `date`. The applied date falls behind if a late batch of an old leader is chosen, or if an
-    /// announcement waits for its slot.
+    /// announcement reaches the proposer late.
     ///
     /// The time to choose and apply a batch looks like a lag too. So a similar lag after a
     /// correction does not cause the next one at once, and a slow cluster can become idle.

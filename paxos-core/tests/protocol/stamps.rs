@@ -5,7 +5,7 @@ use std::time::Duration;
 use paxos_core::{
     AcceptorMessage, Announcer, Ballot, Effect, ExtendedEntry, ExtendedInput, FrameworkVersion,
     Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Proposal, Proposer,
-    ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time,
+    ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value,
 };
 
 use crate::sum::Sum;
@@ -18,10 +18,14 @@ const ME: NodeId = NodeId(1);
 fn stamp(leader: &mut Proposer, now: u64) -> Option<Time> {
     let propose =
         LocalMessage::Propose { ticket: now, proposal: Proposal::Commands(b"x".as_slice().into()) };
-    let effects = receive(leader, now, 1, Message::Local(propose));
+    proposed(&receive(leader, now, 1, Message::Local(propose)))?.stamp()
+}
+
+/// The first value that these effects send to an acceptor.
+fn proposed(effects: &[Effect]) -> Option<&Value> {
     effects.iter().find_map(|effect| match effect {
         Effect::Send(envelope) => match &envelope.message {
-            Message::Acceptor(AcceptorMessage::Accept { value, .. }) => value.stamp(),
+            Message::Acceptor(AcceptorMessage::Accept { value, .. }) => Some(value),
             _ => None,
         },
         _ => None,
@@ -96,6 +100,21 @@ fn a_queue_full_of_commands_cannot_starve_the_date() {
     assert_eq!(stamp(&mut leader, 43), None);
     assert!(announce(&mut leader, 44));
     assert!(stamp(&mut leader, 45).is_some());
+}
+
+#[test]
+fn a_date_advances_while_its_announcement_waits_for_a_slot() {
+    let options = ProposerOptions { in_flight_max: 2, ..ProposerOptions::default() };
+    let mut leader = leader_with_date(options);
+    assert!(!announce(&mut leader, 40));
+
+    let effects = advance(&mut leader, 8_000_040, 4, 500);
+    let Some(Value::Commands(batch)) = proposed(&effects) else { panic!("{effects:?}") };
+    let Some(ExtendedEntry::Announce(announcement)) = ExtendedEntry::decode(&batch.bytes) else {
+        panic!("{batch:?}")
+    };
+    assert_eq!(announcement.date, Duration::from_secs(9 + 8));
+    assert_eq!(announcement.types, Some(Replica::<Sum>::types()));
 }
 
 /// Its keys may have expired while the process was suspended, and a new stamp would hide that.

@@ -11,6 +11,7 @@ mod reads;
 mod timed_batches;
 mod timers;
 mod transfer;
+mod waiting;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,18 +19,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
-use crate::base::version::VersionEnvelope;
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
-use crate::extension::ExtendedEntry;
 use crate::protocol::effect::{Effect, ExtendedInput, Input, Refusal, Role};
 use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
 use crate::protocol::round_id::RoundId;
 use crate::protocol::routing::{Envelope, Message};
-use crate::protocol::value::{Proposal, Value};
+use crate::protocol::value::Value;
 use crate::roles::proposer::leader_state::{InFlight, LeaderState};
 use crate::roles::proposer::timers::ProposerTimers;
+use crate::roles::proposer::waiting::WaitingProposal;
 
 /// Limits and timeouts of a proposer. On slow links, [`Measurements`](crate::Measurements) raise
 /// `retransmit` and `quorum_timeout`.
@@ -87,8 +87,8 @@ impl Default for ProposerOptions {
 /// slot `next`. It proposes nothing for a slot in which other lives are members.
 ///
 /// Invariant: after [`ExtendedInput::AnnouncesDates`], new commands get a slot only after an
-/// [announcement](ExtendedEntry::Announce) under the same ballot. If the proposer refuses an
-/// announcement, commands need another one.
+/// [announcement](crate::ExtendedEntry::Announce) under the same ballot. If the proposer refuses
+/// an announcement, commands need another one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposer {
     me: NodeId,
@@ -120,31 +120,6 @@ pub struct Proposer {
     /// See [`ExtendedInput::AnnouncesDates`].
     #[serde(default)]
     announces_dates: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct WaitingProposal {
-    ticket: u64,
-    proposal: Proposal,
-    #[serde(default)]
-    since: Time,
-}
-
-impl WaitingProposal {
-    fn has_waited_too_long(&self, now: Time) -> bool {
-        self.since.after(QUEUE_TIME_MAX) <= now
-    }
-
-    /// Entries of the framework have no keys and need no date, so they can wait for any time.
-    fn has_commands(&self) -> bool {
-        let Proposal::Commands(bytes) = &self.proposal else { return false };
-        VersionEnvelope::split(bytes).is_none()
-    }
-
-    fn is_announcement(&self) -> bool {
-        let Proposal::Commands(bytes) = &self.proposal else { return false };
-        matches!(ExtendedEntry::decode(bytes), Some(ExtendedEntry::Announce(_)))
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -323,7 +298,7 @@ impl Proposer {
                 }
                 leadership.has_date = leadership.has_date || waiting.is_announcement();
                 out.push(Effect::Proposed { ticket, slot });
-                waiting.proposal.stamped(leadership.stamp(now), leadership.ballot)
+                waiting.into_value(now, leadership.stamp(now), leadership.ballot)
             } else if leadership.first_proposed.is_none() || slot < self.configurations.newest().0 {
                 // The first slot of a leadership is filled immediately. So are the slots before a
                 // membership change takes effect: otherwise the change would wait for commands.
@@ -587,10 +562,6 @@ impl Proposer {
             .map(|since| since.after(self.quorum_timeout() * MISSING_SLOTS_TIMEOUTS))
     }
 }
-
-/// A batch that has waited this long for a slot is refused, and its sender decides again. In a
-/// suspended process, it could otherwise outlast the idempotency keys of its commands.
-const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The campaign of a successor lasts as long as one after this many failures. The old leader has
 /// just heard a phase 1 quorum, so missing promises probably wait for a sync.

@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
-use paxos_core::{NodeId, Proposal, Slot, Value};
+use paxos_core::{Announcement, Batch, ExtendedEntry, NodeId, Proposal, Slot, Time, Value};
 use rustc_hash::FxHasher;
 
 /// Checks the values that nodes apply.
 #[derive(Debug, Default)]
 pub struct Replication {
     submitted: BTreeSet<u64>,
+    /// The announcements that the proposer of each node has received, and when by its clock.
+    announcements: BTreeMap<NodeId, Vec<(Time, Announcement)>>,
     /// For each node: the first slot that it has not applied.
     next: BTreeMap<NodeId, Slot>,
     states: BTreeMap<Slot, (NodeId, u64)>,
@@ -22,13 +24,43 @@ fn hash(value: &impl Hash) -> u64 {
     hasher.finish()
 }
 
+fn announcement(bytes: &[u8]) -> Option<Announcement> {
+    match ExtendedEntry::decode(bytes)? {
+        ExtendedEntry::Announce(announcement) => Some(announcement),
+        _ => None,
+    }
+}
+
 impl Replication {
-    /// A client has sent this proposal.
+    /// A client has sent this proposal. An announcement counts only once it is
+    /// [`stamped`](Self::stamped).
     pub fn submitted(&mut self, proposal: &Proposal) {
         self.submitted.insert(match proposal {
+            Proposal::Commands(bytes) if announcement(bytes).is_some() => return,
             Proposal::Commands(bytes) => hash(&&bytes[..]),
             Proposal::Reconfigure(change) => hash(change),
         });
+    }
+
+    /// The proposer of a node receives a proposal, while its clock shows `now`.
+    pub fn received(&mut self, node: NodeId, now: Time, proposal: &Proposal) {
+        if let Proposal::Commands(bytes) = proposal
+            && let Some(received) = announcement(bytes)
+        {
+            self.announcements.entry(node).or_default().push((now, received));
+        }
+    }
+
+    /// That proposer gives a batch a slot. An announcement is valid if it differs from a received
+    /// one only in its date, which must be later by exactly the time that it has waited.
+    pub fn stamped(&mut self, node: NodeId, now: Time, batch: &Batch) {
+        let Some(stamped) = announcement(&batch.bytes) else { return };
+        let is_source = |(since, received): &(Time, Announcement)| {
+            received.date + now.since(*since) == stamped.date && received.types == stamped.types
+        };
+        if self.announcements.get(&node).is_some_and(|received| received.iter().any(is_source)) {
+            self.submitted.insert(hash(&&batch.bytes[..]));
+        }
     }
 
     /// A node starts a run in which it has already applied every slot below `next`.
@@ -93,8 +125,12 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use paxos_core::{Announcer, Ballot, LocalMessage, Replica};
+
     use super::*;
-    use paxos_core::{Batch, Time};
+    use crate::simulation::Sum;
 
     const N: NodeId = NodeId(1);
 
@@ -106,15 +142,31 @@ mod tests {
         let mut checker = Replication::default();
         checker.submitted(&Proposal::Commands(b"x".as_slice().into()));
         let batch = |bytes: &'static [u8]| {
-            Value::Commands(Batch {
-                stamp: Time(0),
-                by: paxos_core::Ballot::ZERO,
-                bytes: bytes.into(),
-            })
+            Value::Commands(Batch { stamp: Time(0), by: Ballot::ZERO, bytes: bytes.into() })
         };
         assert!(checker.applies(N, Slot(1), &batch(b"x")).is_ok());
         assert!(checker.applies(N, Slot(1), &batch(b"x")).is_err(), "twice");
         assert!(checker.applies(N, Slot(2), &batch(b"y")).is_err(), "never sent");
+    }
+
+    #[test]
+    fn an_announced_date_must_advance_by_exactly_its_wait() {
+        let announce = |seconds| {
+            let mut announcer = Announcer::new(Replica::<Sum>::types());
+            match announcer.propose(Time(0), Ballot::ZERO, Duration::from_secs(seconds), 1) {
+                Some(LocalMessage::Propose { proposal, .. }) => proposal,
+                other => panic!("{other:?}"),
+            }
+        };
+        for seconds in 9..=12 {
+            let mut checker = Replication::default();
+            checker.submitted(&announce(9));
+            checker.received(N, Time(1_000_000), &announce(9));
+            let value = announce(seconds).stamped(Time(0), Ballot::ZERO);
+            let Value::Commands(batch) = &value else { panic!("{value}") };
+            checker.stamped(N, Time(3_000_000), batch);
+            assert_eq!(checker.applies(N, Slot(1), &value).is_ok(), seconds == 11, "{seconds}");
+        }
     }
 
     #[test]

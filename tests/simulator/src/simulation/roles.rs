@@ -117,8 +117,12 @@ impl World<'_> {
         else {
             return Ok(());
         };
+        let now = host.clock.time_at(self.now);
+        if let Input::Message(_, Message::Local(LocalMessage::Propose { proposal, .. })) = &input {
+            self.replication.received(node, now, proposal);
+        }
         let mut effects = std::mem::take(&mut self.effects);
-        running.handle(kind, host.clock.time_at(self.now), input, &mut effects, self.bug);
+        running.handle(kind, now, input, &mut effects, self.bug);
         match running.poll_extended(kind) {
             Some(ExtendedEffect::StoreLease(length)) => {
                 running.requested_lease = length;

@@ -69,6 +69,7 @@ impl World<'_> {
         {
             let now = self.hosts[&envelope.from].clock.time_at(self.now);
             running.service_timers.checker.proposed(now, *slot, batch)?;
+            self.replication.stamped(envelope.from, now, batch);
         }
         Ok(())
     }

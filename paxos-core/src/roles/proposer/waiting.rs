@@ -1,0 +1,57 @@
+//! A proposal that waits for a slot, and what the wait does to it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::ids::{Ballot, Time};
+use crate::base::version::VersionEnvelope;
+use crate::extension::ExtendedEntry;
+use crate::extension::announcement::Announcement;
+use crate::protocol::value::{Proposal, Value};
+
+/// A batch that has waited this long for a slot is refused, and its sender decides again. In a
+/// suspended process, it could otherwise outlast the idempotency keys of its commands.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct WaitingProposal {
+    pub(super) ticket: u64,
+    pub(super) proposal: Proposal,
+    #[serde(default)]
+    pub(super) since: Time,
+}
+
+impl WaitingProposal {
+    pub(super) fn has_waited_too_long(&self, now: Time) -> bool {
+        self.since.after(QUEUE_TIME_MAX) <= now
+    }
+
+    /// Entries of the framework have no keys and need no date, so they can wait for any time.
+    pub(super) fn has_commands(&self) -> bool {
+        let Proposal::Commands(bytes) = &self.proposal else { return false };
+        VersionEnvelope::split(bytes).is_none()
+    }
+
+    pub(super) fn is_announcement(&self) -> bool {
+        self.announcement().is_some()
+    }
+
+    /// The value for a slot that is free at `now`. Replicas count the date from the stamp of its
+    /// announcement, so the announced date advances by the wait.
+    pub(super) fn into_value(mut self, now: Time, stamp: Time, by: Ballot) -> Value {
+        if let Some(mut announcement) = self.announcement() {
+            announcement.date = announcement.date.saturating_add(now.since(self.since));
+            self.proposal = Proposal::Commands(ExtendedEntry::Announce(announcement).encode());
+        }
+        self.proposal.stamped(stamp, by)
+    }
+
+    fn announcement(&self) -> Option<Announcement> {
+        let Proposal::Commands(bytes) = &self.proposal else { return None };
+        let ExtendedEntry::Announce(announcement) = ExtendedEntry::decode(bytes)? else {
+            return None;
+        };
+        Some(announcement)
+    }
+}
