@@ -16,7 +16,8 @@ use crate::protocol::value::Proposal;
 /// driver repeats `DiskCondition`, and keeps the order of `Suspected` and `Trusted` for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum LocalMessage {
-    /// Gateway to proposer: propose this value.
+    /// Gateway to proposer: propose this value. The date of an
+    /// [`Announcement`](crate::Announcement) advances while it waits for a slot.
     Propose {
         /// The gateway's number for the request.
         ticket: u64,

@@ -102,19 +102,36 @@ fn a_queue_full_of_commands_cannot_starve_the_date() {
     assert!(stamp(&mut leader, 45).is_some());
 }
 
-#[test]
-fn a_date_advances_while_its_announcement_waits_for_a_slot() {
+/// A leader whose announcement of the date 9 s has been waiting for a slot since the time 40.
+fn leader_with_waiting_date() -> Proposer {
     let options = ProposerOptions { in_flight_max: 2, ..ProposerOptions::default() };
     let mut leader = leader_with_date(options);
     assert!(!announce(&mut leader, 40));
+    leader
+}
 
+/// Frees a slot 8 s later, and returns the date that it gets.
+fn date_after_wait(mut leader: Proposer) -> Duration {
     let effects = advance(&mut leader, 8_000_040, 4, 500);
     let Some(Value::Commands(batch)) = proposed(&effects) else { panic!("{effects:?}") };
     let Some(ExtendedEntry::Announce(announcement)) = ExtendedEntry::decode(&batch.bytes) else {
         panic!("{batch:?}")
     };
-    assert_eq!(announcement.date, Duration::from_secs(9 + 8));
     assert_eq!(announcement.types, Some(Replica::<Sum>::types()));
+    announcement.date
+}
+
+#[test]
+fn a_date_advances_while_its_announcement_waits_for_a_slot() {
+    assert_eq!(date_after_wait(leader_with_waiting_date()), Duration::from_secs(9 + 8));
+}
+
+/// The date never goes back, so it must not advance by a guess.
+#[test]
+fn a_date_stays_if_an_older_release_has_not_recorded_when_its_wait_began() {
+    let mut state = serde_json::to_value(leader_with_waiting_date()).unwrap();
+    state["queue"][0].as_object_mut().unwrap().remove("since").unwrap();
+    assert_eq!(date_after_wait(serde_json::from_value(state).unwrap()), Duration::from_secs(9));
 }
 
 /// Its keys may have expired while the process was suspended, and a new stamp would hide that.

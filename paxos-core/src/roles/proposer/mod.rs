@@ -588,7 +588,7 @@ impl Role for Proposer {
             },
             Input::Message(_, Message::Local(message)) => match message {
                 LocalMessage::Propose { ticket, proposal } => {
-                    self.propose(now, WaitingProposal { ticket, proposal, since: now }, out);
+                    self.propose(now, WaitingProposal { ticket, proposal, since: Some(now) }, out);
                 }
                 LocalMessage::ConfirmRead { ticket, next, level } => {
                     self.on_read(now, WaitingRead { ticket, next, level }, out);

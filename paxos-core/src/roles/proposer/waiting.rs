@@ -18,13 +18,13 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct WaitingProposal {
     pub(super) ticket: u64,
     pub(super) proposal: Proposal,
-    #[serde(default)]
-    pub(super) since: Time,
+    /// `None` in a proposer that release 0.2.0 has serialized.
+    pub(super) since: Option<Time>,
 }
 
 impl WaitingProposal {
     pub(super) fn has_waited_too_long(&self, now: Time) -> bool {
-        self.since.after(QUEUE_TIME_MAX) <= now
+        self.since.unwrap_or_default().after(QUEUE_TIME_MAX) <= now
     }
 
     /// Entries of the framework have no keys and need no date, so they can wait for any time.
@@ -40,8 +40,8 @@ impl WaitingProposal {
     /// The value for a slot that is free at `now`. Replicas count the date from the stamp of its
     /// announcement, so the announced date advances by the wait.
     pub(super) fn into_value(mut self, now: Time, stamp: Time, by: Ballot) -> Value {
-        if let Some(mut announcement) = self.announcement() {
-            announcement.date = announcement.date.saturating_add(now.since(self.since));
+        if let (Some(mut announcement), Some(since)) = (self.announcement(), self.since) {
+            announcement.date = announcement.date.saturating_add(now.since(since));
             self.proposal = Proposal::Commands(ExtendedEntry::Announce(announcement).encode());
         }
         self.proposal.stamped(stamp, by)
