@@ -12,8 +12,8 @@ use paxos_core::{FrameworkVersion, MemberRole, NodeId, Quorums, ReadLevel};
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::cluster::Cluster;
 use paxos_simulator::simulation::{
-    AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, Plan, PlantedBug, ROUND_TRIP_MAX,
-    Report, Service, Settings, Situation, run, run_traced, run_with, run_with_bug,
+    AdaptationCounts, Counts, FAULT_KINDS, FaultKind, FaultRate, PROGRESS_WITHIN, Plan, PlantedBug,
+    ROUND_TRIP_MAX, Report, Service, Settings, Situation, run, run_traced, run_with, run_with_bug,
 };
 
 /// Number of seeds in the long sweep.
@@ -173,6 +173,17 @@ fn leaders_tune_the_lease_on_far_links_that_lose_messages() {
         counts.tuned_leases > 3 && counts.burst_losses > 0 && counts.queue_losses > 0
     });
     assert_eq!(run_with(1, far), run_with(1, far));
+}
+
+#[test]
+fn a_run_has_the_time_that_a_small_window_needs_on_far_links() {
+    let narrow = |plan| {
+        let mut plan = Plan { clients: 8, operations: 600, ..short(plan, 3) };
+        plan.settings.proposer.in_flight_max = 1;
+        plan.with_links_up_to(Duration::from_millis(99))
+    };
+    let is_long = |report: Report| report.duration > PROGRESS_WITHIN + Duration::from_secs(10);
+    assert!((0..SEARCHED_SEEDS).any(|seed| is_long(run_with(seed, narrow).unwrap())));
 }
 
 #[test]

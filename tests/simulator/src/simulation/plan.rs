@@ -313,6 +313,15 @@ impl Plan {
         self
     }
 
+    /// How long the operations of all clients take on far links, even without faults. A leader
+    /// chooses at most one window of slots in each round trip.
+    pub(super) fn time_on_far_links(&self) -> Duration {
+        let window = self.membership.alpha.min(self.settings.proposer.in_flight_max as u64);
+        let round_trips = self.clients.saturating_mul(self.operations) / window;
+        let round_trip = self.adaptation.round_trip_max.unwrap_or_default();
+        round_trip.saturating_mul(u32::try_from(round_trips).unwrap_or(u32::MAX))
+    }
+
     /// The same plan with very slow disks and no other faults than reordering.
     pub fn with_slow_disks(self) -> Self {
         let plan = self.with_usual_faults().only_reordering();

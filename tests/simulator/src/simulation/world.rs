@@ -39,6 +39,7 @@ use crate::checkers::time::Timeline;
 use crate::checkers::watches::Watches;
 
 /// Maximum virtual time after the faults end until all clients have replies and all replicas agree.
+/// On far links, a run also gets the round trips that its operations need.
 pub const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Maximum extension of the fault period, in steps of 1 s, until every planned fault has occurred.
@@ -263,6 +264,7 @@ impl<'a> World<'a> {
 
     /// Runs until the faults have ended, all clients have their replies and all nodes agree.
     fn run_until_done(&mut self) -> Result<(), String> {
+        let limit = PROGRESS_WITHIN + self.plan.time_on_far_links();
         while self.process_next(Time(u64::MAX))? {
             if self.now > self.memory_checked.after(MEMORY_CHECK_INTERVAL) {
                 self.memory_checked = self.now;
@@ -275,7 +277,7 @@ impl<'a> World<'a> {
                 self.situations.record(Situation::LastChosenSlotIsUnknown);
             }
             // Excluded: progress while faults last. Paxos promises none then.
-            if self.healed.is_some_and(|healed| self.now > healed.after(PROGRESS_WITHIN)) {
+            if self.healed.is_some_and(|healed| self.now > healed.after(limit)) {
                 return Err(format!(
                     "progress: not done in time after all faults ended: {}",
                     self.describe_progress()
