@@ -102,7 +102,7 @@ fn a_queue_full_of_commands_cannot_starve_the_date() {
     assert!(stamp(&mut leader, 45).is_some());
 }
 
-/// A leader whose announcement of the date 9 s has been waiting for a slot since the time 40.
+/// A leader with a full window. At the time 40, it has queued an announcement of the date 9 s.
 fn leader_with_waiting_date() -> Proposer {
     let options = ProposerOptions { in_flight_max: 2, ..ProposerOptions::default() };
     let mut leader = leader_with_date(options);
@@ -110,7 +110,7 @@ fn leader_with_waiting_date() -> Proposer {
     leader
 }
 
-/// Frees a slot 8 s later, and returns the date that it gets.
+/// Frees a slot 8 s later, and returns the date that the leader announces in it.
 fn date_after_wait(mut leader: Proposer) -> Duration {
     let effects = advance(&mut leader, 8_000_040, 4, 500);
     let Some(Value::Commands(batch)) = proposed(&effects) else { panic!("{effects:?}") };

@@ -1,4 +1,4 @@
-//! A proposal that waits for a slot, and what the wait does to it.
+//! A proposal that waits for a slot. Meanwhile, commands expire and an announced date advances.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use rustc_hash::FxHasher;
 #[derive(Debug, Default)]
 pub struct Replication {
     submitted: BTreeSet<u64>,
-    /// The announcements that the proposer of each node has received, and when by its clock.
+    /// The announcements that each proposer has received, with the local time of their arrival.
     announcements: BTreeMap<NodeId, Vec<(Time, Announcement)>>,
     /// For each node: the first slot that it has not applied.
     next: BTreeMap<NodeId, Slot>,
@@ -51,7 +51,7 @@ impl Replication {
         }
     }
 
-    /// That proposer gives a batch a slot. An announcement is valid if it differs from a received
+    /// A proposer gives a batch a slot. An announcement is valid if it differs from a received
     /// one only in its date, which must be later by exactly the time that it has waited.
     pub fn stamped(&mut self, node: NodeId, now: Time, batch: &Batch) {
         let Some(stamped) = announcement(&batch.bytes) else { return };
