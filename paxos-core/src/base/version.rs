@@ -21,8 +21,10 @@ impl FrameworkVersion {
     /// Release 0.3.0. It adds the [`Lineage`](crate::Lineage) of the log, and refuses unknown
     /// idempotency keys in a batch that others have overtaken.
     pub const V3: Self = Self(3);
+    /// Release 0.4.0. Nodes send each other their memberships and the condition of their links.
+    pub const V4: Self = Self(4);
     /// The highest version that this program supports.
-    pub const LATEST: Self = Self::V3;
+    pub const LATEST: Self = Self::V4;
 
     /// The number of its network protocol.
     pub const fn protocol(self) -> u32 {
@@ -131,6 +133,7 @@ mod tests {
         assert_eq!(FrameworkVersion::negotiate(13), Some(FrameworkVersion::V1));
         assert_eq!(FrameworkVersion::negotiate(14), Some(FrameworkVersion::V2));
         assert_eq!(FrameworkVersion::negotiate(15), Some(FrameworkVersion::V3));
+        assert_eq!(FrameworkVersion::negotiate(16), Some(FrameworkVersion::V4));
         assert_eq!(FrameworkVersion::negotiate(u32::MAX), Some(FrameworkVersion::LATEST));
     }
 

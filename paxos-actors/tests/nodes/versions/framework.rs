@@ -52,12 +52,12 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
     cluster.restart::<Sum>(3).await;
     let has_switched = |details: Result<NodeDetails, ClientError>| {
         details.is_ok_and(|NodeDetails { versions, .. }| {
-            versions.data_format == 10 && versions.cluster_framework == FrameworkVersion::V3
+            versions.data_format == 11 && versions.cluster_framework == FrameworkVersion::V4
         })
     };
     until("all nodes switch", async || admin.details().await.into_values().all(has_switched)).await;
     assert_eq!([1, 2, 3].map(|node| stored_format(&cluster, node)), [10; 3]);
-    assert_eq!(snapshot_version(&cluster).await, FrameworkVersion::V3);
+    assert_eq!(snapshot_version(&cluster).await, FrameworkVersion::V4);
 
     cluster.restart::<Sum>(1).await;
     assert_eq!(cluster.query::<Sum>(1, ()).await, 2);
