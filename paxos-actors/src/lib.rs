@@ -80,6 +80,8 @@ pub mod database;
 mod graph;
 #[cfg(feature = "http")]
 pub mod http;
+#[doc(hidden)]
+pub mod internal;
 pub mod log;
 pub mod node;
 mod runtime;

@@ -84,6 +84,8 @@ pub mod cluster;
 mod compat;
 pub mod encoding;
 pub mod extension;
+#[doc(hidden)]
+pub mod internal;
 pub mod protocol;
 pub mod roles;
 pub mod service;

@@ -62,6 +62,8 @@
 pub mod client;
 mod compat;
 pub mod endpoint;
+#[doc(hidden)]
+pub mod internal;
 pub mod pki;
 pub mod transport;
 pub mod wire;

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use actix::Recipient;
 use parking_lot::Mutex;
 use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
     ElectionMessage, ExtendedEntry, ExtendedMessage, FrameworkVersion, Heartbeat, Life,
-    LocalMessage, LostData, Message, NodeId, PeerRun, RunAncestry, SnapshotMessage, Synced, Time,
+    LocalMessage, LostData, MembershipStatus, Message, NodeId, PeerRun, RunAncestry,
+    SnapshotMessage, Synced, Time,
 };
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
@@ -29,7 +31,7 @@ use super::backup_calls;
 use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
-use crate::runtime::messages::{GatewayInput, LogInput};
+use crate::runtime::messages::{GatewayInput, LogInput, SurveyMessage};
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
 use crate::runtime::router::{LogCapacity, SharedRouter};
@@ -46,6 +48,8 @@ const SYNCED_RECORD_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Ingress {
     router: SharedRouter,
     leader: Arc<AtomicU64>,
+    /// The gateway.
+    survey: Recipient<SurveyMessage>,
     ancestry: RunAncestry,
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
@@ -69,9 +73,10 @@ fn written(run: PeerRun, at: Time) -> (PeerRun, Written) {
 
 impl Ingress {
     /// The ingress of a node. `runs` are the runs of its peers that its log contains.
-    pub fn new(
+    pub(crate) fn new(
         router: SharedRouter,
         leader: Arc<AtomicU64>,
+        survey: Recipient<SurveyMessage>,
         ancestry: RunAncestry,
         runs: BTreeMap<NodeId, PeerRun>,
         settings: NetworkDetails,
@@ -80,7 +85,7 @@ impl Ingress {
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
         let (runs, heartbeats) = (Mutex::new(runs), Mutex::default());
         let (votes, refusals) = Default::default();
-        Ingress { router, leader, ancestry, runs, heartbeats, votes, refusals, settings }
+        Ingress { router, leader, survey, ancestry, runs, heartbeats, votes, refusals, settings }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -153,6 +158,9 @@ impl Ingress {
         details.holds_upgrade = status.holds_upgrade;
         details.refused_by = peers.links.refusals();
         details.refuses = self.refusals.lock().clone();
+        details.life = Some(Life::of(self.router.incarnation));
+        details.lives = peers.lives();
+        details.pace = Some(self.router.slot_time() + network.election.heartbeat_interval);
         details.network = Some(Box::new(network));
         details.commands = self.router.load.throughput.lock().rate;
         details.keys = status.keys.map(Box::new);
@@ -291,9 +299,21 @@ impl Service for Ingress {
 
     fn extended_message(&self, from: NodeId, message: ExtendedMessage) {
         let Some(peers) = self.router.peers.get() else { return };
-        match UpkeepInput::of_message(from, message) {
-            Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),
-            Err(report) => self.router.forks.on_report(from, &report, peers),
+        // The peer repeats a message that a full mailbox drops.
+        match message {
+            ExtendedMessage::Members { configurations, settled } => {
+                self.router.on_reported_members(from, MembershipStatus { configurations, settled });
+            }
+            ExtendedMessage::Survey { round, write_time } => {
+                self.survey.try_send(SurveyMessage::Round { from, round, write_time }).ok();
+            }
+            ExtendedMessage::Surveyed(answer) => {
+                self.survey.try_send(SurveyMessage::Answer(from, answer)).ok();
+            }
+            other => match UpkeepInput::of_message(from, other) {
+                Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),
+                Err(report) => self.router.forks.on_report(from, &report, peers),
+            },
         }
     }
 
@@ -362,6 +382,9 @@ impl Service for Ingress {
     fn link_changed(&self, peer: NodeId, up: bool) {
         if up {
             self.router.upkeep.send(UpkeepInput::LinkUp(peer));
+            if let Some(peers) = self.router.peers.get() {
+                peers.report_members([peer]);
+            }
         }
         self.router.gateway.do_send(GatewayInput::LinkChanged(peer, up));
     }

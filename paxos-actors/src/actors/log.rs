@@ -214,13 +214,14 @@ impl LogActor {
         if let Some(idle) = delayed.idle.take() {
             context.cancel_future(idle);
         }
-        delayed.writing = delayed.queue.next();
-        if delayed.writing.is_none() {
+        let Some(mut group) = delayed.queue.next() else {
             let idle = context.run_later(IDLE, |actor, _| actor.written(Delayed::mark));
             delayed.idle = Some(idle);
             return;
-        }
+        };
         let delay = (delayed.delay)();
+        group.delay = delay;
+        delayed.writing = Some(group);
         context.run_later(delay, |actor, context| {
             actor.written(Delayed::finish);
             actor.begin(context);

@@ -27,6 +27,9 @@ const UPGRADES_TARGET: &str = "paxos_actors::upgrades";
 /// A deadline that is further away waits for the next measurement, and so shares its wake-up.
 const URGENT: Duration = Duration::from_millis(10);
 
+/// The memberships are repeated at this interval, because a full link drops messages.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The actor around an [`Upkeep`].
 pub(crate) struct UpkeepActor {
     upkeep: Upkeep,
@@ -41,6 +44,8 @@ pub(crate) struct UpkeepActor {
     beats_from: Time,
     /// The result of the current measurement for the gateway.
     paths: Option<Box<Paths>>,
+    /// When the memberships are sent to all peers again.
+    members_at: Time,
 }
 
 impl UpkeepActor {
@@ -50,8 +55,18 @@ impl UpkeepActor {
         gateway: Recipient<LinksMeasured>,
         log: Recipient<RaiseFormat>,
     ) -> Self {
-        let (timer, effects, measure_at, beats_from, paths) = Default::default();
-        UpkeepActor { upkeep, router, gateway, log, timer, effects, measure_at, beats_from, paths }
+        UpkeepActor {
+            upkeep,
+            router,
+            gateway,
+            log,
+            timer: DeadlineTimer::default(),
+            effects: Vec::new(),
+            measure_at: Time(0),
+            beats_from: Time(0),
+            paths: None,
+            members_at: Time(0),
+        }
     }
 
     fn on_beat(&mut self, punctual: &[NodeId]) {
@@ -76,6 +91,17 @@ impl UpkeepActor {
         if let Some(peers) = self.router.peers.get().filter(|_| !self.router.clock.is_paused()) {
             self.input(UpkeepInput::Measured(peers.links.measure()));
             self.gateway.do_send(LinksMeasured(self.paths.take()));
+            self.repeat_members();
+        }
+    }
+
+    fn repeat_members(&mut self) {
+        let now = self.router.clock.now();
+        if self.members_at <= now
+            && let Some(peers) = self.router.peers.get()
+        {
+            self.members_at = now.after(MEMBERS_INTERVAL);
+            peers.report_members(peers.links.peers());
         }
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use paxos_core::Life;
 use paxos_net::{Client, Credentials, Endpoint, EndpointConfig, Network};
 
 use super::GraphConfig;
@@ -59,7 +60,7 @@ impl Listener {
             reason: error.to_string(),
         })?;
         let peers = Peers::new(
-            *me,
+            (*me, Life::of(run.incarnation)),
             service.version,
             run.hosted,
             endpoint.links(),

@@ -95,7 +95,9 @@ impl Graph {
         let (mut runs, peers) = (log.ancestry().runs.clone(), run.recovered.peers.clone());
         runs.push(run.incarnation, nonce, run.recovered.synced());
         let settings = parts::network_details(config);
-        let ingress = Ingress::new(router.clone(), leader.clone(), runs.clone(), peers, settings);
+        let survey = mailboxes.gateway.address().recipient();
+        let ingress =
+            Ingress::new(router.clone(), leader.clone(), survey, runs.clone(), peers, settings);
         let listener =
             Listener::open(config, &run, nonce, credentials, &network, ingress, &router)?;
         log.store_runs(runs).map_err(OpenError::from)?;
@@ -172,7 +174,8 @@ impl Graph {
             run.next,
             leader.clone(),
             router.clone(),
-        );
+        )
+        .with_heartbeat_interval(config.cluster.election.heartbeat_interval);
         if let Some((adds_data, is_pooled)) = database {
             gateway = gateway.with_database(adds_data, is_pooled);
         }

@@ -174,9 +174,19 @@ pub(super) fn set_state(
 
 /// Replaces the content of the identity file in one step, durably.
 pub(crate) fn replace_identity(disk: &mut dyn Disk, text: &[u8]) -> Result<(), DiskError> {
+    replace_file(disk, TEMPORARY, IDENTITY, text)
+}
+
+/// Replaces the content of a small file in one step, durably.
+pub(crate) fn replace_file(
+    disk: &mut dyn Disk,
+    temporary: &str,
+    name: &str,
+    text: &[u8],
+) -> Result<(), DiskError> {
     // A disk prepares one file at a time, and an open log may be preparing a segment.
-    disk.create(TEMPORARY, text.len() as u64)?;
-    write_and_rename(disk, TEMPORARY, IDENTITY, text)
+    disk.create(temporary, text.len() as u64)?;
+    write_and_rename(disk, temporary, name, text)
 }
 
 /// Reads the identity file. Checks the cluster and the node.

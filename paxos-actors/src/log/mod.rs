@@ -49,7 +49,9 @@ pub use disk::{Disk, DiskError, DiskOperation, Preparation};
 pub use error::{FormatError, LogError, OpenError};
 pub use frame::FrameError;
 pub use identity::{DataIdentity, format, format_for_new_cluster, format_for_rejoin};
-pub(crate) use identity::{FormatHeader, belongs_to_log, read as read_identity, replace_identity};
+pub(crate) use identity::{
+    FormatHeader, belongs_to_log, read as read_identity, replace_file, replace_identity,
+};
 pub use inspection::Inspection;
 pub(crate) use lock::LOCK;
 pub use lock::{DirectoryLock, LockError};

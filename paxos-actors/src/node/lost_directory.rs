@@ -8,7 +8,7 @@ use paxos_core::{ClusterId, Life, NodeId};
 use crate::config::start_error::StartError;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FormatError, IDENTITY,
-    LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare, read_identity,
+    LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare, read_identity, replace_file,
 };
 use crate::runtime::database_folder::{bytes_in, is_database};
 
@@ -29,6 +29,11 @@ const DAMAGED_MAX: u32 = 8;
 const PROBE: &str = ".probe.tmp";
 const PROBE_BYTES: usize = 64 << 10;
 
+/// This file has the last life that the node may have received for the files beside it. If the
+/// answer was lost, they would otherwise look like those of a former life.
+const REQUEST: &str = ".requested-life";
+const NEXT_REQUEST: &str = ".requested-life.tmp";
+
 /// A locked data directory that is empty or damaged.
 pub(super) struct LostDirectory {
     path: PathBuf,
@@ -37,6 +42,8 @@ pub(super) struct LostDirectory {
     remains: Vec<String>,
     /// The life of these files, if their identity is readable.
     life: Option<Life>,
+    /// The content of [`REQUEST`] when the directory was opened.
+    requested: Option<Life>,
 }
 
 impl LostDirectory {
@@ -56,12 +63,33 @@ impl LostDirectory {
             Err(error) => return Err(error.into()),
         };
         let remains = remains(&path).map_err(OpenError::Disk)?;
-        Ok(LostDirectory { path, lock, remains, life })
+        let requested = fs::read(path.join(REQUEST)).ok();
+        let requested = requested.and_then(|text| serde_json::from_slice(&text).ok());
+        Ok(LostDirectory { path, lock, remains, life, requested })
     }
 
-    /// Whether it has the files of a life before this one.
+    /// Whether it has the files of a life before this one, and has not asked for this one itself.
     pub(super) fn precedes(&self, life: Life) -> bool {
-        self.life.is_some_and(|own| own < life)
+        self.life.is_some_and(|own| own < life) && self.requested < Some(life)
+    }
+
+    /// Notes durably that the node is about to ask for this life.
+    pub(super) fn note_request(&self, life: Option<Life>) -> Result<(), StartError> {
+        let mut directory = Directory::new(&self.path);
+        let noted = match life.filter(|_| self.life.is_some()) {
+            Some(life) => {
+                let text = serde_json::to_vec(&life).expect("a life is a number");
+                replace_file(&mut directory, NEXT_REQUEST, REQUEST, &text)
+            }
+            None if self.path.join(REQUEST).exists() => directory.remove(REQUEST),
+            None => Ok(()),
+        };
+        Ok(noted.map_err(OpenError::Disk)?)
+    }
+
+    /// The leader has refused the request, so another process may receive that life.
+    pub(super) fn withdraw_request(&self) -> Result<(), StartError> {
+        self.note_request(self.requested)
     }
 
     /// Whether files have come or gone, for example because a volume was mounted late.
@@ -109,40 +137,47 @@ impl LostDirectory {
         Ok(written.map_err(failed).map_err(OpenError::Disk)?)
     }
 
-    /// Moves all files of the node into a new folder, and returns it if there were any.
-    ///
-    /// Invariant: the identity moves first, so no node starts on the rest after a crash.
-    pub(super) fn move_aside(&mut self) -> Result<Option<PathBuf>, StartError> {
-        if self.remains.is_empty() && !self.path.join(UNFINISHED).exists() {
+    /// The new folder for the files of the node; `None` if there are none.
+    pub(super) fn folder_for_remains(&self) -> Result<Option<PathBuf>, StartError> {
+        let unfinished = self.path.join(UNFINISHED);
+        if self.remains.is_empty() && !unfinished.exists() {
             return Ok(None);
         }
-        let unfinished = self.path.join(UNFINISHED);
         if self.remains.iter().any(|name| unfinished.join(name).exists()) {
             let path = unfinished.display();
             return Err(StartError::Rejoin(format!("{path} has other damaged data: move it away")));
         }
-        let mut folders = (1..=DAMAGED_MAX).map(|it| self.path.join(format!("{DAMAGED}{it}")));
+        let mut folders =
+            (1..=DAMAGED_MAX).map(|number| self.path.join(format!("{DAMAGED}{number}")));
         let Some(folder) = folders.find(|folder| !folder.exists()) else {
             return Err(StartError::Rejoin(format!(
                 "{} has {DAMAGED_MAX} folders with damaged data: check the disk, and delete them",
                 self.path.display()
             )));
         };
-        self.move_to(&folder).map_err(|error| OpenError::Log(error.into()))?;
-        tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
-        self.remains.clear();
-        self.life = None;
         Ok(Some(folder))
     }
 
-    /// Creates the log of a new life, and unlocks the directory.
-    pub(super) fn format(self, identity: &DataIdentity, life: Life) -> Result<(), StartError> {
+    /// Moves the files of the node `aside`, creates the log of a new life, and unlocks the
+    /// directory.
+    pub(super) fn begin_life(
+        self,
+        aside: Option<PathBuf>,
+        identity: &DataIdentity,
+        life: Life,
+    ) -> Result<(), StartError> {
+        if let Some(folder) = aside {
+            self.move_to(&folder).map_err(|error| OpenError::Log(error.into()))?;
+            tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
+        }
+        self.note_request(None)?;
         match format_for_rejoin(&mut Directory::new(&self.path), identity, life) {
             Err(FormatError::Disk(error)) => Err(OpenError::Log(error.into()).into()),
             other => other.map_err(|error| StartError::Rejoin(error.to_string())),
         }
     }
 
+    /// Invariant: the identity moves first, so no node starts on the rest after a crash.
     fn move_to(&self, folder: &Path) -> Result<(), DiskError> {
         let unfinished = self.path.join(UNFINISHED);
         let mut aside = match unfinished.exists() {
@@ -203,7 +238,13 @@ mod tests {
         let lock = DirectoryLock::acquire(&path).unwrap();
         fs::create_dir(path.join("database")).unwrap();
         fs::write(path.join("database/file"), [1; 8192]).unwrap();
-        let lost = LostDirectory { remains: remains(&path).unwrap(), path, lock, life: None };
+        let lost = LostDirectory {
+            remains: remains(&path).unwrap(),
+            path,
+            lock,
+            life: None,
+            requested: None,
+        };
         assert!(lost.lack_of_space(1).unwrap().contains("needs 1 MB"));
         assert_eq!(lost.lack_of_space(8192), None);
     }

@@ -12,7 +12,7 @@ pub(crate) mod legacy;
 mod lost_directory;
 mod node_of;
 mod ordered_watch;
-mod rejoin;
+pub(crate) mod rejoin;
 mod renewal;
 mod replay;
 mod running;

@@ -1,20 +1,25 @@
 //! Starts a node that may have lost its data. Until its cluster has given it a new life, it is only
 //! a client: it has no role, and no port for its peers.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use paxos_core::{Life, StateMachine};
 use paxos_net::client::RejoinPlan;
 use paxos_net::protocol::{PeerRefusal, Refused};
-use paxos_net::{Client, ClientError, Credentials, Identity};
-use tokio::time::sleep;
+use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
+use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
 use super::lost_directory::LostDirectory;
 use super::running::Launch;
+use crate::config::listen_address;
 use crate::config::start_error::StartError;
 use crate::log::DataIdentity;
+use crate::runtime::service::AnyService;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::rejoin";
@@ -26,51 +31,217 @@ const DELAY_MAX: Duration = Duration::from_secs(4);
 /// On a slow network, a call may take this many round trips.
 const TIMEOUT_ROUND_TRIPS: u32 = 40;
 
+/// The connection to a silent leader closes after five times this. A short pause of the leader must
+/// not lose the answer, and with it a life.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// If the leader takes longer to answer, the node reports that it waits.
+const SLOW_ANSWER: Duration = Duration::from_secs(5);
+
 /// Calls `start`. If the data is lost and the node may rejoin, it does so and starts again.
 pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
     launch: Launch,
     start: fn(Launch) -> F,
 ) -> Result<T, StartError> {
-    let mut reported = String::new();
-    let mut moved_to = None;
-    let mut delay = DELAY_MIN;
+    let mut rejoin = Rejoin::of_launch(&launch);
     loop {
-        let loss = match start(launch.clone()).await {
-            Err(error) if error.is_lost_data() && launch.may_rejoin()? => error,
+        match start(launch.clone()).await {
+            Err(loss) if loss.is_lost_data() && launch.may_rejoin()? => {
+                if rejoin.attempt(&loss).await? {
+                    return start(launch).await;
+                }
+            }
             result => return result,
-        };
-        let outcome = attempt(&launch, &loss, &mut moved_to).await;
-        // The further sentences are advice for a node that does not rejoin.
-        let text = loss.to_string();
-        let loss = text.split_once(". ").map_or(&*text, |(first, _)| first);
-        match outcome {
-            Ok(()) => {
-                tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
-                return start(launch).await;
-            }
-            Err(Setback::Fatal(error)) => return Err(error),
-            Err(Setback::Wait(mut why)) => {
-                if let Some(folder) = &moved_to {
-                    why = format!("{why}; its damaged data is now in {}", folder.display());
-                }
-                #[cfg(feature = "http")]
-                launch.serve_wait(format!("waiting to rejoin: {why}"))?;
-                if why != reported {
-                    tracing::warn!(target: LOG_TARGET, %loss, "waiting to rejoin: {why}");
-                }
-                launch.on_rejoin_wait.iter().for_each(|report| report(&why));
-                reported = why;
-            }
         }
-        sleep(delay).await;
-        delay = DELAY_MAX.min(2 * delay);
     }
 }
+
+/// The attempts of a node to get a new life.
+pub struct Rejoin {
+    config: NodeConfig,
+    data: PathBuf,
+    service: AnyService,
+    /// `None`: those in the folder of the node, which can be replaced while it waits.
+    credentials: Option<Credentials>,
+    on_wait: WaitReport,
+    /// The last reason in the log.
+    reported: String,
+    delay: Duration,
+}
+
+type WaitReport = Box<dyn Fn(&str) -> Result<(), StartError> + Send + Sync>;
 
 /// Why an attempt has created no data directory.
 enum Setback {
     Wait(String),
     Fatal(StartError),
+}
+
+impl Rejoin {
+    /// The rejoin of a node with this certificate and data directory. It passes each reason for
+    /// waiting to `on_wait`.
+    pub fn new<S: StateMachine>(
+        config: NodeConfig,
+        credentials: Credentials,
+        data: PathBuf,
+        on_wait: Box<dyn Fn(&str) + Send + Sync>,
+    ) -> Self {
+        let on_wait = Box::new(move |why: &str| {
+            on_wait(why);
+            Ok(())
+        });
+        let rejoin = Self::with(config, data, AnyService::newest_of::<S>(), on_wait);
+        Rejoin { credentials: Some(credentials), ..rejoin }
+    }
+
+    /// Tries once to replace the data that a start has failed to open with this error. Returns
+    /// whether the directory now has the log of a new life. If not, it has paused for the next try.
+    ///
+    /// # Errors
+    /// If the directory or the certificate needs an operator.
+    pub fn attempt<'a>(
+        &'a mut self,
+        loss: &'a StartError,
+    ) -> BoxFuture<'a, Result<bool, StartError>> {
+        Box::pin(async move {
+            let client = self.client()?;
+            let outcome = self.replace_data(loss, &client).await;
+            client.close().await;
+            match outcome {
+                Ok(()) => {
+                    let loss = first_sentence(loss);
+                    tracing::warn!(target: LOG_TARGET, %loss, "the node rejoins without its data");
+                    Ok(true)
+                }
+                Err(Setback::Fatal(error)) => Err(error),
+                Err(Setback::Wait(why)) => {
+                    self.report_wait(loss, why)?;
+                    sleep(self.delay).await;
+                    self.delay = DELAY_MAX.min(2 * self.delay);
+                    Ok(false)
+                }
+            }
+        })
+    }
+
+    fn of_launch(launch: &Launch) -> Self {
+        let reporting = launch.clone();
+        let on_wait = Box::new(move |why: &str| reporting.report_rejoin_wait(why));
+        Self::with(launch.config.clone(), launch.data_directory(), launch.service, on_wait)
+    }
+
+    fn with(config: NodeConfig, data: PathBuf, service: AnyService, on_wait: WaitReport) -> Self {
+        let reported = String::new();
+        Rejoin { config, data, service, credentials: None, on_wait, reported, delay: DELAY_MIN }
+    }
+
+    /// The certificate decides which node rejoins.
+    fn client(&self) -> Result<Client, StartError> {
+        let config = &self.config;
+        let credentials = match &self.credentials {
+            Some(credentials) => credentials.clone(),
+            None => Credentials::load(&config.folder)?,
+        };
+        let expected = Identity::peer(config.cluster.cluster, config.node);
+        if *credentials.identity() != expected {
+            let found = credentials.identity();
+            return Err(StartError::Rejoin(format!(
+                "it has the certificate of {found}, not of {expected}"
+            )));
+        }
+        let options = ClientConfig { patience: PATIENCE, ..config.cluster.client(credentials) };
+        let client =
+            Client::new_on(options, &config.network).map_err(StartError::lacks("client"))?;
+        Ok(client.with_adaptive_timeout(TIMEOUT_ROUND_TRIPS))
+    }
+
+    /// Everything that can prevent the start of the new life is checked before the request. The
+    /// damaged files stay in place until the leader has granted that life.
+    async fn replace_data(&mut self, loss: &StartError, client: &Client) -> Result<(), Setback> {
+        let node = self.config.node;
+        let mut directory =
+            LostDirectory::open(self.data.clone(), self.config.cluster.cluster, node)?;
+        let plan = client.plan_rejoin(node).await?;
+        if directory.has_changed_since(loss) {
+            return Err(Setback::Wait("the data directory has just changed".to_owned()));
+        }
+        let identity = self.identity_in(&plan)?;
+        if directory.precedes(plan.former) {
+            return Err(StartError::Rejoin(PeerRefusal::FormerLife { node }.to_string()).into());
+        }
+        self.check_port()?;
+        directory.remove_spares()?;
+        if let Some(why) = directory.lack_of_space(directory.free_bytes()) {
+            return Err(Setback::Wait(why));
+        }
+        directory.check_space()?;
+        let aside = directory.folder_for_remains()?;
+
+        directory.note_request(plan.former.next())?;
+        let life = self.request_life(loss, client, &plan).await?;
+        if life.as_ref().is_err_and(ClientError::certainly_not_applied) {
+            directory.withdraw_request()?;
+        }
+        let life = life?;
+        if directory.has_changed_since(loss) {
+            return Err(Setback::Wait("the data directory has just changed".to_owned()));
+        }
+        Ok(directory.begin_life(aside, &identity, life)?)
+    }
+
+    /// The outer error is that of a report.
+    async fn request_life(
+        &mut self,
+        loss: &StartError,
+        client: &Client,
+        plan: &RejoinPlan,
+    ) -> Result<Result<Life, ClientError>, StartError> {
+        let mut request = pin!(client.rejoin(plan));
+        if let Ok(answer) = timeout(SLOW_ANSWER, &mut request).await {
+            return Ok(answer);
+        }
+        self.report_wait(loss, "the cluster is slow, and its leader has yet to answer".to_owned())?;
+        Ok(request.await)
+    }
+
+    /// Fails if the node could not run in this cluster.
+    fn identity_in(&self, plan: &RejoinPlan) -> Result<DataIdentity, StartError> {
+        let node = self.config.node;
+        let membership = &plan.members.membership;
+        self.service.check_runs(&membership.service, membership.service_version)?;
+        let Some(member) = membership.members.get(&node) else {
+            let why = format!("node {} is not a member: add a new node with `members add`", node.0);
+            return Err(StartError::Rejoin(why));
+        };
+        let genesis = plan.members.genesis.clone();
+        Ok(DataIdentity { cluster: self.config.cluster.cluster, node, genesis, role: member.role })
+    }
+
+    /// A suspended process of this node sends no heartbeats, but keeps its port. A new life would
+    /// end that process, and could not start.
+    fn check_port(&self) -> Result<(), Setback> {
+        let NodeConfig { cluster, node, bind, network, .. } = &self.config;
+        let address = bind.map_or_else(|| listen_address::choose(cluster, *node, false), Ok)?;
+        match network.sockets.open(address) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => Err(Setback::Wait(format!(
+                "node {} still runs as another process, or another program listens on {address}: \
+                 stop one of them",
+                node.0
+            ))),
+            // The start reports every other error.
+            _ => Ok(()),
+        }
+    }
+
+    fn report_wait(&mut self, loss: &StartError, why: String) -> Result<(), StartError> {
+        (self.on_wait)(&why)?;
+        if why != self.reported {
+            let loss = first_sentence(loss);
+            tracing::warn!(target: LOG_TARGET, %loss, "waiting to rejoin: {why}");
+        }
+        self.reported = why;
+        Ok(())
+    }
 }
 
 impl From<StartError> for Setback {
@@ -93,67 +264,8 @@ impl From<ClientError> for Setback {
     }
 }
 
-fn attempt<'a>(
-    launch: &'a Launch,
-    loss: &'a StartError,
-    moved_to: &'a mut Option<PathBuf>,
-) -> BoxFuture<'a, Result<(), Setback>> {
-    Box::pin(async move {
-        let client = client_of(&launch.config)?;
-        let result = request_life(launch, loss, &client, moved_to).await;
-        client.close().await;
-        result
-    })
-}
-
-/// The certificate decides which node rejoins.
-fn client_of(config: &NodeConfig) -> Result<Client, StartError> {
-    let credentials = Credentials::load(&config.folder)?;
-    let expected = Identity::peer(config.cluster.cluster, config.node);
-    if *credentials.identity() != expected {
-        let found = credentials.identity();
-        return Err(StartError::Rejoin(format!(
-            "it has the certificate of {found}, not of {expected}"
-        )));
-    }
-    let options = config.cluster.client(credentials);
-    let client = Client::new_on(options, &config.network).map_err(StartError::lacks("client"))?;
-    Ok(client.with_adaptive_timeout(TIMEOUT_ROUND_TRIPS))
-}
-
-async fn request_life(
-    launch: &Launch,
-    loss: &StartError,
-    client: &Client,
-    moved_to: &mut Option<PathBuf>,
-) -> Result<(), Setback> {
-    let (cluster, node) = (launch.config.cluster.cluster, launch.config.node);
-    let mut directory = LostDirectory::open(launch.data_directory(), cluster, node)?;
-    let plan = client.plan_rejoin(node).await?;
-    if directory.has_changed_since(loss) {
-        return Err(Setback::Wait("the data directory has just changed".to_owned()));
-    }
-    let identity = identity_in(&plan, launch)?;
-    if directory.precedes(plan.former) {
-        return Err(StartError::Rejoin(PeerRefusal::FormerLife { node }.to_string()).into());
-    }
-    directory.remove_spares()?;
-    if let Some(why) = directory.lack_of_space(directory.free_bytes()) {
-        return Err(Setback::Wait(why));
-    }
-    directory.check_space()?;
-    // After a request without an answer, these files would look like those of a former life.
-    *moved_to = directory.move_aside()?.or(moved_to.take());
-    let life = client.rejoin(&plan).await?;
-    Ok(directory.format(&identity, life)?)
-}
-
-/// Fails if the node could not run in this cluster.
-fn identity_in(plan: &RejoinPlan, launch: &Launch) -> Result<DataIdentity, StartError> {
-    let (cluster, node) = (launch.config.cluster.cluster, launch.config.node);
-    let membership = &plan.members.membership;
-    launch.service.check_runs(&membership.service, membership.service_version)?;
-    let absent = || format!("node {} is not a member: add a new node with `members add`", node.0);
-    let role = membership.members.get(&node).ok_or_else(|| StartError::Rejoin(absent()))?.role;
-    Ok(DataIdentity { cluster, node, genesis: plan.members.genesis.clone(), role })
+/// The further sentences of such an error are advice for a node that does not rejoin.
+fn first_sentence(loss: &StartError) -> String {
+    let text = loss.to_string();
+    text.split_once(". ").map_or(&*text, |(first, _)| first).to_owned()
 }

@@ -33,7 +33,8 @@ use crate::runtime::router::SharedRouter;
 use crate::runtime::service::AnyService;
 
 /// Maximum time for the transfer of leadership when a node stops. If it fails, the other nodes
-/// elect a leader after this node has stopped.
+/// elect a leader after this node has stopped. This time and [`DRAIN_TIMEOUT`] grow in a slow
+/// cluster.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// It asks again after this time, because it refuses while no successor could be elected.
@@ -115,6 +116,16 @@ impl Launch {
         Ok(self.load_settings()?.rejoin || self.rejoin)
     }
 
+    /// Passes on why the node still waits to rejoin.
+    pub(super) fn report_rejoin_wait(&self, why: &str) -> Result<(), StartError> {
+        #[cfg(feature = "http")]
+        self.serve_wait(format!("waiting to rejoin: {why}"))?;
+        if let Some(report) = &self.on_rejoin_wait {
+            report(why);
+        }
+        Ok(())
+    }
+
     fn load_settings(&self) -> Result<NodeSettings, StartError> {
         self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)
     }
@@ -142,7 +153,7 @@ impl Launch {
 #[cfg(feature = "http")]
 impl Launch {
     /// Answers HTTP requests with this reason until the node starts.
-    pub(super) fn serve_wait(&self, reason: String) -> Result<(), StartError> {
+    fn serve_wait(&self, reason: String) -> Result<(), StartError> {
         let settings = self.load_settings()?;
         let credentials = Credentials::load(&self.config.folder)?;
         let Some(config) = self.server_config(&settings, &credentials) else { return Ok(()) };
@@ -362,7 +373,7 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
     }
     // A successor may need the vote of a promoted node, which it gives only after its restart.
     let is_promoted = router.peers.get().is_some_and(Peers::is_promoted);
-    let timeout = if is_promoted { Duration::ZERO } else { router.upkeep.slowest_link().timeout() };
+    let timeout = if is_promoted { Duration::ZERO } else { router.slot_time() };
     let has_moved = || leader() != router.me.0 && leader() != 0;
     let until = Instant::now() + TRANSFER_TIMEOUT.max(8 * timeout);
     while !has_moved() && Instant::now() < until {

@@ -20,8 +20,8 @@ use crate::runtime::router::STACK_BYTES;
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::node";
 
-/// Time limit for a promoted node to stop. A call into the service may never return, and then only
-/// a new process helps.
+/// Time limit for a promoted node to stop, unless its cluster is slow. A call into the service may
+/// never return, and then only a new process helps.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a node on a new thread.
@@ -132,7 +132,8 @@ impl Supervisor {
         node.transfer_leadership().await;
         self.ends.client.detach();
         let launch = launch.at_addresses_of(&node);
-        timeout(RELEASE_TIMEOUT, node.release(None)).await.map_err(|_| promoted)?;
+        let allowed = RELEASE_TIMEOUT.max(8 * node.graph.actors.router.slot_time());
+        timeout(allowed, node.release(None)).await.map_err(|_| promoted)?;
         let node = RunningNode::start(launch).await.map_err(|why| Failure::Restart(why.into()))?;
         self.ends.graph.set_if(node.graph.description.clone(), |_| true);
         self.ends.client.attach(&node.graph.listener.endpoint);

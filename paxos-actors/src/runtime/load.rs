@@ -29,6 +29,8 @@ pub struct Load {
     pub writing: AtomicUsize,
     /// When the log was written last, and the average time that recent writes took.
     writes: Mutex<Option<(Instant, Duration)>>,
+    /// The times that the last two writes took.
+    last_writes: Mutex<[Duration; 2]>,
     /// For how long the log has waited for its present write.
     pub(crate) log_stall: Mutex<Duration>,
     /// The same for the check of the files.
@@ -107,6 +109,11 @@ impl Load {
         (*self.log_stall.lock()).max(*self.check_stall.lock())
     }
 
+    /// Whether the log has completed no write for a second.
+    pub(crate) fn is_log_stalled(&self) -> bool {
+        *self.log_stall.lock() >= Duration::from_secs(1)
+    }
+
     /// When the log has last synced records.
     pub(crate) fn written_at(&self) -> Option<Instant> {
         self.writes.lock().map(|(at, _)| at)
@@ -128,6 +135,14 @@ impl Load {
             average => (7 * average + took) / 8,
         };
         *self.writes.lock() = Some((Instant::now(), average));
+        let mut last_writes = self.last_writes.lock();
+        *last_writes = [last_writes[1], took];
+    }
+
+    /// The time for a write to the log, without single stalls. An idle node keeps it.
+    pub(crate) fn steady_write_time(&self) -> Duration {
+        let [before, last] = *self.last_writes.lock();
+        before.min(last)
     }
 
     /// Adds the time from the proposal of a batch until it is applied.

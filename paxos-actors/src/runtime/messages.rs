@@ -2,10 +2,12 @@
 //! commands.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::internal::{SurveyAnswer, SurveyRound};
 use paxos_core::{
     Effect, Message, NodeId, Origin, Outcome, PeerRun, Persist, Position, Rejection, Slot, Status,
     Time, TopicFilter, Value,
@@ -228,6 +230,14 @@ pub enum GatewayInput {
     },
     /// The node shuts down.
     Shutdown,
+}
+
+/// To the gateway: a message of a peer in the survey of links.
+#[derive(Debug, ActixMessage)]
+#[rtype(result = "()")]
+pub(crate) enum SurveyMessage {
+    Round { from: NodeId, round: SurveyRound, write_time: Duration },
+    Answer(NodeId, SurveyAnswer),
 }
 
 /// The result of a batch that this node's gateway created.

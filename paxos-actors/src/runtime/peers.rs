@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use paxos_core::roles::election::successor::successors;
-use paxos_core::{Heartbeat, HostedRoles, Life, MembershipStatus, NodeId, PeerRun, Slot};
+use paxos_core::{
+    ExtendedMessage, Heartbeat, HostedRoles, Life, MembershipStatus, NodeId, PeerRun, Slot,
+};
+use paxos_net::internal::end_former_lives;
 use paxos_net::protocol::{Hello, PeerRefusal};
 use paxos_net::{AddressSource, Links};
 
@@ -17,6 +20,7 @@ const LOG_TARGET: &str = "paxos_actors::peers";
 /// The memberships of the cluster, and the links to the other nodes.
 pub struct Peers {
     me: NodeId,
+    life: Life,
     /// The highest version of the service that this program supports.
     service_version: u32,
     hosted: HostedRoles,
@@ -24,7 +28,24 @@ pub struct Peers {
     pub links: Links,
     /// The heartbeat of each peer that has arrived last.
     pub(crate) heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
-    membership_status: Mutex<MembershipStatus>,
+    memberships: Mutex<Memberships>,
+}
+
+/// What a node knows about the members. A witness and a replica that lags depend on their peers.
+struct Memberships {
+    /// From the learner. On a witness, it stays the first membership.
+    learned: MembershipStatus,
+    /// The newest report of a peer, with its sender. Reports are never passed on.
+    reported: Option<(NodeId, MembershipStatus)>,
+}
+
+impl Memberships {
+    fn newest(&self) -> &MembershipStatus {
+        match &self.reported {
+            Some((_, reported)) if is_newer(reported, &self.learned) => reported,
+            _ => &self.learned,
+        }
+    }
 }
 
 impl Peers {
@@ -32,7 +53,7 @@ impl Peers {
     /// to the other nodes of its cluster file, which may know a newer membership. `runs` contains
     /// the addresses from which the peers connected before this node was restarted.
     pub fn new(
-        me: NodeId,
+        (me, life): (NodeId, Life),
         service_version: u32,
         hosted: HostedRoles,
         links: Links,
@@ -55,13 +76,15 @@ impl Peers {
                 links.add_address(peer, AddressSource::Connection, run.address.clone());
             }
         }
+        end_former_lives(&links, &membership_status.configurations);
         Peers {
             me,
+            life,
             service_version,
             hosted,
             links,
             heartbeats: Mutex::default(),
-            membership_status: Mutex::new(membership_status),
+            memberships: Mutex::new(Memberships { learned: membership_status, reported: None }),
         }
     }
 
@@ -70,52 +93,111 @@ impl Peers {
         self.service_version
     }
 
-    fn membership_status(&self) -> MutexGuard<'_, MembershipStatus> {
-        self.membership_status.lock()
-    }
-
     /// Whether this node needs an acceptor that its process does not host.
     pub(crate) fn is_promoted(&self) -> bool {
-        !self.hosted.suits(self.me, &self.membership_status().configurations)
+        !self.hosted.suits(self.me, &self.memberships.lock().learned.configurations)
     }
 
-    /// The memberships that this node knows.
+    /// The memberships that fit the log of this node. On a witness, the newest ones.
     pub fn known(&self) -> MembershipStatus {
-        self.membership_status().clone()
+        let memberships = self.memberships.lock();
+        if self.hosted.learns { memberships.learned.clone() } else { memberships.newest().clone() }
     }
 
-    /// Handles a change of the memberships, or that the newest one has settled.
+    /// The lives of the members that have rejoined, in the newest membership.
+    pub(crate) fn lives(&self) -> BTreeMap<NodeId, Life> {
+        let known = self.memberships.lock().newest().configurations.clone();
+        let lives = known.newest().1.members.keys().map(|node| (*node, known.newest_life(*node)));
+        lives.filter(|(_, life)| *life > Life::FIRST).collect()
+    }
+
+    /// Handles a change of the memberships of the learner, or that the newest one has settled.
     ///
     /// # Errors
-    /// [`Failure::Removed`] if this node is no longer a member. [`Failure::Promoted`] if it needs a
-    /// role that its process does not host. [`Failure::OldProgram`] if the cluster has changed to a
-    /// version of the service that this program does not support.
-    pub fn update_membership(&self, membership_status: MembershipStatus) -> Result<(), Failure> {
-        let (from, newest) = membership_status.configurations.newest().clone();
-        let members: Vec<_> = newest.members.keys().map(ToString::to_string).collect();
-        let settled = membership_status.settled;
-        tracing::info!(
-            target: LOG_TARGET,
-            node = %self.me, %from, settled, members = members.join(" "), "membership"
-        );
-        let suits = self.hosted.suits(self.me, &membership_status.configurations);
-        self.links.set_members(from, &addresses(&membership_status));
-        *self.membership_status() = membership_status;
+    /// [`Failure::Removed`] if this node is no longer a member, and [`Failure::FormerLife`] if
+    /// another life is. [`Failure::Promoted`] if it needs a role that its process does not host.
+    /// [`Failure::OldProgram`] if the cluster has changed to a version of the service that this
+    /// program does not support.
+    pub fn update_membership(&self, learned: MembershipStatus) -> Result<(), Failure> {
+        self.log_membership(&learned);
+        let (from, newest) = learned.configurations.newest().clone();
+        let suits = self.hosted.suits(self.me, &learned.configurations);
+        self.memberships.lock().learned = learned;
+        self.report_members(self.links.peers());
+        self.follow_newest()?;
         if newest.service_version > self.service_version {
-            let (runs, supports) = (newest.service_version, self.service_version);
-            return Err(Failure::OldProgram { runs, from, supports });
+            let runs = newest.service_version;
+            return Err(Failure::OldProgram { runs, from, supports: self.service_version });
         }
         if !suits {
             return Err(Failure::Promoted { node: self.me, from });
         }
-        if settled {
-            let gone = |peer: &NodeId| newest.has_removed(*peer);
-            self.links.peers().into_iter().filter(gone).for_each(|peer| self.links.remove(peer));
+        Ok(())
+    }
+
+    /// Handles the memberships that a peer has reported, and returns whether they are news. Only a
+    /// peer that `is_admitted` counts: another one may be on the other side of a fork.
+    ///
+    /// # Errors
+    /// [`Failure::Removed`] and [`Failure::FormerLife`].
+    pub(crate) fn on_report(
+        &self,
+        from: NodeId,
+        report: &MembershipStatus,
+        is_admitted: impl Fn(NodeId) -> bool,
+    ) -> Result<bool, Failure> {
+        let last = self.memberships.lock().reported.clone();
+        let replaces_last =
+            last.is_none_or(|(sender, last)| is_newer(report, &last) || !is_admitted(sender));
+        if !replaces_last || !is_admitted(from) {
+            return Ok(false);
+        }
+        self.memberships.lock().reported = Some((from, report.clone()));
+        if !self.hosted.learns {
+            self.log_membership(report);
+        }
+        self.follow_newest().map(|()| true)
+    }
+
+    /// Sends the memberships of the learner to these peers. All nodes know the first one.
+    pub(crate) fn report_members(&self, peers: impl IntoIterator<Item = NodeId>) {
+        let MembershipStatus { configurations, settled } = self.memberships.lock().learned.clone();
+        if configurations.newest().0 > Slot::FIRST {
+            let message = ExtendedMessage::Members { configurations, settled };
+            for peer in peers {
+                self.links.send_extended(peer, &message);
+            }
+        }
+    }
+
+    /// Adapts the links to the newest membership, and checks that this life is still a member.
+    fn follow_newest(&self) -> Result<(), Failure> {
+        let known = self.memberships.lock().newest().clone();
+        let (from, newest) = known.configurations.newest();
+        if known.configurations.newest_life(self.me) > self.life {
+            return Err(Failure::FormerLife(self.me));
+        }
+        self.links.set_members(*from, &addresses(&known));
+        end_former_lives(&self.links, &known.configurations);
+        if known.settled {
+            for peer in self.links.peers().into_iter().filter(|peer| newest.has_removed(*peer)) {
+                self.links.remove(peer);
+            }
             if newest.has_removed(self.me) {
-                return Err(Failure::Removed { node: self.me, from });
+                return Err(Failure::Removed { node: self.me, from: *from });
             }
         }
         Ok(())
+    }
+
+    fn log_membership(&self, status: &MembershipStatus) {
+        let (from, newest) = status.configurations.newest();
+        let members: Vec<_> = newest.members.keys().map(ToString::to_string).collect();
+        tracing::info!(
+            target: LOG_TARGET,
+            node = %self.me, %from, settled = status.settled, members = members.join(" "),
+            "membership"
+        );
     }
 
     /// Whether this node reaches another one that could lead instead.
@@ -131,7 +213,7 @@ impl Peers {
     /// [`PeerRefusal::Removed`], [`PeerRefusal::FormerLife`] and [`PeerRefusal::OldProgram`].
     pub fn check_peer(&self, hello: &Hello) -> Result<(), PeerRefusal> {
         let (node, supports) = (hello.node, hello.service_version);
-        let membership_status = self.membership_status();
+        let membership_status = self.memberships.lock().newest().clone();
         let newest = &membership_status.configurations.newest().1;
         if membership_status.settled && newest.has_removed(node) {
             return Err(PeerRefusal::Removed { node });
@@ -150,6 +232,11 @@ impl Peers {
     pub fn peer_connected(&self, peer: NodeId, from: SocketAddr) {
         self.links.add_address(peer, AddressSource::Connection, from.to_string());
     }
+}
+
+fn is_newer(one: &MembershipStatus, other: &MembershipStatus) -> bool {
+    let age = |status: &MembershipStatus| (status.configurations.newest().0, status.settled);
+    age(one) > age(other)
 }
 
 /// The addresses of all nodes that are still needed.

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use actix::Recipient;
 use parking_lot::Mutex;
+use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Envelope, ExtendedInput, LearnerMessage, Life, LocalMessage, Membership,
-    MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
+    AcceptorMessage, Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage,
+    Membership, MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -347,15 +348,35 @@ impl Router {
         }
     }
 
-    /// Handles a change of the memberships, or that the newest one has settled.
+    /// Handles a change of the memberships of the learner, or that the newest one has settled.
     pub fn update_membership(&self, status: MembershipStatus) {
-        if status.configurations.newest_life(self.me) > Life::of(self.incarnation) {
-            self.fail(Failure::FormerLife(self.me));
-        }
         let updated = self.peers.get().map(|peers| peers.update_membership(status));
         if let Some(Err(failure)) = updated {
             self.fail(failure);
         }
+    }
+
+    /// Handles the memberships that a peer has reported.
+    pub(crate) fn on_reported_members(&self, from: NodeId, status: MembershipStatus) {
+        let Some(peers) = self.peers.get() else { return };
+        match peers.on_report(from, &status, |node| self.forks.admit_messages(node)) {
+            Err(failure) => self.fail(failure),
+            // Without a learner, the roles and the upkeep have no other source.
+            Ok(true) if self.state.is_none() => {
+                let newest = Configurations::genesis(status.configurations.newest().1.clone());
+                self.send_to_roles(ExtendedInput::Members(newest.clone()));
+                let members = MembershipStatus { configurations: newest, settled: true };
+                self.upkeep.send(UpkeepInput::Members(members));
+            }
+            Ok(_) => {}
+        }
+    }
+
+    /// The time in which the cluster should choose and apply a slot, by recent measurements.
+    pub(crate) fn slot_time(&self) -> Duration {
+        // A record first waits for the write in progress.
+        let least = 2 * self.load.steady_write_time() + self.upkeep.slowest_link().timeout();
+        self.load.throughput.lock().commit_time().max(least)
     }
 
     /// Stops all actors. Each one completes its queue, and the log comes last, so that it writes

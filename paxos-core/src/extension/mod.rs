@@ -6,6 +6,7 @@
 pub(crate) mod announcement;
 pub(crate) mod digests;
 pub(crate) mod key_limits;
+pub(crate) mod link_survey;
 pub mod migrated;
 
 pub use announcement::{Announcement, ServiceTypes};
@@ -20,6 +21,8 @@ use serde::{Deserialize, Serialize};
 use crate::ancestry::HistoryReport;
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::cluster::lease_setting::LeaseChange;
+use crate::cluster::membership::Configurations;
+use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
 use crate::extension::migrated::MigratedBatch;
 
 /// A message between nodes. A link drops it if the peer does not support it.
@@ -54,6 +57,23 @@ pub enum ExtendedMessage {
     /// Where the history of the sender ends, and which nodes have stopped at a fork. It is sent
     /// every second.
     History(HistoryReport),
+    /// The memberships that the learner of the sender knows, unless it knows only the first one.
+    /// It is sent when they change, when a link comes up, and every 5 s.
+    Members {
+        /// The memberships, with the lives of their members.
+        configurations: Configurations,
+        /// Whether the newest one is settled.
+        settled: bool,
+    },
+    /// A round of a survey of all links. The leader begins a new one while it needs answers.
+    Survey {
+        /// The round.
+        round: SurveyRound,
+        /// How long the sender takes for a write to its log.
+        write_time: Duration,
+    },
+    /// To the leader: from which peers the rounds have arrived.
+    Surveyed(SurveyAnswer),
 }
 
 impl ExtendedMessage {
@@ -66,6 +86,7 @@ impl ExtendedMessage {
             | Self::Digests(_)
             | Self::Priority { .. } => FrameworkVersion::V2,
             Self::History(_) => FrameworkVersion::V3,
+            Self::Members { .. } | Self::Survey { .. } | Self::Surveyed(_) => FrameworkVersion::V4,
         }
     }
 }

@@ -96,6 +96,12 @@ pub enum ExtendedInput {
     /// leaderships, and repeats a refused announcement. The proposer refuses commands that would
     /// overtake one.
     AnnouncesDates,
+    /// The newest membership that a peer has reported, as if it governed every slot. Only the
+    /// election role of a witness needs it, because no learner informs that role.
+    Members(Configurations),
+    /// The time that the slowest node takes for a write to its log; zero if it is unknown. A
+    /// promise waits for up to two writes, so campaigns get more time.
+    WriteTime(Duration),
 }
 
 /// The effects that were added after [`Effect`] was frozen.

@@ -261,7 +261,10 @@ impl Upkeep {
                 let answer = self.upgrader.on_message(from, &message);
                 out.extend(answer.map(|answer| UpkeepEffect::Send(from, answer)));
             }
-            ExtendedMessage::History(_) => {}
+            ExtendedMessage::History(_)
+            | ExtendedMessage::Members { .. }
+            | ExtendedMessage::Survey { .. }
+            | ExtendedMessage::Surveyed(_) => {}
         }
     }
 

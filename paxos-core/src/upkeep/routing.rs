@@ -4,8 +4,10 @@
 //! | from | what | to |
 //! |---|---|---|
 //! | a role | an effect for which [`UpkeepInput::of_effect`] succeeds | upkeep |
-//! | a peer | an extended message for which [`UpkeepInput::of_message`] succeeds | upkeep |
-//! | a peer | the other one, [`ExtendedMessage::History`] | the fork check, at once |
+//! | a peer | an extended message, except for the following ones | upkeep |
+//! | a peer | [`ExtendedMessage::History`] | the fork check, at once |
+//! | a peer | [`ExtendedMessage::Members`] | the links; on a witness also election and upkeep |
+//! | a peer | [`ExtendedMessage::Survey`] and its answer | the gateway |
 //! | replica, snapshot store, log, links | the other inputs | upkeep |
 //! | upkeep | each [`UpkeepEffect`] | the part that its variant names |
 
@@ -63,7 +65,7 @@ pub enum UpkeepInput {
     Message(NodeId, ExtendedMessage),
     /// The election role reports its leader.
     Leader(LeaderChange),
-    /// The learner reports its memberships.
+    /// The learner reports its memberships. On a witness, a peer has reported the newest one.
     Members(MembershipStatus),
     /// The proposer has refused the proposal with this ticket.
     Refused(u64),

@@ -64,7 +64,7 @@ pub(super) struct FailedCall {
 }
 
 /// The response to a call, and why an earlier attempt may have had an effect.
-type CallResult = Result<(Response, Option<String>), FailedCall>;
+pub(super) type CallResult = Result<(Response, Option<String>), FailedCall>;
 
 /// An attempt that waits for its response.
 struct Attempt {
@@ -622,10 +622,14 @@ fn busy_delay(call: &Call, took: Duration) -> Duration {
 }
 
 /// How long one node has for a call: half of the time that is `left`, so that another node can be
-/// tried. A large call gets more, and a watch waits at its node on purpose.
+/// tried. A large call gets more, and a watch waits at its node on purpose. A change of the
+/// membership or a transfer lasts as long as several commands, so it has no upper limit.
 pub(super) fn attempt_time(call: &Call, left: Duration, round_trip: Duration) -> Duration {
     let share = match call {
         Call::Watch { .. } => return left,
+        Call::Reconfigure { .. } | Call::Transfer { .. } if left / 2 > ATTEMPT_MAX => {
+            return left / 2;
+        }
         _ if is_large(call) => left - left / 8,
         _ => left / 2,
     };

@@ -48,7 +48,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; [`crate::protocol::Refused::TransferFailed`] if the transfer failed.
     pub async fn transfer(&self, from: NodeId, to: Option<NodeId>) -> Result<NodeId, ClientError> {
-        match self.ask(&Call::Transfer { from, to }, self.deadline()).await {
+        match self.ask_with_growing_timeout(&Call::Transfer { from, to }).await {
             // A node that was disconnected answers immediately if it believes that another node
             // leads.
             Ok((Response::Leader { .. }, _)) => self.leader().await,
@@ -141,8 +141,8 @@ impl Client {
         self.change_members(call.forced()).await
     }
 
-    pub(super) async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
-        match self.ask(&call, self.deadline()).await {
+    async fn change_members(&self, call: Call) -> Result<Slot, ClientError> {
+        match self.ask_with_growing_timeout(&call).await {
             Ok((Response::Done(Outcome::Reconfigured(from)), _)) => Ok(from),
             // An earlier attempt of this call may have made the change that caused the rejection.
             Ok((Response::Done(Outcome::Rejected(why)), Some(_))) => {
@@ -278,9 +278,10 @@ impl Client {
         Box::pin(async move {
             let wire = self.dial(node, deadline).await?;
             let deadline = self.answer_deadline(&wire, deadline);
-            let (report, round_trip) = tokio::join!(
+            let (report, round_trip, _) = tokio::join!(
                 members_over(&wire, deadline),
-                longest_round_trip_over(&wire, deadline)
+                longest_round_trip_over(&wire, deadline),
+                self.details_with_pace(&wire, deadline)
             );
             Ok((report?, round_trip.unwrap_or_default()))
         })
@@ -307,8 +308,21 @@ impl Client {
     ) -> Boxed<'_, Result<NodeDetails, ClientError>> {
         Box::pin(async move {
             let wire = self.dial(node, deadline).await?;
-            details_over(&wire, self.answer_deadline(&wire, deadline)).await
+            self.details_with_pace(&wire, self.answer_deadline(&wire, deadline)).await
         })
+    }
+
+    /// Asks a node for its details, and remembers its pace for the adaptive timeout.
+    async fn details_with_pace(
+        &self,
+        wire: &Wire,
+        deadline: Instant,
+    ) -> Result<NodeDetails, ClientError> {
+        let details = details_over(wire, deadline).await?;
+        if let Some(pace) = details.pace {
+            self.inner.nodes.dialer().delays.record_pace(wire.welcome().node, pace);
+        }
+        Ok(details)
     }
 }
 

@@ -42,7 +42,8 @@ pub struct NodeStatus {
     pub addr: String,
     /// `voter`, `witness`, `learner`, `read-replica`, or `none` if it is not a member.
     pub role: Option<&'static str>,
-    /// `leads`, `down`, `cut off` if it reaches no quorum, `stopped` at a fork, or else its role.
+    /// `leads`, `down`, `cut off` if it reaches no quorum, `stopped` at a fork or as a former
+    /// life, or else its role.
     pub state: &'static str,
     /// Whether it answered.
     pub up: bool,
@@ -135,7 +136,7 @@ impl ClusterStatus {
 }
 
 impl NodeStatus {
-    /// Whether it has answered, and has not stopped at a fork.
+    /// Whether it has answered, has not stopped at a fork, and is no former life.
     pub fn is_running(&self) -> bool {
         self.up && self.state != "stopped"
     }

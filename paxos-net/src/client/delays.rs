@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 use paxos_core::{LinkMeasurement, NodeId};
 use tokio::time::{Instant, timeout_at};
 
+/// No node lets a command wait longer, so a slower cluster serves none.
+const PACE_MAX: Duration = Duration::from_secs(60);
+
 /// The delays between a client and the nodes, and within the cluster.
 #[derive(Default)]
 pub(crate) struct Delays {
@@ -18,6 +21,10 @@ pub(crate) struct Delays {
     slowest_link: SharedDuration,
     /// The time that the cluster needs to choose a small command.
     commit: SharedDuration,
+    /// The [pace](crate::NodeDetails::pace) that each node has reported last.
+    paces: Mutex<BTreeMap<NodeId, Duration>>,
+    /// The slowest of them.
+    slowest_pace: SharedDuration,
 }
 
 impl Delays {
@@ -32,9 +39,22 @@ impl Delays {
         self.slowest_link.store(links.values().copied().fold(timeout, Duration::max));
     }
 
-    /// Forgets the links to removed nodes.
+    /// The slowest pace of a node; zero if none was asked.
+    pub(crate) fn pace(&self) -> Duration {
+        self.slowest_pace.load()
+    }
+
+    pub(crate) fn record_pace(&self, node: NodeId, pace: Duration) {
+        let pace = pace.min(PACE_MAX);
+        let mut paces = self.paces.lock();
+        paces.insert(node, pace);
+        self.slowest_pace.store(paces.values().copied().fold(pace, Duration::max));
+    }
+
+    /// Forgets removed nodes.
     pub(crate) fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.links.lock().retain(|node, _| is_member(node));
+        self.paces.lock().retain(|node, _| is_member(node));
     }
 
     /// The estimate falls at once and rises slowly, because an election also delays commands.

@@ -14,13 +14,14 @@ mod delays;
 mod error;
 mod event_stream;
 mod failover;
-mod health;
+pub(crate) mod health;
 mod key_limits;
 mod lease;
 mod local;
 mod nodes;
 mod observer;
 mod overview;
+pub(crate) mod pace;
 mod pool;
 mod read;
 mod rejoin;
@@ -298,6 +299,9 @@ impl Client {
     /// Makes [`ClientConfig::timeout`] a minimum: each call gets at least this number of
     /// [round trips](Client::round_trip). The time for which a call of 4 KiB or more waits behind
     /// others does not count while they get answers. With 0, the timeout is exact, as by default.
+    ///
+    /// Once the client has asked for the members or the details of the nodes, their slowest
+    /// [pace](crate::NodeDetails::pace) counts as a round trip.
     #[must_use]
     pub fn with_adaptive_timeout(self, round_trips: u32) -> Self {
         Client { timeout_round_trips: round_trips, ..self }
@@ -312,7 +316,7 @@ impl Client {
 
     /// The present time limit for one call.
     pub fn timeout(&self) -> Duration {
-        self.inner.timeout.max(self.round_trip() * self.timeout_round_trips)
+        self.inner.timeout.max(self.adaptive_timeout())
     }
 
     /// Uses another certificate for all new connections. Open connections continue.

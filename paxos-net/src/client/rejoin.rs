@@ -1,13 +1,20 @@
 //! The calls with which a node without data asks its cluster for a new life.
 
-use paxos_core::{Life, NodeId};
+use std::time::Duration;
 
-use super::calls::ask_extended_over;
+use paxos_core::{Life, NodeId, Outcome};
+use tokio::time::{Instant, timeout_at};
+
+use super::calls::{ask_extended_over, no_answer_in_time};
 use super::cluster::members_over;
 use super::error::ClientError;
-use super::{Client, unexpected};
+use super::{Client, rejected, unexpected};
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
-use crate::wire::protocol::{Call, MembersReport};
+use crate::wire::protocol::{Call, MembersReport, Response};
+
+/// With an adaptive timeout, a rejoin waits this long for the leader. The leader limits its own
+/// checks, so this time passes only while a proposed change is not chosen.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The state of a cluster on which a rejoin is based.
 #[derive(Clone, Debug)]
@@ -47,12 +54,29 @@ impl Client {
     /// Invariant: no two calls return the same life, because only one change of a membership
     /// succeeds.
     ///
+    /// A life whose answer comes too late is lost. So with an
+    /// [adaptive timeout](Client::with_adaptive_timeout), the call waits for up to an hour while
+    /// the leader is connected.
+    ///
     /// # Errors
     /// See [`ClientError`]. Then make a new plan. If the change was made nevertheless, its life
     /// must stay unused: another process may have received it.
     pub async fn rejoin(&self, plan: &RejoinPlan) -> Result<Life, ClientError> {
         let MembersReport { from, membership, .. } = &plan.members;
-        self.change_members(Call::rejoin(*from, membership.clone())).await?;
-        plan.former.next().ok_or_else(unexpected)
+        let call = Call::rejoin(*from, membership.clone());
+        let wire = self.dial(self.leader().await?, self.deadline()).await?;
+        let timeout = if self.timeout_round_trips > 0 { REJOIN_TIMEOUT } else { self.timeout() };
+        let unknown = ClientError::ChangeOutcomeUnknown;
+        let answer = match timeout_at(Instant::now() + timeout, wire.call(call, timeout)).await {
+            Ok(answer) => answer.map_err(|error| unknown(error.to_string()))?,
+            Err(_) => return Err(unknown(no_answer_in_time(wire.welcome().node))),
+        };
+        match answer.response {
+            Response::Done(Outcome::Reconfigured(_)) => plan.former.next().ok_or_else(unexpected),
+            Response::Done(outcome) => Err(rejected(outcome)),
+            Response::Refused(refused) => Err(refused.into()),
+            Response::Unknown { why } => Err(unknown(why.to_string())),
+            _ => Err(unexpected()),
+        }
     }
 }

@@ -47,6 +47,8 @@ impl Close {
         Close { code: 269, text: "the certificate was revoked, or its authority was retired" };
     pub(crate) const OVERLOADED: Close =
         Close { code: 270, text: "too much data in incomplete requests: try again" };
+    pub(crate) const FORMER_LIFE: Close =
+        Close { code: 271, text: "the node has rejoined, and this is a former life" };
     pub(crate) const SLOW: Close =
         Close { code: 266, text: "the client reads responses too slowly" };
 

@@ -63,6 +63,7 @@ impl ExtendedCall {
 /// The result of an [`ExtendedCall`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "a box would change a released variant")]
 pub enum ExtendedResponse {
     /// The call had no effect.
     Refused(Refused),
@@ -153,6 +154,16 @@ pub struct NodeDetails {
     /// The peers whose last attempt to connect it has refused, with its reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refuses: BTreeMap<NodeId, String>,
+    /// Its own life; `None` before release 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<Life>,
+    /// The lives of the members that have rejoined, in the newest membership that it knows.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub lives: BTreeMap<NodeId, Life>,
+    /// The time in which it expects a slot to be chosen, and then reported in a heartbeat; `None`
+    /// before release 0.4.0. Use it for time limits, never for safety.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pace: Option<Duration>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -204,6 +215,9 @@ impl NodeDetails {
             elects_after: None,
             findings: Vec::new(),
             refuses: BTreeMap::new(),
+            life: None,
+            lives: BTreeMap::new(),
+            pace: None,
         }
     }
 }

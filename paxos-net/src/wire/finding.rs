@@ -125,6 +125,8 @@ pub enum Symptom {
     Certificate,
     /// A change of the membership is not complete.
     Changing,
+    /// The process that answers is a life that a rejoin has replaced.
+    FormerLife,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -185,7 +187,7 @@ impl Symptom {
                 Severity::Fault
             }
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
-            Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind => {
+            Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife => {
                 Severity::Unready
             }
             Blocked => Severity::Stuck,

@@ -253,8 +253,12 @@ fn a_wrong_path_or_certificate_displaces_no_node() {
     command.env("PAXOS_REJOIN", "1").env("PAXOS_CLUSTER", cluster.file());
     fs::DirBuilder::new().mode(0o700).create(&other).unwrap();
     fs::write(other.join("identity.json"), "damaged").unwrap();
-    let reason = "node 3 still runs as another process: stop one of them; its damaged data is now";
-    await_log(&Process::start(command), reason);
+    await_log(&Process::start(command), "or another program listens on");
+    let address = free_addresses(1).unwrap().remove(0);
+    let elsewhere = ["--rejoin", "--data-dir", path_text(&other), "--bind", &address];
+    await_log(&cluster.serve(3, &elsewhere), "node 3 still runs as another process: stop one");
+    assert!(other.join("identity.json").exists(), "a refused rejoin moves no file");
+    fs::remove_file(other.join("identity.json")).unwrap();
 
     let serve = |folder| {
         let identity = cluster.node_folder(folder);

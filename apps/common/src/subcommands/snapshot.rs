@@ -11,6 +11,7 @@ use paxos_actors::log::{SnapshotContent, SnapshotReport, Snapshots};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{NodeId, Replica, RestoreError, RoleKind, Slot, StateMachine};
 use paxos_net::client::{Client, ClientError};
+use paxos_net::internal::measured_timeout;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -163,7 +164,7 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
 /// cover.
 ///
 /// `timeout` does not include the time in which the node creates a snapshot, because a large state
-/// can take minutes.
+/// can take minutes. If the client has an adaptive timeout, it grows in a slow cluster.
 ///
 /// # Errors
 /// See [`ClientError`]. Also if the snapshot is not saved in time.
@@ -171,7 +172,7 @@ pub async fn save(
     client: &Client,
     node: NodeId,
     end: Slot,
-    timeout: Duration,
+    mut timeout: Duration,
     output: &Output,
 ) -> anyhow::Result<Slot> {
     let began = Instant::now();
@@ -208,6 +209,11 @@ pub async fn save(
             }
         }
         last_check = now;
+        if now >= deadline {
+            let longer = measured_timeout(client).await;
+            deadline += longer.saturating_sub(timeout);
+            timeout = timeout.max(longer);
+        }
         if now >= deadline {
             let alarms = ClusterVersions::ask(client).await.alarms(node).join("; ");
             let why = match report.status.alarms {

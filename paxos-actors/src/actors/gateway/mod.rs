@@ -3,7 +3,9 @@
 //! gateway.
 
 mod command_queue;
+mod evidence;
 mod fair_queue;
+mod link_survey;
 mod pending;
 mod quorum_log;
 mod request_table;
@@ -22,8 +24,8 @@ use actix::{
     WrapFuture,
 };
 use paxos_core::{
-    Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind, Slot,
-    Status, Time,
+    Ballot, Effect, ElectionPhase, FrameworkVersion, LeaderChange, Membership, NodeId, RoleKind,
+    Slot, Status, Time,
 };
 use paxos_net::Caller;
 use paxos_net::protocol::{
@@ -34,10 +36,11 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 pub use crate::config::gateway_options::GatewayOptions;
+use link_survey::LinkSurvey;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
-use request_table::{ClusterEvidence, CommandCheck, GatewayAction};
+use request_table::{CommandCheck, GatewayAction};
 use schedule::Schedule;
 
 use crate::actors::apply::watches::{refuse, send_replies};
@@ -47,7 +50,6 @@ use crate::runtime::messages::{
     ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, WatchRequest,
 };
 use crate::runtime::peers::Peers;
-use crate::runtime::rejoins;
 use crate::runtime::router::SharedRouter;
 
 #[doc(hidden)]
@@ -81,6 +83,10 @@ pub struct GatewayActor {
     next: Slot,
     /// The id of the current leader, readable without asking an actor; 0 if none is known.
     leader: Arc<AtomicU64>,
+    /// The ballot of that leader.
+    ballot: Option<Ballot>,
+    survey: LinkSurvey,
+    heartbeat_interval: Duration,
     quorum_log: QuorumLog,
     /// The nodes with a recent heartbeat.
     reached: BTreeSet<NodeId>,
@@ -103,7 +109,8 @@ impl GatewayActor {
     ) -> Self {
         let mut request_table = RequestTable::new(router.me, router.incarnation, options)
             .with_command_check(check_command)
-            .with_batch_delay();
+            .with_batch_delay()
+            .with_guarded_transfers();
         if router.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
         }
@@ -117,11 +124,20 @@ impl GatewayActor {
             genesis,
             next,
             leader,
+            ballot: None,
+            survey: LinkSurvey::default(),
+            heartbeat_interval: Duration::ZERO,
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),
             leader_changes: VecDeque::new(),
             adds_data: None,
         }
+    }
+
+    /// The guard waits for heartbeats that come at this interval.
+    pub(crate) fn with_heartbeat_interval(mut self, interval: Duration) -> Self {
+        self.heartbeat_interval = interval;
+        self
     }
 
     /// Adapts the gateway to the database of its node.
@@ -174,23 +190,6 @@ impl GatewayActor {
         }
     }
 
-    fn guard_change(&mut self, now: Time) {
-        if self.request_table.has_change_to_guard()
-            && let Some(peers) = self.router.peers.get()
-        {
-            let known = peers.known();
-            let obstacle = |node| rejoins::obstacle(&self.router, &known, node);
-            let evidence = ClusterEvidence {
-                rejoin_obstacle: self.request_table.rejoining_node().and_then(obstacle),
-                configurations: known.configurations,
-                next: self.next,
-                reached: self.reached.clone(),
-                heartbeats: peers.heartbeats.lock().clone(),
-            };
-            self.request_table.guard_change(now, &evidence);
-        }
-    }
-
     /// Runs the actions once the mailbox is empty, so that the requests of many clients share a
     /// batch.
     fn run_actions_later(&mut self, context: &mut Context<Self>) {
@@ -236,6 +235,7 @@ impl GatewayActor {
                 GatewayAction::RejectWatchers(why) => {
                     self.router.send_to_state_machine(ApplyInput::RejectWatchers(why));
                 }
+                GatewayAction::Survey(began) => self.begin_survey(began),
                 GatewayAction::Relay(to, relay) => self.relay(to, relay),
                 GatewayAction::Serve(caller, id, call) => self.serve(caller, id, call, context),
                 GatewayAction::Reply(Source::Client(caller), response) => {
@@ -378,15 +378,20 @@ impl GatewayActor {
         tracing::info!(target: LOG_TARGET, "leadership changed: {change}");
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
+        self.ballot = change.leader;
         self.router.load.count_leader_change(change);
         let record = ChangeRecord { at_ms: clock_ms(), change: change.clone() };
         remember(&mut self.leader_changes, record);
         !matches!(change.took, Some(ElectionPhase::Ready(_)))
     }
 
-    fn update_service_version(&mut self) {
+    fn update_from_membership(&mut self) {
         if let Some(peers) = self.router.peers.get() {
-            let version = peers.known().configurations.at(self.next).service_version;
+            let known = peers.known().configurations;
+            if self.router.state.is_none() {
+                self.request_table.set_remote_replicas(known.newest().1.replicas().collect());
+            }
+            let version = known.at(self.next).service_version;
             self.request_table.set_service_version(version);
             let encodings = self.router.upkeep.status().replica.map(|replica| replica.encodings);
             self.request_table.set_accepted_encodings(encodings);
@@ -447,7 +452,7 @@ impl Actor for GatewayActor {
 
     fn started(&mut self, context: &mut Context<Self>) {
         context.set_mailbox_capacity(MAILBOX);
-        self.update_service_version();
+        self.update_from_membership();
         context.spawn(self.update_reach());
         self.arm(context);
     }

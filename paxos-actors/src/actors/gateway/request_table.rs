@@ -3,12 +3,13 @@
 //! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
 //! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
 //! to the queues. Each part owns its state; the table moves requests between the parts and creates
-//! the actions. A membership change also has to pass the `guard`.
+//! the actions. A membership change or a transfer also has to pass the `guard`.
 
 mod batch_delay;
 mod batches;
 mod freshness;
 mod guard;
+mod leader_evidence;
 mod leader_view;
 mod overflow;
 mod paths;
@@ -43,7 +44,7 @@ use batch_delay::BatchDelay;
 use batches::Batches;
 use freshness::Freshness;
 use guard::ChangeProbe;
-pub(super) use guard::ClusterEvidence;
+pub(super) use leader_evidence::LeaderEvidence;
 use leader_view::{LeaderContact, LeaderView};
 pub use proposals::CommandCheck;
 use proposals::ProposalBuilder;
@@ -60,6 +61,9 @@ const RUN_SHIFT: u32 = 40;
 /// Maximum waiting time of a request in ms.
 const TIMEOUT_MAX_MS: u64 = 60_000;
 
+/// The same for a membership change or a transfer, which can last as long as several commands.
+const PROCEDURE_TIMEOUT_MAX_MS: u64 = 3_600_000;
+
 /// Ticks refuse an expired request long before this time has passed, unless the process is paused.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
@@ -74,6 +78,8 @@ pub enum GatewayAction {
     Watch(WatchRequest),
     /// Reject all waiting watchers, because this node reaches no leader.
     RejectWatchers(Unavailable),
+    /// Begin a round of the survey of links, with this time.
+    Survey(Time),
     /// Relay requests or responses to the gateway of another node.
     Relay(NodeId, Relay),
     /// Send a response.
@@ -104,6 +110,8 @@ pub struct RequestTable {
     relays: Relays,
     transfers: Transfers,
     probe: Option<ChangeProbe>,
+    /// When the last round of the survey of links began.
+    surveyed: Option<Time>,
     /// Batches, reads and relays share one sequence of tickets.
     last_ticket: u64,
     /// No request expires before this time.
@@ -132,6 +140,7 @@ impl RequestTable {
             relays: Relays::default(),
             transfers: Transfers::default(),
             probe: None,
+            surveyed: None,
             // Tickets are unique across restarts, so that a response to an earlier run is ignored.
             last_ticket: incarnation << RUN_SHIFT,
             expires: None,
@@ -146,6 +155,10 @@ impl RequestTable {
     pub fn without_state(mut self, replicas: Vec<NodeId>) -> Self {
         self.remote_replicas = Some(replicas);
         self
+    }
+
+    pub(super) fn set_remote_replicas(&mut self, replicas: Vec<NodeId>) {
+        self.remote_replicas = Some(replicas);
     }
 
     pub(super) fn set_accepted_encodings(&mut self, encodings: Option<AcceptedEncodings>) {
@@ -190,6 +203,12 @@ impl RequestTable {
     /// The same table, for a driver that calls [`RequestTable::end_turn`] when it is needed.
     pub(crate) fn with_batch_delay(self) -> Self {
         RequestTable { batch_delay: Some(BatchDelay::default()), ..self }
+    }
+
+    /// The same table, for a driver that calls [`RequestTable::guard_requests`].
+    pub(crate) fn with_guarded_transfers(mut self) -> Self {
+        self.transfers.are_guarded = true;
+        self
     }
 
     /// Whether commands wait for [`RequestTable::end_turn`].
@@ -446,7 +465,11 @@ impl RequestTable {
             let limit = COMMAND_MAX as u64;
             return self.reply(source, id, Response::Refused(Refused::TooLarge { size, limit }));
         }
-        let deadline = now.after(Duration::from_millis(timeout_ms.min(TIMEOUT_MAX_MS)));
+        let timeout_max_ms = match call {
+            Call::Reconfigure { .. } | Call::Transfer { .. } => PROCEDURE_TIMEOUT_MAX_MS,
+            _ => TIMEOUT_MAX_MS,
+        };
+        let deadline = now.after(Duration::from_millis(timeout_ms.min(timeout_max_ms)));
         let mut pending = Pending {
             source,
             connection,
@@ -526,7 +549,7 @@ impl RequestTable {
         for pending in self.queues.commands().take_late(now) {
             self.finish(pending, Response::Refused(Refused::Busy));
         }
-        self.start_transfers(leader);
+        self.start_transfers(now, leader);
         if leader == self.me {
             self.propose(now);
             self.start_reads(now, leader);
@@ -544,7 +567,7 @@ impl RequestTable {
 
     /// Answers the requested transfers that are complete. Starts the others if this node leads;
     /// otherwise they stay queued for a relay.
-    fn start_transfers(&mut self, leader: NodeId) {
+    fn start_transfers(&mut self, now: Time, leader: NodeId) {
         let is_complete = |pending: &Pending| transfers::is_complete(pending, leader);
         let requests = match leader == self.me {
             true => self.queues.remove_queries(transfers::is_transfer),
@@ -553,7 +576,8 @@ impl RequestTable {
         for pending in requests {
             match pending.call {
                 Call::Transfer { to, .. } if !is_complete(&pending) => {
-                    self.actions.push(GatewayAction::Send(self.transfers.start(pending, to)));
+                    let message = self.transfers.request(now, pending, to);
+                    self.actions.extend(message.map(GatewayAction::Send));
                 }
                 _ => self.finish(pending, Response::Leader { leader }),
             }
@@ -683,6 +707,7 @@ impl RequestTable {
         self.probe = None;
         let approved = self.queues.commands().remove(Pending::needs_guard);
         self.queues.requeue(approved);
+        self.queues.requeue(self.transfers.take_held());
         let Some(leader) = self.leader.node() else { return };
         for pending in self.transfers.remove(|_| true) {
             match transfers::outcome(self.me, leader, change) {

@@ -42,12 +42,12 @@ impl GatewayActor {
         }
         self.schedule.tick = now.after(TICK);
         self.request_table.answering(self.router.load.answering.load(Ordering::Relaxed));
-        self.update_service_version();
+        self.update_from_membership();
         self.update_request_table(now);
         if self.router.upkeep.status().is_blocked {
             self.request_table.state_machine_blocked(now);
         }
-        self.guard_change(now);
+        self.guard_requests(now);
         self.request_table.tick(now);
     }
 
@@ -75,6 +75,7 @@ impl Handler<LinksMeasured> for GatewayActor {
         }
         if is_due(&mut self.schedule.cleanup, now, CLEANUP_INTERVAL) {
             self.request_table.drop_disconnected();
+            self.note_write_time(now, Duration::ZERO);
         }
         let asks = self.router.state.is_some()
             && is_due(&mut self.schedule.progress, now, IDLE_PROGRESS_INTERVAL);

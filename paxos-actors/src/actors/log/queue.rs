@@ -96,7 +96,7 @@ impl Queue {
         let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
         // Groups without a sync take microseconds, and would hide a slow disk.
         if group.records.iter().any(Record::needs_sync) {
-            self.router.load.add_write(begun.elapsed());
+            self.router.load.add_write(group.delay + begun.elapsed());
         }
         match written {
             Err(LogError::NoSpace { path }) => {
@@ -224,6 +224,8 @@ pub(super) struct SyncGroup {
     then: Vec<Envelope>,
     done: Vec<oneshot::Sender<()>>,
     format: Option<FrameworkVersion>,
+    /// For how long a simulated disk has delayed the write.
+    pub(super) delay: Duration,
 }
 
 impl SyncGroup {

@@ -2,10 +2,7 @@
 
 use thiserror::Error;
 
-use super::Membership;
-use crate::base::ids::NodeId;
-
-/// See [`Membership::shortfall`].
+/// See [`Membership::shortfall`](super::Membership::shortfall).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Shortfall {
@@ -28,21 +25,4 @@ pub enum Shortfall {
     /// None of the nodes can lead.
     #[error("no node that can lead")]
     Candidate,
-}
-
-impl Membership {
-    /// The first thing that these nodes lack to elect a leader and to choose commands. Each node
-    /// must occur once. Nodes that are not members count for nothing.
-    pub fn shortfall(&self, nodes: &[NodeId]) -> Option<Shortfall> {
-        let votes = self.quorums.weight(nodes);
-        if !self.quorums.is_phase2(nodes) {
-            Some(Shortfall::Commands { votes, needed: self.quorums.phase2() })
-        } else if !self.quorums.is_phase1(nodes) {
-            Some(Shortfall::Elections { votes, needed: self.quorums.phase1() })
-        } else if !self.candidates().any(|node| nodes.contains(&node)) {
-            Some(Shortfall::Candidate)
-        } else {
-            None
-        }
-    }
 }

@@ -95,6 +95,9 @@ pub struct Election {
     placement: Placement,
     #[serde(default)]
     measured: Measurements,
+    /// See [`ExtendedInput::WriteTime`].
+    #[serde(default)]
+    write_time: Duration,
     disk: DiskCondition,
     /// `disk` is also stalled while the service is blocked. The acceptor works then.
     #[serde(default)]
@@ -164,6 +167,7 @@ impl Election {
             transfer: None,
             placement: Placement::default(),
             measured: Measurements::default(),
+            write_time: Duration::ZERO,
             disk: DiskCondition::Healthy,
             is_log_stalled: false,
             has_deferred_transfer: false,
@@ -309,6 +313,7 @@ impl Election {
             }
             // Otherwise, the next heartbeat triggers another try.
         }
+        self.extend_transfer(now, out);
         self.end_transfer(now, out);
         self.hand_back(now, out);
         if self.heartbeat_at <= now {
@@ -560,6 +565,11 @@ impl Role for Election {
                 };
             }
             ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
+            ExtendedInput::Members(ref configurations) => {
+                self.peers.set_reported(configurations.clone());
+                self.forget_removed_nodes(now);
+            }
+            ExtendedInput::WriteTime(write_time) => self.write_time = write_time,
             ExtendedInput::LeaseStored
             | ExtendedInput::Exports(_)
             | ExtendedInput::Beat

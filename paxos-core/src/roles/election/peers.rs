@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{NodeId, Slot, Time};
+use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 use crate::cluster::membership::{Configurations, Membership};
 use crate::cluster::status::Status;
 use crate::protocol::message::Heartbeat;
@@ -190,6 +191,11 @@ impl PeerTable {
         }
     }
 
+    /// A node without a learner uses the membership that a peer has reported.
+    pub(super) fn set_reported(&mut self, configurations: Configurations) {
+        self.configurations = configurations;
+    }
+
     /// The first slot not known to be chosen.
     pub fn next(&self) -> Slot {
         self.next
@@ -207,7 +213,7 @@ impl PeerTable {
 
     /// The nodes that receive heartbeats from this one: the members, the previous members until the
     /// newest membership is settled, and every node that was heard recently. The last group matters
-    /// if this node has no learner, because then it does not learn of new memberships.
+    /// if this node does not know the newest membership yet.
     pub fn others(&self, now: Time) -> Vec<NodeId> {
         let (from, newest) = self.configurations.newest();
         let settled = *from <= self.settled;
@@ -253,13 +259,20 @@ impl PeerTable {
         self.membership().quorums.is_phase1(&agreeing)
     }
 
-    /// The weight of the acceptors that would promise a new ballot by the time `by`, and the weight
-    /// that an election needs. `counts_me`: the acceptor of this node would.
-    pub(super) fn votes_for_election(&self, now: Time, by: Time, counts_me: bool) -> (u64, u64) {
-        let mut voters = self.recent(now, |last| last.promises_from <= by);
-        voters.retain(|node| counts_me || *node != self.me);
-        let quorums = &self.membership().quorums;
-        (quorums.weight(&voters), quorums.phase1())
+    /// What this node knows about an election of another node by the time `by`. `promises`: the
+    /// acceptor of this node would answer.
+    ///
+    /// The links between the peers are unknown. So every peer may be elected, even a silent one,
+    /// unless it has reported that it reaches no quorum.
+    pub(super) fn evidence(&self, now: Time, by: Time, promises: bool) -> ClusterEvidence {
+        let voters = self.recent(now, |last| last.promises_from <= by);
+        let mut evidence = ClusterEvidence::default();
+        for node in self.membership().members.keys() {
+            let votes = if *node == self.me { promises } else { voters.contains(node) };
+            let leads = *node != self.me && !self.cut_off.contains(node);
+            evidence.set_condition(*node, NodeCondition::of(votes, leads));
+        }
+        evidence
     }
 
     /// The number of candidates that rank before this node. `counts` selects the nodes to consider.

@@ -8,6 +8,10 @@ use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::cluster::membership::Membership;
 use crate::protocol::message::Heartbeat;
 
+/// A transfer waits for the proposals of the leader for at least half this many timeouts. With the
+/// default timeout, that is the longest time that a command can wait at a node.
+const EXTENSIONS_MAX: u32 = 120;
+
 /// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Transfer {
@@ -20,11 +24,27 @@ pub(super) struct Transfer {
     /// `None` until all proposals of the leader are chosen. Then it is the slot after the last one,
     /// and a successor must know every slot below it.
     end: Option<Slot>,
+    /// How often `until` has moved.
+    #[serde(default)]
+    extensions: u32,
 }
 
 impl Transfer {
     pub(super) fn new(ballot: Ballot, to: Option<NodeId>, now: Time, timeout: Duration) -> Self {
-        Transfer { ballot, to, until: now.after(timeout), end: None }
+        Transfer { ballot, to, until: now.after(timeout), end: None, extensions: 0 }
+    }
+
+    /// Restarts the timeout if half of it has passed, and proposals are still not chosen. Returns
+    /// whether `until` has moved.
+    pub(super) fn extend(&mut self, now: Time, timeout: Duration) -> bool {
+        let is_due = self.end.is_none()
+            && self.until <= now.after(timeout / 2)
+            && self.extensions < EXTENSIONS_MAX;
+        if is_due {
+            self.extensions += 1;
+            self.until = now.after(timeout);
+        }
+        is_due
     }
 
     /// All proposals are chosen, the last one in the slot before `next`. A lower slot is a late

@@ -24,7 +24,8 @@ impl Election {
 
     /// How long the campaign of another node may take until its first heartbeat as leader arrives.
     pub(super) fn campaign_time(&self) -> Duration {
-        self.options.suspect_after.max(3 * self.slowest_voter().timeout())
+        let network = self.options.suspect_after.max(3 * self.slowest_voter().timeout());
+        network.max(self.write_time.saturating_mul(3))
     }
 
     /// The time after which all voters have heard of a campaign that another node has begun.
@@ -36,8 +37,10 @@ impl Election {
         self.options.spread.max(self.notice_time())
     }
 
+    /// Heartbeats report the progress of the successor, and trigger each extension.
     pub(super) fn transfer_timeout(&self) -> Duration {
-        self.options.transfer_timeout.max(6 * self.slowest_voter().timeout())
+        let floor = self.options.transfer_timeout.max(4 * self.options.heartbeat_interval);
+        floor.max(6 * self.slowest_voter().timeout())
     }
 
     /// The slowest link to a node that votes or can lead. Read replicas delay no election.

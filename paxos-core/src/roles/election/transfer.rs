@@ -10,6 +10,7 @@ use super::placement::CatchUpGoal;
 use super::successor::{Transfer, may_succeed};
 use super::{Election, Stage};
 use crate::base::ids::{Ballot, NodeId, Time};
+use crate::cluster::membership::Shortfall;
 use crate::protocol::effect::{Effect, LeaderChange};
 use crate::protocol::local::LocalMessage;
 use crate::protocol::message::Heartbeat;
@@ -56,17 +57,16 @@ impl Election {
     pub(super) fn obstacle_to_election(&self, now: Time) -> Option<String> {
         let by = now.after(self.campaign_time());
         let would_promise = self.started.after(self.lease) <= by && !self.is_log_stalled;
-        let (reached, needed) = self.peers.votes_for_election(now, by, would_promise);
-        if reached < needed {
-            return Some(format!(
-                "an election needs {needed} votes, and {reached} can be given now. A node that has \
-                 just started gives none for the length of a lease"
-            ));
-        }
-        let mut others = self.peers.membership().candidates().filter(|node| *node != self.me);
-        let is_cut_off = |node| self.peers.cut_off.contains(&node);
-        (others.next().is_some_and(is_cut_off) && others.all(is_cut_off))
-            .then(|| "no other node that can lead reaches a quorum".to_owned())
+        let evidence = self.peers.evidence(now, by, would_promise);
+        Some(match evidence.shortfall(self.peers.membership())? {
+            Shortfall::Commands { votes, needed } | Shortfall::Elections { votes, needed } => {
+                format!(
+                    "an election needs {needed} votes, and {votes} can be given now. A node that \
+                     has just started gives none for the length of a lease"
+                )
+            }
+            Shortfall::Candidate => "no other node that can lead reaches a quorum".to_owned(),
+        })
     }
 
     /// Tries again where the reason for a transfer is reported only once.
@@ -134,6 +134,19 @@ impl Election {
         if suits && can_be_elected && !awaits_better && !self.detector.suspects(from, self.now) {
             let ballot = transfer.ballot;
             out.push(self.local(LocalMessage::TransferTo { ballot, to: from }));
+        }
+    }
+
+    /// While slow disks delay the proposals of the leader, the successor keeps at least half of its
+    /// time. The longer pause costs nothing: further commands would wait for these proposals.
+    pub(super) fn extend_transfer(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let timeout = self.transfer_timeout();
+        if let Some(transfer) = &mut self.transfer
+            && transfer.extend(now, timeout)
+        {
+            let pause =
+                LocalMessage::PauseProposals { ballot: transfer.ballot, until: transfer.until };
+            out.push(self.local(pause));
         }
     }
 

@@ -508,7 +508,8 @@ impl Proposer {
     /// When the current campaign is given up.
     fn campaign_deadline(&self, leadership: &LeaderState) -> Time {
         let least = if leadership.given_up.is_some() { SUCCESSOR_DOUBLINGS } else { 0 };
-        leadership.started.after(self.quorum_timeout() * (1 << self.failures.clamp(least, 6)))
+        let timeout = self.quorum_timeout() * (1 << self.failures.clamp(least, 6));
+        leadership.started.after(timeout.max(self.timers.write_time.saturating_mul(3)))
     }
 
     /// Performs everything that is due.
@@ -626,6 +627,7 @@ impl Role for Proposer {
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, out: &mut Vec<Effect>) {
         match input {
             ExtendedInput::Measured(measured) => self.on_measured(measured),
+            ExtendedInput::WriteTime(write_time) => self.timers.write_time = *write_time,
             ExtendedInput::Beat => self.on_beat(now, out),
             ExtendedInput::AnnouncesDates => self.announces_dates = true,
             ExtendedInput::Lease(length) => {

@@ -19,6 +19,9 @@ pub(super) struct ProposerTimers {
     distance: Duration,
     /// The time between two rounds with reads; `None`: one round at a time.
     pub(super) read_spacing: Option<Duration>,
+    /// See [`ExtendedInput::WriteTime`](crate::ExtendedInput::WriteTime).
+    #[serde(default)]
+    pub(super) write_time: Duration,
 }
 
 impl Proposer {
@@ -30,6 +33,7 @@ impl Proposer {
             timeout: slowest.timeout(),
             distance: slowest.distance(),
             read_spacing: quorum.filter(LinkMeasurement::is_far).map(|link| link.distance() / 12),
+            ..self.timers
         };
     }
 

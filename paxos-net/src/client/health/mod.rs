@@ -7,6 +7,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use paxos_core::membership::Shortfall;
 use paxos_core::roles::election::peers::MAX_LAG;
 use paxos_core::{Membership, NodeId, RoleKind};
 
@@ -17,7 +18,7 @@ use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
 use crate::wire::protocol::{LinkReport, MembersReport, NodeReport, Unavailable};
 
-pub use self::survival::StopRisk;
+pub use self::survival::{StopRisk, shortfall_of_running};
 
 /// What the nodes of a cluster report, and what follows from it. See
 /// [`Client::health`](super::Client::health).
@@ -89,6 +90,13 @@ impl ClusterHealth {
 
     fn findings_of(&self, node: NodeId) -> Vec<HealthFinding> {
         let finding = |symptom, text| HealthFinding::new(symptom, Some(node), text);
+        if self.is_former_life(node) {
+            // Its other findings would only mislead.
+            let text = "it is a former life, whose votes do not count: stop this process, and start \
+                        the node with its newest data directory. If that is lost, move this one \
+                        away and use `serve --rejoin`";
+            return vec![finding(Symptom::FormerLife, text.to_owned())];
+        }
         let refusals = self.refusals(node);
         let refused = |(NodeId(peer), reason): (&NodeId, &String)| {
             finding(Symptom::Refused, format!("node {peer} refuses node {}: {reason}", node.0))
@@ -107,6 +115,7 @@ impl ClusterHealth {
         {
             if self.report(*peer).is_some()
                 && !self.is_removed(*peer)
+                && !self.is_former_life(*peer)
                 && !refusals.contains_key(peer)
             {
                 let fault = if link.up { "only small messages reach" } else { "no connection to" };
@@ -134,7 +143,7 @@ impl ClusterHealth {
         else {
             return findings;
         };
-        let phase1 = members.membership.quorums.phase1();
+        let shortfall = self.evidence(survival::has_stopped).shortfall(&members.membership);
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
             let is_new = self.findings.iter().all(|it| it.text != reach.to_string());
@@ -142,11 +151,10 @@ impl ClusterHealth {
                 true => add(Symptom::NoLeader, &reach.to_string()),
                 false => add(Symptom::NoLeader, "the cluster has no leader"),
             }
-        } else if (reach.needed..phase1).contains(&reach.reached) {
+        } else if let Some(Shortfall::Elections { votes, needed }) = shortfall {
             let text = format!(
-                "the leader works, but no other could be elected: that needs {phase1} votes, and \
-                 the nodes reach {}. Start the missing nodes",
-                reach.reached
+                "the leader works, but no other could be elected: that needs {needed} votes, and \
+                 the nodes reach {votes}. Start the missing nodes"
             );
             add(Symptom::NoElection, &text);
         }
@@ -166,7 +174,7 @@ impl ClusterHealth {
         for line in &mut self.status.nodes {
             for finding in self.findings.iter().filter(|it| it.node == Some(NodeId(line.node))) {
                 match finding.symptom {
-                    Symptom::Forked => line.state = "stopped",
+                    Symptom::Forked | Symptom::FormerLife => line.state = "stopped",
                     Symptom::Refused if !line.up => line.why = Some(finding.text.clone()),
                     _ => {}
                 }
@@ -186,6 +194,13 @@ impl ClusterHealth {
         self.membership().is_some_and(|membership| membership.has_removed(node))
     }
 
+    /// Whether any node knows a later life than the one that has answered.
+    fn is_former_life(&self, node: NodeId) -> bool {
+        let newest = self.details.values().filter_map(|details| details.lives.get(&node)).max();
+        let own = self.details.get(&node).and_then(|details| details.life);
+        own.zip(newest).is_some_and(|(own, newest)| own < *newest)
+    }
+
     fn hosts(&self, node: NodeId, role: RoleKind) -> bool {
         self.report(node).is_some_and(|report| report.hosts.contains(&role))
     }
@@ -197,8 +212,8 @@ impl ClusterHealth {
     }
 }
 
-/// Heartbeats keep such a link open, but values do not arrive.
-fn has_small_mtu(link: &LinkReport) -> bool {
+/// Whether only small packets pass. Heartbeats keep such a link open, but values do not arrive.
+pub fn has_small_mtu(link: &LinkReport) -> bool {
     let address = link.address.as_ref().and_then(|address| address.parse().ok());
     address.is_some_and(|it| link.last_error == Some(DialError::SmallMtu(it).to_string()))
 }

@@ -1,13 +1,12 @@
 //! Which nodes a cluster can lose.
 
-use std::cmp::Reverse;
-
+use paxos_core::internal::{ClusterEvidence, NodeCondition};
 use paxos_core::membership::Shortfall;
-use paxos_core::{Membership, NodeId, RoleKind};
+use paxos_core::{MemberRole, Membership, NodeId, RoleKind};
 use thiserror::Error;
 
 use super::{ClusterHealth, has_small_mtu};
-use crate::wire::finding::Severity;
+use crate::wire::finding::{HealthFinding, Severity, Symptom};
 
 /// Why nodes cannot be stopped now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -31,56 +30,88 @@ impl ClusterHealth {
     /// Why they could not.
     pub fn check_without(&self, stopped: &[NodeId]) -> Result<(), StopRisk> {
         let membership = self.working_membership()?;
-        let nodes = self.reliable_without(membership, stopped);
-        let no_candidate = !nodes.iter().any(|node| self.can_lead(*node));
-        let shortfall =
-            membership.shortfall(&nodes).or(no_candidate.then_some(Shortfall::Candidate));
+        let shortfall = self.evidence_without(stopped).shortfall(membership);
         shortfall.map_or(Ok(()), |shortfall| Err(StopRisk::Shortfall(shortfall)))
     }
 
     /// How many further nodes may fail, whichever they are.
     pub fn survivable_failures(&self) -> usize {
         let Ok(membership) = self.working_membership() else { return 0 };
-        let mut nodes = self.reliable_without(membership, &[]);
-        // The worst failures are those of all candidates, or those of the heaviest nodes.
-        let candidates = nodes.iter().filter(|node| self.can_lead(**node)).count();
-        nodes.sort_by_key(|node| Reverse(membership.quorums.weight([node])));
-        (1..candidates).take_while(|lost| membership.shortfall(&nodes[*lost..]).is_none()).count()
+        self.evidence_without(&[]).survivable_failures(membership)
+    }
+
+    /// What the answers show. A node does not count if one of its findings `excludes` it.
+    pub(super) fn evidence(&self, excludes: impl Fn(&HealthFinding) -> bool) -> ClusterEvidence {
+        let mut evidence = ClusterEvidence::default();
+        for report in self.reports.values().flatten() {
+            let node = report.node;
+            let mut own = self.findings.iter().filter(|finding| finding.node == Some(node));
+            // A promoted node votes only after its restart.
+            let votes = self.hosts(node, RoleKind::Acceptor);
+            let condition = match own.find(|finding| excludes(finding)) {
+                Some(finding) => condition_of(finding.symptom),
+                None => NodeCondition::of(votes, self.hosts(node, RoleKind::Proposer)),
+            };
+            evidence.set_condition(node, condition);
+            let mut heard = report.status.reached.clone();
+            heard.retain(|peer| !report.links.get(peer).is_some_and(has_small_mtu));
+            evidence.set_heard(node, heard);
+        }
+        evidence
+    }
+
+    /// The nodes on which the cluster can count after these have stopped.
+    fn evidence_without(&self, stopped: &[NodeId]) -> ClusterEvidence {
+        let mut evidence = self.evidence(|finding| finding.severity >= Severity::Unreliable);
+        // A leader keeps its leadership while a quorum confirms it, even one that cannot store
+        // values. So a node without a link to it counts only if the leader stops.
+        let leader = self.status.leader.map(NodeId).filter(|leader| !stopped.contains(leader));
+        for node in self.reports.keys() {
+            let is_cut_off = leader.is_some_and(|leader| !evidence.are_linked(leader, *node));
+            if stopped.contains(node) || is_cut_off {
+                evidence.set_condition(*node, NodeCondition::Unreachable);
+            }
+        }
+        evidence
     }
 
     fn working_membership(&self) -> Result<&Membership, StopRisk> {
         let members = self.status.leader.and(self.members.as_ref()).ok_or(StopRisk::NoLeader)?;
         members.settled.then_some(&members.membership).ok_or(StopRisk::Changing)
     }
+}
 
-    /// Members that vote or lead, and that work together whichever of them leads.
-    fn reliable_without(&self, membership: &Membership, stopped: &[NodeId]) -> Vec<NodeId> {
-        let takes_part = |node: &NodeId| match membership.quorums.contains(*node) {
-            // A promoted node votes only after its restart.
-            true => self.hosts(*node, RoleKind::Acceptor),
-            false => self.can_lead(*node),
-        };
-        let mut nodes: Vec<_> = membership.members.keys().copied().filter(takes_part).collect();
-        let severe = || self.findings.iter().filter(|it| it.severity >= Severity::Unreliable);
-        nodes.retain(|node| !stopped.contains(node) && severe().all(|it| it.node != Some(*node)));
-        // Of two nodes that do not hear each other, only one counts.
-        loop {
-            let gaps = |node| nodes.iter().filter(|peer| self.are_apart(node, **peer)).count();
-            let rank = |node: &NodeId| (gaps(*node), Reverse(membership.quorums.weight([node])));
-            match nodes.iter().copied().max_by_key(rank).filter(|node| gaps(*node) > 0) {
-                Some(worst) => nodes.retain(|node| *node != worst),
-                None => return nodes,
-            }
-        }
-    }
+/// What the nodes that run and can write lack to run a membership, with the members that do not
+/// count. A node that lags does count, because it recovers by itself.
+pub fn shortfall_of_running(
+    health: &ClusterHealth,
+    membership: &Membership,
+) -> Option<(Shortfall, Vec<NodeId>)> {
+    let disk_faults = [Symptom::DiskHung, Symptom::DiskStalled, Symptom::DiskFull];
+    let evidence =
+        health.evidence(|finding| has_stopped(finding) || disk_faults.contains(&finding.symptom));
+    let shortfall = evidence.shortfall(membership)?;
+    let apart: Vec<_> = evidence.missing_links(membership).into_iter().collect();
+    let is_missing = |node: &NodeId| {
+        let counts = evidence.can_vote(*node) || evidence.can_lead(*node);
+        let is_needed = membership.members[node].role != MemberRole::ReadReplica;
+        (is_needed && !counts) || apart.iter().any(|(one, other)| node == one || node == other)
+    };
+    Some((shortfall, membership.members.keys().copied().filter(is_missing).collect()))
+}
 
-    /// Nodes that cannot lead need no link to each other.
-    fn are_apart(&self, one: NodeId, other: NodeId) -> bool {
-        let hears = |node, peer| {
-            self.report(node).is_some_and(|it| {
-                it.status.reached.contains(&peer) && !it.links.get(&peer).is_some_and(has_small_mtu)
-            })
-        };
-        (self.can_lead(one) || self.can_lead(other)) && !(hears(one, other) && hears(other, one))
+/// Whether the node of a finding answers, but takes no part in the cluster any more.
+pub(super) fn has_stopped(finding: &HealthFinding) -> bool {
+    matches!(finding.symptom, Symptom::Forked | Symptom::FormerLife)
+}
+
+/// The condition of a node that does not count because of this symptom.
+fn condition_of(symptom: Symptom) -> NodeCondition {
+    match symptom {
+        Symptom::FormerLife => NodeCondition::FormerLife,
+        Symptom::DiskFull => NodeCondition::Full,
+        Symptom::DiskStalled | Symptom::DiskHung => NodeCondition::Unsynced,
+        Symptom::Behind | Symptom::FarBehind | Symptom::Rejoining => NodeCondition::Lagging,
+        _ => NodeCondition::Unreachable,
     }
 }

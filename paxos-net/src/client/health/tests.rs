@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use paxos_core::MemberRole::{self, Learner, ReadReplica, Voter, Witness};
 use paxos_core::upkeep::UpkeepStatus;
-use paxos_core::{Ballot, FrameworkVersion, HostedRoles, Member, Quorums, Slot, Status};
+use paxos_core::{Ballot, FrameworkVersion, HostedRoles, Life, Member, Quorums, Slot, Status};
 
 use super::*;
 use crate::pki::credentials::CertificateReport;
@@ -147,6 +147,24 @@ fn a_node_that_answers_may_still_not_count() {
 fn followers_that_do_not_hear_each_other_need_their_leader() {
     let deaf = three().with(3, |it| it.report.status.reached.retain(|node| node.0 != 2));
     deaf.assert_survives(0, &[2, 3]);
+}
+
+#[test]
+fn a_node_without_a_link_to_the_leader_counts_only_if_the_leader_stops() {
+    let apart = three().with(3, |three| three.report.status.reached.retain(|node| node.0 != 1));
+    apart.assert_survives(0, &[1, 3]);
+}
+
+#[test]
+fn a_former_life_is_reported_and_does_not_count() {
+    let rejoined = |life| {
+        Cluster::of(&[Voter, Voter, Witness])
+            .with(2, |two| two.details.lives = [(NodeId(3), Life::FIRST.next().unwrap())].into())
+            .with(3, |three| three.details.life = life)
+    };
+    assert_eq!(rejoined(Some(Life::FIRST)).symptoms(), [Symptom::FormerLife]);
+    rejoined(Some(Life::FIRST)).assert_survives(0, &[3]);
+    rejoined(Life::FIRST.next()).assert_survives(1, &[1, 2, 3]);
 }
 
 #[test]

@@ -115,6 +115,10 @@ impl PeerDialer {
         let too_old = PeerRefusal::Version { ours: shared.hello.version, theirs: hello.version };
         let version =
             FrameworkVersion::negotiate(hello.version).ok_or(DialError::Refused(too_old))?;
+        if shared.peers.is_former_life(state.peer, hello.incarnation) {
+            Close::FORMER_LIFE.apply(&connection);
+            return Err(DialError::Failed("only a former life of it answers".to_owned()));
+        }
         Ok(Dialed { connection, incarnation: hello.incarnation, version })
     }
 

@@ -9,7 +9,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use paxos_core::{ExtendedMessage, Measurements, Message, NodeId, Slot, VersionEnvelope};
+use paxos_core::{
+    Configurations, ExtendedMessage, FrameworkVersion, Measurements, Message, NodeId, Slot,
+    VersionEnvelope,
+};
 use tokio::sync::{Notify, watch};
 
 use crate::endpoint::dial::link_state::LinkState;
@@ -202,4 +205,18 @@ impl Links {
     pub fn report(&self) -> BTreeMap<NodeId, LinkReport> {
         self.open.lock().iter().map(|(peer, link)| (*peer, link.report())).collect()
     }
+}
+
+/// Closes the connections to and from the lives that the newest membership has replaced.
+pub fn end_former_lives(links: &Links, configurations: &Configurations) {
+    let Some(shared) = links.shared.upgrade() else { return };
+    for member in configurations.newest().1.members.keys() {
+        shared.peers.set_life(*member, configurations.newest_life(*member));
+    }
+}
+
+/// The version that each link has negotiated, if it is up.
+pub fn peer_versions(links: &Links) -> BTreeMap<NodeId, FrameworkVersion> {
+    let version = |link: &Link| link.state.up.lock().as_ref().map(|(_, version)| *version);
+    links.open.lock().iter().filter_map(|(peer, link)| Some((*peer, version(link)?))).collect()
 }

@@ -133,8 +133,8 @@ async fn wait_for_end(
     }
 }
 
-/// Returns when the peer connects with a higher incarnation. The connection to its previous process
-/// is dead, but the idle timeout would detect that late.
+/// Returns when the peer connects with a higher incarnation, or has rejoined. The connection to its
+/// previous process is useless, but the idle timeout would detect that late or never.
 async fn wait_for_restart(
     shared: &Shared,
     state: &LinkState,
@@ -146,6 +146,9 @@ async fn wait_for_restart(
         seen.as_mut().enable();
         if shared.peers.has_restarted(state.peer, incarnation) {
             return "the peer has restarted".to_owned();
+        }
+        if shared.peers.is_former_life(state.peer, incarnation) {
+            return "the peer has rejoined".to_owned();
         }
         seen.await;
         state.forget_copies();

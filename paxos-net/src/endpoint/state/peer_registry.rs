@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use paxos_core::NodeId;
+use paxos_core::{Life, NodeId};
 use quinn::Connection;
 use tokio::sync::Notify;
 
@@ -16,6 +16,8 @@ use crate::wire::receipts::{LaneBytes, ReadBytes};
 pub(crate) struct PeerRegistry {
     /// The incarnation in which each peer connected last.
     incarnations: Mutex<BTreeMap<NodeId, u64>>,
+    /// The life of each member.
+    lives: Mutex<BTreeMap<NodeId, Life>>,
     connections: Mutex<BTreeMap<NodeId, Connection>>,
     /// What was read from the last connection of each peer.
     read: Mutex<BTreeMap<NodeId, Arc<ReadBytes>>>,
@@ -37,7 +39,35 @@ impl PeerRegistry {
         if let Some(older) = self.connections.lock().insert(peer, connection.clone()) {
             Close::REPLACED.apply(&older);
         }
+        // The life may have ended since the hello was checked.
+        self.disconnect_former_life(peer);
         // The peer is reachable, so a link that waits to dial it can do so now.
+        self.wake_link(peer);
+    }
+
+    /// Closes the connections to and from the lives of a peer before this one. Such a life dials
+    /// again, is refused, and stops.
+    pub(crate) fn set_life(&self, peer: NodeId, life: Life) {
+        let before = self.lives.lock().insert(peer, life).unwrap_or(Life::FIRST);
+        if before != life {
+            self.disconnect_former_life(peer);
+            self.wake_link(peer);
+        }
+    }
+
+    /// Whether a later life has replaced this incarnation of a peer.
+    pub(crate) fn is_former_life(&self, peer: NodeId, incarnation: u64) -> bool {
+        self.lives.lock().get(&peer).is_some_and(|life| Life::of(incarnation) < *life)
+    }
+
+    fn disconnect_former_life(&self, peer: NodeId) {
+        let connected = self.incarnations.lock().get(&peer).copied();
+        if connected.is_some_and(|incarnation| self.is_former_life(peer, incarnation)) {
+            self.disconnect(peer, Close::FORMER_LIFE);
+        }
+    }
+
+    fn wake_link(&self, peer: NodeId) {
         if let Some(notify) = self.seen.lock().get(&peer) {
             notify.notify_waiters();
         }

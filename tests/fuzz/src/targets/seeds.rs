@@ -12,10 +12,10 @@ use paxos_actors::log::{MemoryDisk, Snapshots};
 use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
-    AcceptorMessage, Ballot, Batch, ElectionMessage, ExtendedEntry, ExtendedMessage,
-    FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation, Origin, Outcome,
-    ReadLevel, Reconfigure, Record, RunAncestry, SessionId, Slot, StateMachine, Synced, Time,
-    Value, VersionEnvelope,
+    AcceptorMessage, Ballot, Batch, Configurations, ElectionMessage, ExtendedEntry,
+    ExtendedMessage, FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation,
+    Origin, Outcome, ReadLevel, Reconfigure, Record, RunAncestry, SessionId, Slot, StateMachine,
+    Synced, Time, Value, VersionEnvelope,
 };
 use paxos_net::Codec;
 use paxos_net::frame::{self, PEER_FRAME_MAX};
@@ -149,6 +149,13 @@ fn peer_frames() -> Vec<Vec<u8>> {
         frames(&VersionEnvelope::new(
             FrameworkVersion::V2,
             ExtendedMessage::AskVersions { round: (1, 2) },
+        )),
+        frames(&VersionEnvelope::new(
+            FrameworkVersion::V4,
+            ExtendedMessage::Members {
+                configurations: Configurations::genesis(membership::<Counters>()),
+                settled: true,
+            },
         )),
         frames(&Relay::Requests(vec![Forwarded { identity, connection: 3, request }])),
     ]

@@ -164,6 +164,8 @@ async fn up_to_date(
     timeout: Duration,
 ) -> anyhow::Result<NodeId> {
     let members = client.members_at(next).await?.membership;
+    // An adaptive timeout now follows the pace of the nodes.
+    let timeout = timeout.max(client.timeout());
     let began = Instant::now();
     let mut deadline = began + timeout;
     let mut waiting = JoinSet::new();
@@ -234,7 +236,7 @@ async fn copy_from(
 ) -> anyhow::Result<Spool> {
     save(client, node, end, timeout, output).await?;
     let chunk_at = async |end, offset| {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.max(client.timeout());
         loop {
             match client.snapshot_chunk(node, end, offset).await {
                 Err(ClientError::Busy) if Instant::now() < deadline => sleep(BUSY_PAUSE).await,

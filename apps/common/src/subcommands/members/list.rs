@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use paxos_core::{Member, MemberRole, NodeId};
+use paxos_core::{Member, MemberRole, NodeId, Slot};
 use paxos_net::Client;
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
@@ -87,7 +87,8 @@ impl Listed {
         };
         Listed {
             from: report.from.0,
-            in_force: report.next >= report.from,
+            // A witness applies no slots.
+            in_force: report.next >= report.from || (report.settled && report.from > Slot::FIRST),
             settled: report.settled,
             phase1: quorums.phase1(),
             phase2: quorums.phase2(),
@@ -125,7 +126,7 @@ impl Listed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_core::{Membership, Slot};
+    use paxos_core::Membership;
 
     fn report(settled: bool) -> MembersReport {
         let voters = (1..=3).map(|id| (NodeId(id), format!("h{id}:7400")));

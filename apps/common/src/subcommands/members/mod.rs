@@ -3,7 +3,6 @@
 mod list;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::builder::TypedValueParser;
@@ -11,18 +10,17 @@ use clap::{Args, Subcommand};
 use paxos_actors::log::DataIdentity;
 use paxos_actors::{ClusterFile, ClusterFileError};
 use paxos_core::{MemberRole, Membership, NodeId, Quorums, Slot};
-use paxos_net::Symptom;
 use paxos_net::client::{Client, ClientConfig, ClientError};
+use paxos_net::internal::shortfall_of_running;
 use paxos_net::protocol::MembersReport;
 use serde::Serialize;
 
-use crate::cli::app::poll;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::{Common, one_of, with_client};
 use crate::cli::output::Output;
 use crate::subcommands::certs::load_authority;
 use crate::subcommands::quorums::{node_list, tolerance};
-use crate::subcommands::time_limit::within;
+use crate::subcommands::time_limit::poll_patiently;
 
 #[doc(hidden)]
 pub use crate::compat::in_members::*;
@@ -516,23 +514,14 @@ async fn wait_until_settled(
         let now = client.members().await.ok()?;
         (now.from >= from && now.settled).then_some(())
     };
-    let settled = match common.timeout_round_trips() {
-        0 => poll(common.timeout, settled).await.is_some(),
-        _ => within(client, common.timeout, poll(Duration::MAX, settled)).await.is_some(),
-    };
+    let settled = poll_patiently(client, common.timeout, settled).await.is_some();
     let warning = if is_forced { shortfall(client, &next).await } else { None };
     Changed { from: from.0, settled, node: None, folder: None, quorums: next.quorums, warning }
 }
 
 /// Describes what the members that work now lack to run the cluster.
 async fn shortfall(client: &Client, members: &Membership) -> Option<String> {
-    let health = client.health().await;
-    let faults = [Symptom::Forked, Symptom::DiskHung, Symptom::DiskStalled, Symptom::DiskFull];
-    let works = |node: &NodeId| {
-        let mut own = health.findings.iter().filter(|it| it.node == Some(*node));
-        health.details.contains_key(node) && !own.any(|it| faults.contains(&it.symptom))
-    };
-    let (working, missing): (Vec<_>, Vec<_>) = members.members.keys().copied().partition(works);
-    let (shortfall, missing) = (members.shortfall(&working)?, node_list(&missing));
+    let (shortfall, missing) = shortfall_of_running(&client.health().await, members)?;
+    let missing = node_list(&missing);
     Some(format!("the nodes that work now have {shortfall}: start or repair {missing}"))
 }

@@ -1,49 +1,52 @@
-//! The guard of membership changes: the leader proposes one only if the cluster works afterwards.
+//! The guard: the leader proposes a membership change, or begins an operator's transfer, only if
+//! the cluster works afterwards.
 //!
-//! Heartbeats alone do not show that: a node may have failed just before the request, and an idle
-//! disk may hang unnoticed. So the leader proposes an empty batch, the probe. It counts only the
-//! members that then report that they have synced and learned this slot.
+//! Heartbeats alone do not show that: a node or a link may have failed just before the request, and
+//! an idle disk may hang unnoticed. So the leader surveys the links after the request. For a change
+//! it also proposes an empty batch, the probe. It counts only the members that then report that
+//! they have synced and learned this slot.
+//!
+//! Each time limit here is a floor, and grows with the pace of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{
-    Configurations, Heartbeat, LocalMessage, MemberRole, NodeId, Origin, Proposal, Reconfigure,
-    Slot, Time,
-};
+use paxos_core::{LocalMessage, NodeId, Origin, Proposal, Reconfigure, Slot, Time};
 use paxos_net::protocol::{Call, Refused, Response};
 
-use super::readiness::{MemberCondition, Readiness};
-use super::{GatewayAction, RequestTable};
-use crate::actors::gateway::pending::Connection;
+use super::readiness::Readiness;
+use super::transfers::HeldTransfer;
+use super::{GatewayAction, LeaderEvidence, RequestTable};
+use crate::actors::gateway::pending::{Connection, Pending};
 
-/// The probe is repeated at this interval, because no `Accept` is repeated for a chosen slot.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The probe and the survey are repeated at this interval. No `Accept` is repeated for a chosen
+/// slot, and a round can be dropped.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A change waits this long for a silent node, which may be starting. It waits for a lagging node
-/// until the deadline of its request.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A change waits this long for a silent node or link, because the node may be starting. It waits
+/// for a lagging node until the deadline of its request.
+const SILENCE_MIN: Duration = Duration::from_secs(3);
 
-/// While a change waits, members must keep up with the copies of the probe that are this old.
-const LAG_MAX: Duration = Duration::from_secs(5);
+/// The same for a transfer.
+const TRANSFER_SILENCE_MIN: Duration = Duration::from_secs(1);
 
-/// A learner does not confirm its sync of the probe. Within this time it reports one that hangs.
-const STALL_NOTICE: Duration = Duration::from_millis(1750);
+/// While a change waits, members must keep up with the probes and rounds that are this old.
+const LAG_MIN: Duration = Duration::from_secs(5);
 
-/// What the leader knows about its cluster.
-#[derive(Debug)]
-pub(crate) struct ClusterEvidence {
-    pub(crate) configurations: Configurations,
-    /// The first slot that this node has not applied.
-    pub(crate) next: Slot,
-    /// The nodes with a recent heartbeat.
-    pub(crate) reached: BTreeSet<NodeId>,
-    /// The last heartbeat of each peer.
-    pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
-    /// Why [`RequestTable::rejoining_node`] cannot rejoin, even if all others work.
-    pub(crate) rejoin_obstacle: Option<String>,
-}
+/// These three times are at least this many times the pace.
+const PACES: u32 = 6;
+
+/// A learner does not confirm its sync of the probe. This long after it has begun the sync, it
+/// reports one that hangs.
+const STALL_NOTICE: Duration = Duration::from_millis(1300);
+
+/// The least time for the way of the probe to a learner, and for the way of that report.
+const STALL_REPORT_MIN: Duration = Duration::from_millis(450);
+
+/// The request of a rejoin has a long timeout, so the guard limits the wait for the probe. No
+/// command can wait longer.
+const REJOIN_PROBE_MAX: Duration = Duration::from_secs(60);
 
 /// The probe for the first waiting change.
 #[derive(Debug)]
@@ -54,23 +57,47 @@ pub(super) struct ChangeProbe {
     repeat_at: Time,
     /// The times and slots of its copies. Members must report the first of them.
     slots: VecDeque<(Time, Slot)>,
+    /// Links must have worked since this time.
+    since: Time,
+    /// The time until the first copy was applied here.
+    took: Option<Duration>,
 }
 
 impl ChangeProbe {
     pub(super) fn add_slot(&mut self, now: Time, ticket: u64, slot: Slot) {
         if ticket == self.ticket {
-            self.slots.retain(|(at, _)| now < at.after(LAG_MAX));
             self.slots.push_back((now, slot));
         }
+    }
+
+    /// Notes when the first copy is applied, and drops those that all members should have by now.
+    fn update(&mut self, now: Time, evidence: &LeaderEvidence) {
+        let is_applied =
+            |copy: Option<&(Time, Slot)>| copy.is_some_and(|(_, slot)| *slot < evidence.next);
+        if self.took.is_none() && is_applied(self.slots.front()) {
+            self.took = Some(now.since(self.began));
+        }
+        let lag_max = self.lag_max(evidence);
+        while is_applied(self.slots.get(1)) && self.slots[0].0.after(lag_max) <= now {
+            self.since = self.slots[0].0;
+            self.slots.pop_front();
+        }
+    }
+
+    /// An idle cluster has not measured its pace recently, so the probe counts too.
+    fn pace(&self, evidence: &LeaderEvidence) -> Duration {
+        evidence.pace.max(self.took.unwrap_or_default())
+    }
+
+    fn lag_max(&self, evidence: &LeaderEvidence) -> Duration {
+        LAG_MIN.max(PACES * self.pace(evidence))
     }
 }
 
 impl RequestTable {
-    /// Whether a membership change waits for [`Self::guard_change`].
-    pub(crate) fn has_change_to_guard(&self) -> bool {
-        self.queues.first_change().is_some()
-            && self.leader.node() == Some(self.me)
-            && self.proposals.is_log_open()
+    /// Whether a request waits for [`Self::guard_requests`].
+    pub(crate) fn has_request_to_guard(&self) -> bool {
+        self.has_change_to_guard() || self.transfers.first_held().is_some()
     }
 
     /// The node that rejoins by the first waiting change.
@@ -78,9 +105,26 @@ impl RequestTable {
         self.queues.first_change()?.rejoining_node()
     }
 
-    /// Probes the members for the first waiting change, and then queues or refuses it. Call it
-    /// before each tick, which would refuse an expired request without the reason.
-    pub(crate) fn guard_change(&mut self, now: Time, evidence: &ClusterEvidence) {
+    /// Collects evidence for the first waiting change and the first transfer, and then passes or
+    /// refuses them. Call it before each tick, which would refuse an expired request without the
+    /// reason.
+    pub(crate) fn guard_requests(&mut self, now: Time, evidence: &LeaderEvidence) {
+        if self.has_change_to_guard() {
+            self.guard_change(now, evidence);
+        }
+        self.guard_transfer(now, evidence);
+    }
+
+    fn has_change_to_guard(&self) -> bool {
+        self.queues.first_change().is_some()
+            && self.leader.node() == Some(self.me)
+            && self.proposals.is_log_open()
+    }
+
+    fn guard_change(&mut self, now: Time, evidence: &LeaderEvidence) {
+        if let Some(probe) = &mut self.probe {
+            probe.update(now, evidence);
+        }
         let Some(verdict) = self.verdict(now, evidence) else { return self.probe_members(now) };
         let Some(pending) = self.queues.take_first_change() else { return };
         self.probe = None;
@@ -94,83 +138,116 @@ impl RequestTable {
     }
 
     /// `None` while the change has to wait.
-    fn verdict(&self, now: Time, evidence: &ClusterEvidence) -> Option<Result<(), String>> {
+    fn verdict(&self, now: Time, evidence: &LeaderEvidence) -> Option<Result<(), String>> {
         let pending = self.queues.first_change()?;
-        let probe = self.probe.as_ref().filter(|it| it.request == pending.key())?;
+        let probe = self.probe.as_ref().filter(|probe| probe.request == pending.key())?;
+        let waited = now.since(probe.began);
+        let rejoining = pending.rejoining_node();
         // With the probe, this node has applied all changes that preceded the request.
-        let (_, slot) = *probe.slots.front().filter(|(_, slot)| *slot < evidence.next)?;
+        let Some(took) = probe.took else {
+            let gives_up = rejoining.is_some() && waited >= REJOIN_PROBE_MAX;
+            return gives_up
+                .then(|| Err("the cluster chooses no commands: see `status`".to_owned()));
+        };
+        if let Some(why) = rejoining.and_then(|node| evidence.refuse_rejoin(node)) {
+            return Some(Err(why));
+        }
+        let change = self.change_of(pending)?;
+        // The replicas reject an invalid change, with their own reason.
+        if evidence.configurations.changed(change.base, &change).is_err() {
+            return Some(Ok(()));
+        }
+        let next = &change.membership;
+        let (_, slot) = *probe.slots.front()?;
+        let readiness = Readiness::new(evidence.present(), evidence.since(probe.since, Some(slot)));
+        let verdict = match rejoining {
+            Some(_) => readiness.check_rejoin().and_then(|()| has_time_for(now, pending, took)),
+            None => readiness.check(next),
+        };
+        let pace = probe.pace(evidence);
+        let patience = match verdict {
+            Ok(()) if readiness.relies_on_learner(next) => {
+                STALL_NOTICE + STALL_REPORT_MIN.max(took + evidence.report_time)
+            }
+            Ok(()) => Duration::ZERO,
+            Err(_) if !readiness.suffices_after_catching_up(next) => SILENCE_MIN.max(PACES * pace),
+            // The node asks again. Until then, other changes get their turn.
+            Err(_) if rejoining.is_some() => probe.lag_max(evidence),
+            Err(_) => Duration::MAX,
+        };
+        (waited >= patience || pending.deadline <= now).then_some(verdict)
+    }
+
+    fn change_of(&self, pending: &Pending) -> Option<Reconfigure> {
         let Call::Reconfigure { base, membership } = &pending.call else { return None };
-        let change = Reconfigure {
+        Some(Reconfigure {
             base: *base,
             membership: (**membership).clone(),
             origin: Origin { node: self.me, incarnation: self.incarnation, number: 0 },
             by: pending.identity.to_string(),
-        };
-        let rejoining = pending.rejoining_node();
-        if let Some(why) = rejoining.and_then(|node| evidence.refuse_rejoin(self.me, node)) {
-            return Some(Err(why));
-        }
-        // The replicas reject an invalid change, with their own reason.
-        if evidence.configurations.changed(*base, &change).is_err() {
-            return Some(Ok(()));
-        }
-        let present = &evidence.configurations.newest().1;
-        let readiness =
-            Readiness::new(present, |node, role| evidence.condition(self.me, node, role, slot));
-        let verdict = match rejoining {
-            Some(_) => readiness.check_rejoin(),
-            None => readiness.check(membership),
-        };
-        let waited = now.since(probe.began);
-        let is_certain = match verdict {
-            Ok(()) => waited >= STALL_NOTICE || !readiness.relies_on_learner(membership),
-            Err(_) => waited >= SILENCE_MAX && !readiness.suffices_after_catching_up(membership),
-        };
-        (is_certain || pending.deadline <= now).then_some(verdict)
+        })
     }
 
     fn probe_members(&mut self, now: Time) {
-        let Some(request) = self.queues.first_change().map(|it| it.key()) else { return };
-        let mut probe = self.probe.take().filter(|it| it.request == request).unwrap_or_else(|| {
-            let ticket = self.next_ticket();
-            ChangeProbe { request, ticket, began: now, repeat_at: now, slots: VecDeque::new() }
-        });
+        let Some(request) = self.queues.first_change().map(Pending::key) else { return };
+        let mut probe = match self.probe.take() {
+            Some(probe) if probe.request == request => probe,
+            _ => ChangeProbe {
+                request,
+                ticket: self.next_ticket(),
+                began: now,
+                repeat_at: now,
+                slots: VecDeque::new(),
+                since: now,
+                took: None,
+            },
+        };
+        self.survey_links(now, probe.began);
         if probe.repeat_at <= now {
-            probe.repeat_at = now.after(PROBE_INTERVAL);
-            let (ticket, proposal) = (probe.ticket, Proposal::Commands(Bytes::new()));
-            self.actions.push(GatewayAction::Send(LocalMessage::Propose { ticket, proposal }));
+            probe.repeat_at = now.after(REPEAT_INTERVAL);
+            let proposal = Proposal::Commands(Bytes::new());
+            let message = LocalMessage::Propose { ticket: probe.ticket, proposal };
+            self.actions.push(GatewayAction::Send(message));
         }
         self.probe = Some(probe);
     }
+
+    /// A transfer has no probe, because it must also work while the leader cannot write. The
+    /// election role waits for the successor to catch up.
+    fn guard_transfer(&mut self, now: Time, evidence: &LeaderEvidence) {
+        let Some(HeldTransfer { pending, to, since }) = self.transfers.first_held() else { return };
+        let since = *since;
+        let patience = TRANSFER_SILENCE_MIN.max(PACES * evidence.pace);
+        let is_final = now.since(since) >= patience || pending.deadline <= now;
+        let readiness = Readiness::new(evidence.present(), evidence.since(since, None));
+        let verdict = readiness.choose_successor(self.me, *to);
+        // With further answers, the election role may be free to choose.
+        if verdict != Ok(*to) && !is_final {
+            return self.survey_links(now, since);
+        }
+        let Some(pending) = self.transfers.take_first_held() else { return };
+        match verdict {
+            Ok(to) => self.actions.push(GatewayAction::Send(self.transfers.start(pending, to))),
+            Err(why) => {
+                let why = format!("{} continues to lead: {why}", self.me);
+                self.finish(pending, Response::Refused(Refused::TransferFailed { why }));
+            }
+        }
+    }
+
+    /// Begins a round, unless a recent one has begun at `since` or later.
+    fn survey_links(&mut self, now: Time, since: Time) {
+        if self.surveyed.is_none_or(|last| last < since || last.after(REPEAT_INTERVAL) <= now) {
+            self.surveyed = Some(now);
+            self.actions.push(GatewayAction::Survey(now));
+        }
+    }
 }
 
-impl ClusterEvidence {
-    /// A second process with a wrong data directory must not displace a node that works.
-    fn refuse_rejoin(&self, me: NodeId, node: NodeId) -> Option<String> {
-        let runs = node == me || self.reached.contains(&node);
-        let text = || format!("node {} still runs as another process: stop one of them", node.0);
-        self.rejoin_obstacle.clone().or_else(|| runs.then(text))
+/// A life is lost if its answer comes too late. Nodes of release 0.3.0 allow little time.
+fn has_time_for(now: Time, rejoin: &Pending, commit_time: Duration) -> Result<(), String> {
+    if now.after(2 * commit_time) > rejoin.deadline {
+        return Err("the cluster is too slow to answer within the time of the request".to_owned());
     }
-
-    fn condition(
-        &self,
-        me: NodeId,
-        node: NodeId,
-        role: MemberRole,
-        probe: Slot,
-    ) -> MemberCondition {
-        if node == me {
-            return MemberCondition::Ready;
-        }
-        let follows = |last: &&Heartbeat| last.leader.is_some_and(|ballot| ballot.node == me);
-        let last = self.heartbeats.get(&node).filter(|_| self.reached.contains(&node));
-        match last.filter(follows) {
-            None => MemberCondition::Unreachable,
-            Some(last) if last.full => MemberCondition::Full,
-            Some(last) if role.learns() && last.next <= probe => MemberCondition::Lagging,
-            Some(last) if role.accepts() && last.synced.next <= probe => MemberCondition::Unsynced,
-            Some(last) if role.leads() && !last.can_lead => MemberCondition::CannotLead,
-            Some(_) => MemberCondition::Ready,
-        }
-    }
+    Ok(())
 }

@@ -1,0 +1,122 @@
+//! Collects the evidence for the guard, and takes part in the surveys of links.
+
+use std::time::Duration;
+
+use actix::{Context, Handler};
+use paxos_core::internal::{SurveyAnswer, SurveyRound};
+use paxos_core::{ExtendedInput, ExtendedMessage, FrameworkVersion, LinkMeasurement, NodeId, Time};
+use paxos_net::internal::{has_small_mtu, peer_versions};
+
+use super::GatewayActor;
+use super::link_survey::OwnLinks;
+use super::request_table::LeaderEvidence;
+use crate::runtime::messages::SurveyMessage;
+use crate::runtime::peers::Peers;
+use crate::runtime::rejoins;
+
+impl GatewayActor {
+    /// Lets the guard decide about waiting changes and transfers.
+    pub(super) fn guard_requests(&mut self, now: Time) {
+        let Some(peers) = self.router.peers.get() else { return };
+        if !self.request_table.has_request_to_guard() {
+            return;
+        }
+        let known = peers.known();
+        let obstacle = |node| rejoins::obstacle(&self.router, &known, node);
+        let links = self.own_links(peers);
+        let mut answers = self.survey.answers().clone();
+        answers.extend(self.own_answer(&links).map(|answer| (self.router.me, answer)));
+        let measured = self.router.upkeep.status().links.clone();
+        let farthest = measured.links().values().map(LinkMeasurement::distance).max();
+        let evidence = LeaderEvidence {
+            me: self.router.me,
+            rejoin_obstacle: self.request_table.rejoining_node().and_then(obstacle),
+            configurations: known.configurations,
+            next: self.next,
+            reached: self.reached.clone(),
+            heartbeats: peers.heartbeats.lock().clone(),
+            answers,
+            old: links.old,
+            report_time: farthest.unwrap_or_default() + self.heartbeat_interval,
+            pace: self.router.slot_time() + self.heartbeat_interval,
+        };
+        self.request_table.guard_requests(now, &evidence);
+    }
+
+    /// Sends a new round to all peers, if this node still leads.
+    pub(super) fn begin_survey(&mut self, began: Time) {
+        let Some(peers) = self.router.peers.get() else { return };
+        if let Some(ballot) = self.ballot.filter(|ballot| ballot.node == self.router.me) {
+            let round = SurveyRound { ballot, began };
+            self.survey.begin(round);
+            self.survey.retain(&peers.links.peers());
+            self.send_to_all(peers, round);
+        }
+    }
+
+    fn on_round(&mut self, from: NodeId, round: SurveyRound) {
+        let Some(peers) = self.router.peers.get() else { return };
+        let links = self.own_links(peers);
+        let reaction = self.survey.on_round(from, round, &links);
+        if reaction.passes_on {
+            self.survey.retain(&peers.links.peers());
+            self.send_to_all(peers, round);
+        }
+        if reaction.answers
+            && let Some(answer) = self.own_answer(&links)
+        {
+            peers.links.send_extended(round.ballot.node, &ExtendedMessage::Surveyed(answer));
+        }
+    }
+
+    fn send_to_all(&self, peers: &Peers, round: SurveyRound) {
+        let message =
+            ExtendedMessage::Survey { round, write_time: self.router.load.steady_write_time() };
+        for peer in peers.links.peers() {
+            peers.links.send_extended(peer, &message);
+        }
+    }
+
+    /// An election may follow a survey. The roles then allow for the slowest disk that it has found.
+    pub(super) fn note_write_time(&mut self, now: Time, write_time: Duration) {
+        if let Some(slowest) = self.survey.slowest_write(now, write_time) {
+            self.router.send_to_roles(ExtendedInput::WriteTime(slowest));
+        }
+    }
+
+    fn own_answer(&self, links: &OwnLinks) -> Option<SurveyAnswer> {
+        self.survey.answer(links, self.router.load.is_log_stalled())
+    }
+
+    fn own_links(&self, peers: &Peers) -> OwnLinks {
+        let mut links = OwnLinks::default();
+        let mut versions = peer_versions(&peers.links);
+        versions.retain(|peer, _| self.reached.contains(peer));
+        for (peer, version) in versions {
+            if version < FrameworkVersion::V4 {
+                links.old.insert(peer);
+            } else {
+                links.awaited.insert(peer);
+            }
+        }
+        let reports = peers.links.report().into_iter();
+        links.narrow =
+            reports.filter(|(_, link)| has_small_mtu(link)).map(|(peer, _)| peer).collect();
+        links
+    }
+}
+
+impl Handler<SurveyMessage> for GatewayActor {
+    type Result = ();
+
+    fn handle(&mut self, message: SurveyMessage, _: &mut Context<Self>) {
+        match message {
+            SurveyMessage::Round { from, round, write_time } => {
+                self.on_round(from, round);
+                let own = self.router.load.steady_write_time();
+                self.note_write_time(self.router.clock.now(), write_time.max(own));
+            }
+            SurveyMessage::Answer(from, answer) => self.survey.on_answer(from, answer),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Finds out which nodes hear each other, for the guard of the leader.
+//!
+//! The leader sends a round to its peers, and each node sends a new round on to all of its own
+//! peers. Each node then answers from which peers the rounds have arrived. A link that failed just
+//! before the first round therefore never counts as working.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use paxos_core::internal::{SurveyAnswer, SurveyRound};
+use paxos_core::{NodeId, Time};
+
+/// A reported time for a write counts for this long, and for as long as this many such writes take.
+/// By then, a transfer or the removal of a leader is over.
+const WRITE_TIME_KEPT: Duration = Duration::from_secs(10);
+const KEPT_WRITES: u32 = 30;
+
+/// A command needs two writes, and waits for at most 60 s.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The part of one node in the surveys of the newest ballot. Pure, like a role.
+#[derive(Debug, Default)]
+pub(super) struct LinkSurvey {
+    round: Option<SurveyRound>,
+    /// For each peer: when the newest round that arrived from it began.
+    heard: BTreeMap<NodeId, Time>,
+    /// On the leader: the last answer of each peer.
+    answers: BTreeMap<NodeId, SurveyAnswer>,
+    /// The longest time for a write to a log that a round has reported, and until when it counts.
+    slowest_write: (Duration, Time),
+}
+
+/// The messages that a node has to send after a round has arrived.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SurveyReaction {
+    /// The round goes to all peers.
+    pub(super) passes_on: bool,
+    /// An answer goes to the leader.
+    pub(super) answers: bool,
+}
+
+/// The links of a node, as far as a survey cannot show them.
+#[derive(Debug, Default)]
+pub(super) struct OwnLinks {
+    /// The peers that send heartbeats, and take part in surveys.
+    pub(super) awaited: BTreeSet<NodeId>,
+    /// The peers that send heartbeats, but run a release without surveys.
+    pub(super) old: BTreeSet<NodeId>,
+    /// The peers that only small packets reach.
+    pub(super) narrow: BTreeSet<NodeId>,
+}
+
+impl LinkSurvey {
+    /// Makes this round the newest one, unless it is outdated. Returns whether it is new.
+    pub(super) fn begin(&mut self, round: SurveyRound) -> bool {
+        if self.round >= Some(round) {
+            return false;
+        }
+        if self.round.is_some_and(|last| last.ballot != round.ballot) {
+            self.heard.clear();
+            self.answers.clear();
+        }
+        self.round = Some(round);
+        true
+    }
+
+    /// A round has arrived. The node answers each round of the leader, and once more as soon as it
+    /// has heard all peers. So a survey of a healthy cluster needs one round.
+    pub(super) fn on_round(
+        &mut self,
+        from: NodeId,
+        round: SurveyRound,
+        links: &OwnLinks,
+    ) -> SurveyReaction {
+        let passes_on = self.begin(round);
+        if self.round.is_some_and(|newest| newest.ballot != round.ballot) {
+            return SurveyReaction::default();
+        }
+        let heard = self.heard.entry(from).or_default();
+        *heard = round.began.max(*heard);
+        let is_complete =
+            links.awaited.iter().all(|peer| self.heard.get(peer) >= Some(&round.began));
+        SurveyReaction { passes_on, answers: from == round.ballot.node || is_complete }
+    }
+
+    /// The answer of this node; `None` before the first round.
+    pub(super) fn answer(&self, links: &OwnLinks, is_log_stalled: bool) -> Option<SurveyAnswer> {
+        let SurveyRound { ballot, began } = self.round?;
+        let mut heard = self.heard.clone();
+        heard.extend(links.old.iter().map(|peer| (*peer, began)));
+        heard.retain(|peer, _| !links.narrow.contains(peer));
+        Some(SurveyAnswer { ballot, heard, is_log_stalled })
+    }
+
+    pub(super) fn on_answer(&mut self, from: NodeId, answer: SurveyAnswer) {
+        if self.round.is_some_and(|round| round.ballot == answer.ballot) {
+            self.answers.insert(from, answer);
+        }
+    }
+
+    /// A node has reported this time for a write. Returns the slowest recent one if it has changed.
+    pub(super) fn slowest_write(&mut self, now: Time, reported: Duration) -> Option<Duration> {
+        let (before, until) = self.slowest_write;
+        let reported = reported.min(WRITE_TIME_MAX);
+        if reported >= before || until <= now {
+            self.slowest_write = (reported, now.after(WRITE_TIME_KEPT + KEPT_WRITES * reported));
+        }
+        Some(self.slowest_write.0).filter(|slowest| *slowest != before)
+    }
+
+    /// Forgets the nodes that are no longer peers.
+    pub(super) fn retain(&mut self, peers: &[NodeId]) {
+        self.heard.retain(|node, _| peers.contains(node));
+        self.answers.retain(|node, _| peers.contains(node));
+    }
+
+    pub(super) fn answers(&self) -> &BTreeMap<NodeId, SurveyAnswer> {
+        &self.answers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::Ballot;
+
+    use super::*;
+
+    const LEADER: NodeId = NodeId(1);
+    const PEER: NodeId = NodeId(3);
+
+    fn round(ballot: u64, began: u64) -> SurveyRound {
+        let ballot = Ballot { round: ballot, node: LEADER, incarnation: 1 };
+        SurveyRound { ballot, began: Time(began) }
+    }
+
+    fn reaction(passes_on: bool, answers: bool) -> SurveyReaction {
+        SurveyReaction { passes_on, answers }
+    }
+
+    #[test]
+    fn a_node_passes_each_round_on_once_and_reports_the_newest_one_of_each_peer() {
+        let links = OwnLinks { awaited: [LEADER, PEER].into(), ..OwnLinks::default() };
+        let mut survey = LinkSurvey::default();
+        assert_eq!(survey.on_round(PEER, round(1, 10), &links), reaction(true, false));
+        assert_eq!(survey.on_round(LEADER, round(1, 10), &links), reaction(false, true));
+        assert_eq!(survey.on_round(LEADER, round(1, 20), &links), reaction(true, true));
+        let heard = survey.answer(&links, false).unwrap().heard;
+        assert_eq!(heard, [(LEADER, Time(20)), (PEER, Time(10))].into());
+        assert_eq!(survey.on_round(PEER, round(1, 20), &links), reaction(false, true));
+    }
+
+    #[test]
+    fn the_slowest_write_counts_until_it_expires() {
+        let mut survey = LinkSurvey::default();
+        let second = Duration::from_secs(1);
+        let at = |seconds| Time(0).after(seconds * second);
+        assert_eq!(survey.slowest_write(at(0), second), Some(second));
+        assert_eq!(survey.slowest_write(at(39), Duration::ZERO), None);
+        assert_eq!(survey.slowest_write(at(40), Duration::ZERO), Some(Duration::ZERO));
+        assert_eq!(survey.slowest_write(at(41), Duration::ZERO), None);
+    }
+
+    #[test]
+    fn the_times_of_another_ballot_prove_nothing() {
+        let links = OwnLinks::default();
+        let mut survey = LinkSurvey::default();
+        survey.on_round(PEER, round(1, 900), &links);
+        survey.on_round(LEADER, round(2, 10), &links);
+        assert_eq!(survey.on_round(PEER, round(1, 901), &links), reaction(false, false));
+        assert_eq!(survey.answer(&links, false).unwrap().heard, [(LEADER, Time(10))].into());
+    }
+
+    #[test]
+    fn an_old_peer_counts_by_its_heartbeats_and_a_narrow_link_never() {
+        let links = OwnLinks { old: [PEER].into(), narrow: [LEADER].into(), ..OwnLinks::default() };
+        let mut survey = LinkSurvey::default();
+        survey.on_round(LEADER, round(1, 10), &links);
+        assert_eq!(survey.answer(&links, false).unwrap().heard, [(PEER, Time(10))].into());
+    }
+}

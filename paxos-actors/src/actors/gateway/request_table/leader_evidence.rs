@@ -1,0 +1,90 @@
+//! What the leader knows about its cluster, and the [`ClusterEvidence`] that follows from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use paxos_core::internal::{ClusterEvidence, NodeCondition, SurveyAnswer};
+use paxos_core::{Configurations, Heartbeat, Life, MemberRole, Membership, NodeId, Slot, Time};
+
+/// What the leader knows about its cluster.
+#[derive(Debug)]
+pub(crate) struct LeaderEvidence {
+    pub(crate) me: NodeId,
+    pub(crate) configurations: Configurations,
+    /// The first slot that this node has not applied.
+    pub(crate) next: Slot,
+    /// The nodes with a recent heartbeat.
+    pub(crate) reached: BTreeSet<NodeId>,
+    /// The last heartbeat of each peer.
+    pub(crate) heartbeats: BTreeMap<NodeId, Heartbeat>,
+    /// The last answer of each node in the survey of links, including that of this node.
+    pub(crate) answers: BTreeMap<NodeId, SurveyAnswer>,
+    /// The peers that run a release without surveys.
+    pub(crate) old: BTreeSet<NodeId>,
+    /// See [`NodeDetails::pace`](paxos_net::NodeDetails::pace).
+    pub(crate) pace: Duration,
+    /// The time for a message to the farthest peer, and for its next heartbeat.
+    pub(crate) report_time: Duration,
+    /// Why the node of the first waiting change cannot rejoin, even if all others work.
+    pub(crate) rejoin_obstacle: Option<String>,
+}
+
+impl LeaderEvidence {
+    /// The newest membership.
+    pub(super) fn present(&self) -> &Membership {
+        &self.configurations.newest().1
+    }
+
+    /// The conditions of the members, and the links that have worked since this time. With a
+    /// `probe`, a member must have synced and learned that slot.
+    pub(super) fn since(&self, since: Time, probe: Option<Slot>) -> ClusterEvidence {
+        let mut evidence = ClusterEvidence::default();
+        for (node, member) in &self.present().members {
+            evidence.set_condition(*node, self.condition(*node, member.role, probe));
+            if !self.old.contains(node) {
+                let heard = self.answers.get(node).into_iter().flat_map(|answer| &answer.heard);
+                let recent = heard.filter(|(_, began)| **began >= since);
+                evidence.set_heard(*node, recent.map(|(peer, _)| *peer).collect());
+            }
+        }
+        evidence
+    }
+
+    /// A second process with a wrong data directory must not displace a node that works.
+    pub(super) fn refuse_rejoin(&self, node: NodeId) -> Option<String> {
+        let runs = node == self.me || self.recent_heartbeat(node).is_some();
+        let text = || format!("node {} still runs as another process: stop one of them", node.0);
+        self.rejoin_obstacle.clone().or_else(|| runs.then(text))
+    }
+
+    fn condition(&self, node: NodeId, role: MemberRole, probe: Option<Slot>) -> NodeCondition {
+        if node == self.me {
+            return NodeCondition::Ready;
+        }
+        let follows = |last: &&Heartbeat| last.leader.is_some_and(|ballot| ballot.node == self.me);
+        let Some(last) = self.recent_heartbeat(node).filter(follows) else {
+            return NodeCondition::Unreachable;
+        };
+        let is_unsynced = match probe {
+            Some(probe) => role.accepts() && last.synced.next <= probe,
+            None => self.answers.get(&node).is_some_and(|answer| answer.is_log_stalled),
+        };
+        if Life::of(last.incarnation) < self.configurations.newest_life(node) {
+            NodeCondition::FormerLife
+        } else if last.full {
+            NodeCondition::Full
+        } else if role.learns() && probe.is_some_and(|probe| last.next <= probe) {
+            NodeCondition::Lagging
+        } else if is_unsynced {
+            NodeCondition::Unsynced
+        } else if role.leads() && !last.can_lead {
+            NodeCondition::CannotLead
+        } else {
+            NodeCondition::Ready
+        }
+    }
+
+    fn recent_heartbeat(&self, node: NodeId) -> Option<&Heartbeat> {
+        self.heartbeats.get(&node).filter(|_| self.reached.contains(&node))
+    }
+}

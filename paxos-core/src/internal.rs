@@ -1,0 +1,4 @@
+//! Items that only the crates of this workspace need. They can change in any release.
+
+pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
+pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};

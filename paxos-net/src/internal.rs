@@ -1,0 +1,5 @@
+//! Items that only the crates of this workspace need. They can change in any release.
+
+pub use crate::client::health::{has_small_mtu, shortfall_of_running};
+pub use crate::client::pace::measured_timeout;
+pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
