@@ -470,6 +470,11 @@ pub fn address_of(node: NodeId) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, node.0 as u8))
 }
 
+/// The address of a second host of a node.
+pub(crate) fn address_of_spare(node: NodeId) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 0, 2, node.0 as u8))
+}
+
 /// The address of a client.
 pub fn address_of_client(number: u64) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 1, number as u8))

@@ -1,5 +1,6 @@
 //! The simulated duration of disk syncs.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,26 +19,27 @@ pub type NextStall = Arc<Mutex<Option<Duration>>>;
 
 /// Generates the durations of syncs for all disks of a run.
 pub struct Syncs {
-    duration_max: Duration,
+    durations: Range<Duration>,
     slow: Arc<AtomicBool>,
     slowed: Arc<AtomicU64>,
 }
 
 impl Syncs {
-    /// A sync takes up to `duration_max`. With `slow`, several in a row sometimes take ten times as
-    /// long.
-    pub fn new(duration_max: Duration, slow: bool) -> Self {
-        Syncs { duration_max, slow: Arc::new(AtomicBool::new(slow)), slowed: Arc::default() }
+    /// A sync takes one of these durations. With `slow`, several in a row sometimes take ten times
+    /// as long.
+    pub fn new(durations: Range<Duration>, slow: bool) -> Self {
+        Syncs { durations, slow: Arc::new(AtomicBool::new(slow)), slowed: Arc::default() }
     }
 
     /// The generator for one disk.
     pub fn for_disk(&self, seed: u64, next_stall: &NextStall) -> Box<dyn FnMut() -> Duration> {
         let next_stall = next_stall.clone();
         let (mut random, mut slow_syncs_left) = (Random::new(seed), 0);
-        let Syncs { duration_max, slow, slowed } = self;
-        let (duration_max, slow, slowed) = (*duration_max, slow.clone(), slowed.clone());
+        let Range { start, end } = self.durations;
+        let slow = self.slow.clone();
+        let slowed = self.slowed.clone();
         Box::new(move || {
-            let duration = random.duration_below(duration_max);
+            let duration = start + random.duration_below(end - start);
             if let Some(stall) = next_stall.lock().take() {
                 return stall;
             }

@@ -16,6 +16,7 @@ mod old_disks;
 mod operators;
 mod overload;
 mod planned_steps;
+mod procedures;
 mod read_rounds;
 mod rejoins;
 mod rights;

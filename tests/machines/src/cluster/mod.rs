@@ -4,6 +4,7 @@ mod clients;
 mod database;
 mod faults;
 mod links;
+mod members;
 mod monitor;
 mod spec;
 
@@ -24,7 +25,7 @@ use paxos_actors::{
     ClusterFile, Environment, Failure, NodeConfig, NodeHandle, NodeSettings, NodeStep, Observer,
     StartError, Writes,
 };
-use paxos_core::{Ballot, Election, NodeId, Random, Recovered, Time};
+use paxos_core::{Ballot, Election, MemberRole, NodeId, Random, Recovered, Time};
 use paxos_net::{Client, Entropy, Network};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout_at};
@@ -71,6 +72,7 @@ struct Machine {
     disk: Arc<Mutex<MemoryDisk>>,
     database: Option<TempDir>,
     clock: RuntimeClock,
+    file: ClusterFile,
     settings: NodeSettings,
     /// The duration of the next write, if the disk stalls.
     next_stall: NextStall,
@@ -100,8 +102,8 @@ impl VirtualCluster {
     ) -> Result<(Self, Arc<Mutex<M>>), String> {
         let mut random = Random::new(seed);
         let mut nodes = BTreeMap::new();
-        for node in spec.genesis.members.keys() {
-            nodes.insert(*node, Machine::new(&spec, *node, &trace, &mut random)?);
+        for (node, member) in &spec.genesis.members {
+            nodes.insert(*node, Machine::new(&spec, *node, member.role, &trace, &mut random)?);
         }
         let clock = |machine: &Machine| Clock::Runtime(machine.clock.clone());
         let clocks = nodes.iter().map(|(node, machine)| (*node, clock(machine))).collect();
@@ -112,7 +114,7 @@ impl VirtualCluster {
             monitor: monitor.clone(),
             nodes,
             random,
-            syncs: Syncs::new(spec.sync, spec.slow_syncs),
+            syncs: Syncs::new(spec.sync_min..spec.sync, spec.slow_syncs),
             spec,
             torn: 0,
             admin: None,
@@ -235,7 +237,7 @@ impl VirtualCluster {
             let copy = database::copy_of(machine.database.take()).map_err(|it| it.to_string())?;
             folder.push(machine.database.insert(copy).path());
         }
-        let config = NodeConfig::new(self.spec.file.clone(), node, folder);
+        let config = NodeConfig::new(machine.file.clone(), node, folder);
         match (self.spec.start)(environment, config, machine.settings.clone()) {
             Ok(_) if machine.damaged => Err(format!("recovery: {node} starts from a damaged disk")),
             Ok(started) => {
@@ -392,13 +394,14 @@ impl Machine {
     fn new(
         spec: &ClusterSpec,
         node: NodeId,
+        role: MemberRole,
         trace: &Trace,
         random: &mut Random,
     ) -> Result<Self, String> {
         let mut disk = MemoryDisk::new().shared();
-        let (genesis, role) = (spec.genesis.clone(), spec.genesis.members[&node].role);
-        let format = if spec.upgrades { log::format } else { log::format_for_new_cluster };
-        let identity = DataIdentity { cluster: CLUSTER, node, genesis, role };
+        let is_new = !spec.upgrades && spec.genesis.members.contains_key(&node);
+        let format = if is_new { log::format_for_new_cluster } else { log::format };
+        let identity = DataIdentity { cluster: CLUSTER, node, genesis: spec.genesis.clone(), role };
         format(&mut disk, &identity).map_err(|error| error.to_string())?;
         let rate = if spec.drift { 500 + random.below(1001) } else { 1000 };
         let clock = RuntimeClock::new(trace.since(), rate);
@@ -409,6 +412,7 @@ impl Machine {
             disk,
             database: None,
             clock,
+            file: spec.file.clone(),
             settings: spec.settings.clone(),
             next_stall: Arc::default(),
             expected_fault: None,

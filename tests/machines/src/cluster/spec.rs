@@ -1,12 +1,14 @@
 //! The machines and the configuration of a cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use paxos_actors::internal::Rejoin;
 use paxos_actors::{
     ClusterFile, Environment, Node, NodeConfig, NodeHandle, NodeSettings, StartError,
 };
 use paxos_core::{Membership, NodeId, StateMachine};
-use paxos_net::ClientConfig;
+use paxos_net::{ClientConfig, Credentials};
 
 use crate::credentials::CLUSTER;
 use crate::switch::address_of;
@@ -16,6 +18,9 @@ const PORT: u16 = 7400;
 
 /// Small, so that the log uses many segments.
 const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Receives each reason for which a node waits to rejoin.
+type WaitReport = Box<dyn Fn(&str) + Send + Sync>;
 
 /// The machines and the configuration of a cluster.
 #[derive(Clone, Debug)]
@@ -28,10 +33,14 @@ pub struct ClusterSpec {
     pub settings: NodeSettings,
     /// Starts a node of the service.
     pub start: fn(Environment, NodeConfig, NodeSettings) -> Result<NodeHandle, StartError>,
+    /// Prepares the rejoin of a node of the service.
+    pub rejoin: fn(NodeConfig, Credentials, PathBuf, WaitReport) -> Rejoin,
     /// Whether the service has a database. Each machine then has a real, temporary folder for it.
     pub has_database: bool,
     /// Whether the cluster begins with the formats of release 056cc99, and upgrades itself.
     pub upgrades: bool,
+    /// The shortest duration of a sync.
+    pub sync_min: Duration,
     /// The longest duration of a normal sync.
     pub sync: Duration,
     /// Whether several syncs in a row sometimes take ten times as long.
@@ -56,8 +65,10 @@ impl ClusterSpec {
             start: |environment, config, settings| {
                 Node::<S>::start_on_with(environment, config, settings).map(Node::into_handle)
             },
+            rejoin: Rejoin::new::<S>,
             has_database: S::default().external_state().is_some(),
             upgrades: false,
+            sync_min: Duration::ZERO,
             sync: Duration::from_millis(5),
             slow_syncs: false,
             drift: false,
