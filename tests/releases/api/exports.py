@@ -12,6 +12,9 @@ Key = tuple[str, tuple[str, ...]]
 # Names of the standard library that need their module: `io::Error`, `fmt::Error`.
 AMBIGUOUS = {"Error", "Result", "Write", "Iter", "IntoIter", "Entry", "Ordering", "Builder"}
 
+# The module at the root of a crate whose items only this workspace may use.
+INTERNAL = "internal"
+
 
 def key_of(document: Json, item_id: int | str) -> Key:
     summary = document["paths"][str(item_id)]
@@ -24,7 +27,10 @@ def namespace(key: Key) -> str:
 
 
 class Exports:
-    """An item keeps its name from `known` while that path leads to it, wherever it is defined."""
+    """An item keeps its name from `known` while that path leads to it, wherever it is defined.
+
+    No path leads through `CRATE::internal`, so an item without another path is not public here.
+    """
 
     def __init__(self, documents: list[Json], known: Container[str]) -> None:
         self._known = known
@@ -57,7 +63,8 @@ class Exports:
         self.paths[key].add(path)
         if key[0] == "module" and key in self.definitions and key not in parents:
             for name, child in self._children(*self.definitions[key]):
-                self._visit(child, f"{path}::{name}", (*parents, key))
+                if parents or name != INTERNAL or child[0] != "module":
+                    self._visit(child, f"{path}::{name}", (*parents, key))
 
     def _children(self, document: Json, parent: Json) -> Iterator[tuple[str, Key]]:
         """The public names in a module or an enum. An explicit name hides that of a glob."""
