@@ -330,10 +330,10 @@ fn disk15_another_format_version_is_refused() {
     };
     let flipped = other("\"format\": 8", "\"format\": 9");
     assert!(matches!(flipped, OpenError::DamagedIdentity { .. }), "{flipped}");
-    let newer = other("\"format\": 9", "\"format\": 11");
-    assert!(matches!(newer, OpenError::NewerFormat { found: 11, known: 10, .. }), "{newer}");
-    let older = other("\"format\": 11", "\"format\": 1");
-    assert!(matches!(older, OpenError::OlderFormat { found: 1, known: 10, .. }), "{older}");
+    let newer = other("\"format\": 9", "\"format\": 12");
+    assert!(matches!(newer, OpenError::NewerFormat { found: 12, known: 11, .. }), "{newer}");
+    let older = other("\"format\": 12", "\"format\": 1");
+    assert!(matches!(older, OpenError::OlderFormat { found: 1, known: 11, .. }), "{older}");
 }
 
 #[test]

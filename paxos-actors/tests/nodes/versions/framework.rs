@@ -56,7 +56,7 @@ async fn a_cluster_switches_when_its_last_member_agrees() {
         })
     };
     until("all nodes switch", async || admin.details().await.into_values().all(has_switched)).await;
-    assert_eq!([1, 2, 3].map(|node| stored_format(&cluster, node)), [10; 3]);
+    assert_eq!([1, 2, 3].map(|node| stored_format(&cluster, node)), [11; 3]);
     assert_eq!(snapshot_version(&cluster).await, FrameworkVersion::V4);
 
     cluster.restart::<Sum>(1).await;
@@ -84,7 +84,7 @@ async fn a_node_holds_the_upgrade_unless_the_builder_has_other_settings() {
     let builder = cluster.builder::<Sum>(1);
     let any_port = "127.0.0.1:0".parse().unwrap();
     let node = builder.bind(any_port).settings(NodeSettings::default()).start().await.unwrap();
-    until("the node switches", async || stored_format(&cluster, 1) == 10).await;
+    until("the node switches", async || stored_format(&cluster, 1) == 11).await;
     node.stop().await;
 }
 
