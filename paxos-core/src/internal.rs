@@ -2,3 +2,4 @@
 
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
+pub use crate::service::replica::old_readers::{ConvertedStart, convert_start, convert_value};

@@ -67,18 +67,17 @@ pub(crate) fn split_export(state: &[u8]) -> Option<(&[u8], &[u8])> {
     state[PREFIX - HEADER..].split_at_checked(head_bytes)
 }
 
-fn head_bytes(state: &[u8]) -> Option<u64> {
+/// The length of the head, if this state begins like one with an export.
+pub(super) fn head_bytes(state: &[u8]) -> Option<u64> {
     state.strip_prefix(&EXPORT_MARK)?.first_chunk().copied().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{FrameworkVersion, VersionEnvelope};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::log::snapshot_file::header;
-    use crate::log::{Disk, MemoryDisk, Snapshots};
+    use crate::log::{MemoryDisk, Snapshots};
 
     const CLUSTER: ClusterId = ClusterId(7);
 
@@ -106,51 +105,7 @@ mod tests {
         assert!(split_export(&whole) == Some((b"head", &export)));
     }
 
-    /// Downloads a file in chunks, as the `backup` of a program with this version does.
-    fn backup(file: &[u8], chunk: usize, reader: FrameworkVersion) -> Vec<u8> {
-        let (mut disk, name) = (MemoryDisk::new().shared(), "snapshot-00000000000000000009.snap");
-        disk.create(name, file.len() as u64).unwrap();
-        disk.write_at(name, 0, file).unwrap();
-        let mut snapshots = Snapshots::open(Box::new(disk), CLUSTER, 1).unwrap();
-        let (stored, mut copy) = (snapshots.stored()[0].clone(), Vec::new());
-        loop {
-            let read = snapshots.read_for_backup(&stored, copy.len() as u64, chunk as u64, reader);
-            let (manifest, bytes) = read.unwrap().unwrap();
-            copy.extend(bytes);
-            if copy.len() == file.len() {
-                assert_eq!(manifest_of(&copy[..HEADER]), Some(manifest));
-                return copy;
-            }
-        }
-    }
-
     proptest! {
-        #[test]
-        fn only_the_backup_of_version_2_gets_another_version_and_damage_stays_visible(
-            body: Vec<u8>,
-            export: Option<Vec<u8>>,
-            chunk in 1..100usize,
-            at: usize,
-        ) {
-            let of_version = |version| {
-                let state = VersionEnvelope::new(version, &*body).join();
-                match &export {
-                    Some(export) => file(&state, export),
-                    None => [&header(CLUSTER, Slot(9), &state)[..], &state].concat(),
-                }
-            };
-            let mut stored = of_version(FrameworkVersion::V3);
-            for reader in [FrameworkVersion::V1, FrameworkVersion::V3] {
-                prop_assert_eq!(&backup(&stored, chunk, reader), &stored);
-            }
-            let copy = backup(&stored, chunk, FrameworkVersion::V2);
-            prop_assert_eq!(copy, of_version(FrameworkVersion::V2));
-
-            let at = HEADER + at % (stored.len() - HEADER);
-            stored[at] ^= 1;
-            prop_assert!(read(&backup(&stored, chunk, FrameworkVersion::V2)).is_err());
-        }
-
         #[test]
         fn every_change_of_a_file_is_noticed(
             head: Vec<u8>,

@@ -1,6 +1,5 @@
 //! The file of a snapshot: its name, its header and its checksum.
 
-use paxos_core::service::replica::relabel_snapshot;
 use paxos_core::{ClusterId, FrameworkVersion, Manifest, Slot, VersionEnvelope};
 
 /// The size of a chunk in bytes. Snapshots are written and synced chunk by chunk.
@@ -21,9 +20,6 @@ pub(super) const EXPORT_MARK: [u8; 10] = [0xfe; 10];
 
 /// The size of a snapshot with an export before its head, in bytes.
 pub(super) const PREFIX: usize = HEADER + EXPORT_MARK.len() + 8;
-
-/// [`relabel`] needs this many bytes of a file.
-pub(super) const START: usize = PREFIX + 16;
 
 pub(super) const OLDER_RELEASE: &str = "it has the format of release 24bdc03: run `migrate` first";
 pub(super) const NEWER_RELEASE: &str = "it has the format of a newer release: use a newer program";
@@ -63,20 +59,11 @@ pub(super) fn crc(cluster: ClusterId, header: &[u8], state: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc, &header[..CRC.start]), state)
 }
 
-/// Applies [`relabel_snapshot`] to the start of a file, and returns the manifest of the result. The
-/// checksum changes by the difference alone, so a damaged file still fails its check.
-pub(super) fn relabel(start: &mut [u8], manifest: &Manifest, reader: FrameworkVersion) -> Manifest {
-    let before = crc32c::crc32c(start);
-    let has_export = start.get(HEADER..).is_some_and(|state| state.starts_with(&EXPORT_MARK));
-    let Some(head) = start.get_mut(if has_export { PREFIX } else { HEADER }..) else {
-        return manifest.clone();
-    };
-    relabel_snapshot(head, reader);
-    let rest = (manifest.bytes as usize).saturating_sub(start.len());
-    let difference = crc32c::crc32c_combine(before ^ crc32c::crc32c(start), 0, rest);
-    let in_header = crc_of(start) ^ difference;
-    start[CRC].copy_from_slice(&in_header.to_le_bytes());
-    Manifest { crc32c: manifest.crc32c ^ difference, ..manifest.clone() }
+/// The header that has this manifest.
+pub(super) fn header_from(manifest: &Manifest) -> [u8; HEADER] {
+    let mut header = header_without_crc(manifest.end, manifest.bytes - HEADER as u64);
+    header[CRC].copy_from_slice(&manifest.crc32c.to_le_bytes());
+    header
 }
 
 pub(super) fn check(

@@ -1,14 +1,16 @@
 //! Snapshots on disk. A snapshot gets its final name only after all of it is written and synced.
 
+mod backup_copy;
 mod streams;
 
 use std::io;
 use std::path::PathBuf;
 
-use paxos_core::{ClusterId, FrameworkVersion, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
+use paxos_core::{ClusterId, LocalMessage, Manifest, Slot, SnapshotSyncOptions};
 use serde::Deserialize;
 use thiserror::Error;
 
+use self::backup_copy::BackupCopy;
 use self::streams::read_content;
 use super::disk::{Disk, DiskError};
 use super::partial::{self, MARKS, Partial};
@@ -16,8 +18,8 @@ use super::read_check::ReadCheck;
 use super::read_times::{ReadTimes, timed};
 use super::snapshot_content::SnapshotContent;
 use super::snapshot_file::{
-    self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, START, check, check_version, crc_of, end_of,
-    header, manifest_of, name_of, other_release, relabel,
+    self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, check, check_version, crc_of, end_of,
+    header, manifest_of, name_of, other_release,
 };
 
 /// The name of the snapshot directory in a data directory.
@@ -151,6 +153,8 @@ pub struct Snapshots {
     read_check: ReadCheck,
     /// The end of a damaged snapshot. The next one replaces it, because a start reads all headers.
     damaged: Option<Slot>,
+    /// The copy that the backup of an older release is reading.
+    backup_copy: Option<BackupCopy>,
 }
 
 impl Snapshots {
@@ -201,6 +205,7 @@ impl Snapshots {
             read_times: ReadTimes::default(),
             read_check: ReadCheck::default(),
             damaged: None,
+            backup_copy: None,
         })
     }
 
@@ -372,23 +377,6 @@ impl Snapshots {
         Some(self.disk.path().join(name_of(damaged.end)))
     }
 
-    /// Like [`Snapshots::read_chunk`], for the backup of a program with the version `reader`. Also
-    /// returns the manifest of that copy.
-    pub(crate) fn read_for_backup(
-        &mut self,
-        snapshot: &Manifest,
-        offset: u64,
-        bytes: u64,
-        reader: FrameworkVersion,
-    ) -> Result<Option<(Manifest, Vec<u8>)>, SnapshotError> {
-        let Some(mut chunk) = self.read_chunk(snapshot, offset, bytes)? else { return Ok(None) };
-        let mut start = self.disk.read_at(&name_of(snapshot.end), 0, START)?;
-        let manifest = relabel(&mut start, snapshot, reader);
-        let overlap = start.get(offset as usize..).unwrap_or_default();
-        chunk.iter_mut().zip(overlap).for_each(|(byte, relabelled)| *byte = *relabelled);
-        Ok(Some((manifest, chunk)))
-    }
-
     /// Appends a chunk to the partly received snapshot, which may come from an earlier run. A chunk
     /// at offset 0 starts a new one. The last chunk completes the snapshot and checks it;
     /// [`Snapshots::store`] then stores it.
@@ -483,6 +471,7 @@ impl Snapshots {
         self.disk.sync_dir()?;
         self.stored.retain(|stored| stored.end != manifest.end);
         self.read_check = ReadCheck::default();
+        self.backup_copy = None;
         let replaced = self.damaged.take_if(|end| *end <= manifest.end);
         let damaged: Vec<_> = self.stored.extract_if(.., |it| Some(it.end) == replaced).collect();
         self.stored.push(manifest);

@@ -51,6 +51,11 @@ impl FrameworkVersion {
         Self::supported().filter(|version| version.protocol() <= protocol).last()
     }
 
+    /// The first version that applies slots as this one does.
+    pub(crate) fn replay_rules(self) -> Self {
+        if self == Self::V4 { Self::V3 } else { self }
+    }
+
     /// Each format has the number 2 in `V0` and `in_v1` in `V1`, and rises with each version.
     const fn counted_from(self, in_v1: u32) -> u32 {
         match self.0 {

@@ -4,6 +4,7 @@ mod clock;
 mod cursor;
 mod keys;
 mod migrated;
+pub(crate) mod old_readers;
 mod persistence;
 mod recent_batches;
 mod snapshot;
@@ -11,7 +12,8 @@ mod types;
 mod verification;
 
 pub use cursor::LogCursor;
-pub use snapshot::{relabel_snapshot, service_of_snapshot, snapshot_for_new_cluster};
+pub use old_readers::relabel_snapshot;
+pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
 use std::any::Any;
@@ -21,6 +23,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use self::old_readers::convert_value;
 use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
 use self::types::CompactData;
@@ -411,7 +414,7 @@ impl<S: StateMachine> Replica<S> {
         events: &'a mut Vec<Event>,
     ) -> Context<'a> {
         let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
-        context.framework = self.framework;
+        context.framework = self.framework.replay_rules();
         context.version = self.version_in(slot);
         context.encoding = self.encoding_in(context.version);
         context.date = self.date();
@@ -613,6 +616,8 @@ fn place(context: &Context<'_>) -> ContentHash {
 
 /// Adds a value to a running hash.
 fn hash_after(hash: u64, value: &Value) -> u64 {
+    // A continuous backup of release 0.3.0 compares this hash with that of its converted values.
+    let value = &*convert_value(value, FrameworkVersion::V3);
     let (content, stamp) = match value {
         Value::Commands(batch) => (XxHash3_64::oneshot(&batch.bytes), batch.stamp.0),
         Value::Noop | Value::Reconfigure(_) => (XxHash3_64::oneshot(&encode(value)), 0),

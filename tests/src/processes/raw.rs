@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use paxos_core::{ClusterId, FrameworkVersion, NodeId, VersionEnvelope};
+use paxos_core::{ClusterId, FrameworkVersion, NodeId, Slot, Value, VersionEnvelope};
 use paxos_net::codec::Codec;
 use paxos_net::frame::{CLIENT_FRAME_MAX, FrameDecoder, append};
 use paxos_net::identity::server_name;
 use paxos_net::protocol::{ClientHello, ClientRequest, ClientResponse, ClientWelcome, VERSION};
+use paxos_net::wire::LogPageRequest;
 use paxos_net::{ExtendedCall, ExtendedResponse};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
@@ -119,14 +120,33 @@ impl RawClient {
 
     /// Sends an extended call, and returns its answer.
     pub async fn call_extended(&mut self, call: &ExtendedCall) -> ExtendedResponse {
+        let json: String = self.exchange_extended(call).await;
+        serde_json::from_str(&json).expect("nodes send valid answers")
+    }
+
+    /// The values in one page of the log, from a slot that the node has.
+    pub async fn read_log(&mut self, first: Slot) -> Vec<Value> {
+        let mut request = LogPageRequest::default();
+        request.first = first;
+        let call = ExtendedCall::ReadLog(request);
+        let (page, _end): (Vec<u8>, Slot) = self.exchange_extended(&call).await;
+        let mut values = Vec::new();
+        let mut rest = page.as_slice();
+        while let Ok((value, later)) = postcard::take_from_bytes(rest) {
+            values.push(value);
+            rest = later;
+        }
+        values
+    }
+
+    async fn exchange_extended<T: DeserializeOwned>(&mut self, call: &ExtendedCall) -> T {
         let json = serde_json::to_string(call).expect("plain data always encodes");
-        let (mut bytes, frame) =
-            (Vec::new(), VersionEnvelope::new(FrameworkVersion::V2, (1_u64, json)));
+        let frame = VersionEnvelope::new(FrameworkVersion::V2, (1_u64, json));
+        let mut bytes = Vec::new();
         append(&mut bytes, Codec::Binary, &frame, CLIENT_FRAME_MAX).expect("the call is short");
         self.send.write_all(&bytes).await.expect("the connection is open");
-        let answer: VersionEnvelope<(u64, String)> =
-            read(&mut self.receive, &mut self.decoder).await;
-        serde_json::from_str(&answer.body.1).expect("nodes send valid answers")
+        let answer: VersionEnvelope<(u64, T)> = read(&mut self.receive, &mut self.decoder).await;
+        answer.body.1
     }
 
     /// Sends all requests and reads no answers. The node may close the connection.

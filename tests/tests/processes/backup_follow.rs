@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 use crate::backup_faults::{damage, files, insert, inserted, restore_hits};
 use crate::http_client::{get, text_of};
 
-fn folder(cluster: &Cluster) -> PathBuf {
+pub fn folder(cluster: &Cluster) -> PathBuf {
     cluster.folder().join("backup")
 }
 
-fn follow(cluster: &Cluster, options: &[&str]) -> Process {
+pub fn follow(cluster: &Cluster, options: &[&str]) -> Process {
     let (folder, admin) = (folder(cluster), cluster.folder().join("admin"));
     let line = ["backup", "--follow", path_text(&folder), "--identity", path_text(&admin)];
     let mut follower = cluster.spawn(&[&line, options, &["--timeout", "60s"]].concat());
@@ -27,7 +27,7 @@ fn follow(cluster: &Cluster, options: &[&str]) -> Process {
     follower
 }
 
-fn verify(folder: &Path) -> (CommandOutput, Value) {
+pub fn verify(folder: &Path) -> (CommandOutput, Value) {
     let output = run(["backup", "--verify", path_text(folder), "-o", "json"]);
     let ranges = serde_json::from_str::<Value>(&output.stdout).unwrap()["ranges"].take();
     (output, ranges)
@@ -45,7 +45,7 @@ fn await_current(cluster: &Cluster) -> u64 {
     })
 }
 
-fn stop(cluster: &Cluster, follower: Process) -> u64 {
+pub fn stop(cluster: &Cluster, follower: Process) -> u64 {
     let slot = await_current(cluster);
     follower.signal(Signal::TERM);
     follower.wait().assert_failed(143);

@@ -4,14 +4,12 @@
 use std::fs;
 use std::path::Path;
 
-use counter::{Answer, CounterService, Counters, Query};
+use counter::{Answer, Counters, Query};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::Snapshots;
-use paxos_core::{FrameworkVersion, Replica, StateMachine};
-use paxos_net::protocol::{Call, ClientRequest, Response};
+use paxos_core::{Replica, StateMachine};
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::raw::RawClient;
-use paxos_tests::processes::{Cluster, Load, run, until};
+use paxos_tests::processes::{Cluster, Load, run};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -34,34 +32,6 @@ pub fn value_in_snapshot(cluster_file: &Path, snapshot: &Path, counter: &str) ->
 /// The content of `backup.json`.
 fn description(backup: &Path) -> Value {
     serde_json::from_slice(&fs::read(backup.join("backup.json")).unwrap()).unwrap()
-}
-
-/// `backup` of release 0.2.0 decodes its copy, and knows no later format.
-#[test]
-fn a_client_of_protocol_14_downloads_a_snapshot_in_its_own_format() {
-    let cluster = Cluster::started();
-    until("the cluster switches", || {
-        (cluster.node_status(1)["versions"]["cluster_framework"] == 3).then_some(())
-    });
-    cluster.incr("hits", 7);
-    cluster.await_caught_up();
-    cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    for version in [FrameworkVersion::V2, FrameworkVersion::V3] {
-        let call = Call::SnapshotChunk { end: None, offset: 0 };
-        let mut responses = runtime.block_on(async {
-            let mut client = RawClient::connect_as(&cluster, "admin", 1, version.protocol()).await;
-            client.send_all(&[ClientRequest { id: 1, timeout_ms: 60_000, call }]).await
-        });
-        let response = responses.remove(0).response;
-        let Response::SnapshotChunk { bytes, .. } = response else { panic!("{response:?}") };
-        let id = cluster.client_config().cluster;
-        let (_, state) = Snapshots::state_of(id, bytes.to_vec()).unwrap();
-        let replica = Replica::<CounterService>::restore_verified(&state).unwrap();
-        assert_eq!(replica.framework_version(), version);
-        let answer = replica.machine().query(Query::Get { name: "hits".to_owned() });
-        assert_eq!(answer, Answer::Value(7));
-    }
 }
 
 #[test]

@@ -30,6 +30,7 @@ mod locks;
 mod lost_files;
 mod members;
 mod node_log;
+mod old_backups;
 mod old_disks;
 mod own_service;
 mod private_rooms;

@@ -49,20 +49,6 @@ pub fn snapshot_for_new_cluster(
     Ok((snapshot.next, snapshot.encode()))
 }
 
-/// Makes a snapshot readable for the `backup` of a program that supports only the version `reader`.
-/// `start` is the beginning of the snapshot, at least 16 bytes. Only the version in it changes.
-///
-/// Invariant: version 3 only appends to the layout of version 2, and old readers ignore the
-/// additions. A restored cluster does not need them. A peer must get the snapshot unchanged.
-pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
-    let Some(VersionEnvelope { version, body }) = VersionEnvelope::split(start) else { return };
-    // The `backup` of version 1 does not decode its copy.
-    if (version, reader) == (FrameworkVersion::V3, FrameworkVersion::V2) {
-        let relabelled = VersionEnvelope::new(reader, body).join();
-        start.copy_from_slice(&relabelled);
-    }
-}
-
 /// The encoded form of a replica. It borrows the state of the state machine, which may be large.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Snapshot<'a> {
@@ -149,6 +135,15 @@ impl<'a> Snapshot<'a> {
         }
         let (keys, lineage, recent) = postcard::from_bytes(rest).map_err(invalid)?;
         Ok(Snapshot { keys, lineage, recent, ..snapshot })
+    }
+
+    /// The bytes before the field `configurations`, that field, and the bytes after it. `body` is
+    /// the beginning of a snapshot without its envelope. `None` if it is too short or invalid.
+    pub(super) fn split_at_configurations(body: &[u8]) -> Option<(&[u8], Configurations, &[u8])> {
+        type EarlierFields = (Slot, Time, Ballot, Sessions, KeyedReplies);
+        let (_, rest) = postcard::take_from_bytes::<EarlierFields>(body).ok()?;
+        let (configurations, after) = postcard::take_from_bytes(rest).ok()?;
+        Some((&body[..body.len() - rest.len()], configurations, after))
     }
 }
 

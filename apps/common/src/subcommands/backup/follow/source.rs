@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use paxos_core::{NodeId, Slot, Value};
+use paxos_core::internal::convert_value;
+use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
 use paxos_net::client::{Client, ClientError, LogConnection};
 use paxos_net::protocol::Refused;
 
@@ -114,7 +115,7 @@ impl<'a> LogSource<'a> {
                 let new = self.client.connect_to_log(node, self.backup, timeout).await?;
                 if let Some((slot, last)) = last
                     && let Some((values, _)) = new.read(*slot, self.patience).await?
-                    && values.first().ok_or(Miss::Behind)? != last
+                    && !is_stored_as(values.first().ok_or(Miss::Behind)?, last)
                 {
                     return Err(Miss::OtherHistory(*slot));
                 }
@@ -171,6 +172,11 @@ pub(super) fn other_history(Slot(slot): Slot) -> anyhow::Error {
          start on old disks: keep this folder, and follow into a new one"
     );
     Fault::new(Exit::Configuration, text).into()
+}
+
+/// Release 0.3.0 may have filled the folder, and has received converted values.
+fn is_stored_as(chosen: &Value, stored: &Value) -> bool {
+    chosen == stored || *convert_value(chosen, FrameworkVersion::V3) == *stored
 }
 
 impl From<ClientError> for Miss {

@@ -1,0 +1,167 @@
+//! Converts snapshots and chosen values for the `backup` of an older release, which decodes them.
+//!
+//! Invariant: only such a copy is converted. Disks and peers get the original, because they need
+//! the lives of the members, and because an old replica must stop at the switch.
+
+use std::borrow::Cow;
+
+use super::snapshot::Snapshot;
+use crate::base::version::{FrameworkVersion, VersionEnvelope};
+use crate::extension::ExtendedEntry;
+use crate::protocol::value::{Batch, Value};
+use crate::service::batch::encode;
+
+/// Other bytes for the start of a snapshot. The rest of the snapshot follows them unchanged.
+#[derive(Debug, Default)]
+pub struct ConvertedStart {
+    /// The new bytes.
+    pub bytes: Vec<u8>,
+    /// The number of bytes that they replace.
+    pub replaced: usize,
+}
+
+/// Makes a snapshot readable for a program that supports only the version `reader`. `start` is the
+/// beginning of the snapshot, at least 16 bytes. Returns `None` if more bytes are needed, or if
+/// they are invalid.
+///
+/// Version 2 cannot decode the lives of members, so its copy has none. A restored cluster has new
+/// members, and needs no lives.
+pub fn convert_start(start: &[u8], reader: FrameworkVersion) -> Option<ConvertedStart> {
+    let Some(VersionEnvelope { body, .. }) = needs_conversion(start, reader) else {
+        return Some(ConvertedStart::default());
+    };
+    let mut bytes = VersionEnvelope::new(reader, &[][..]).join();
+    let mut rest = body;
+    if reader < FrameworkVersion::V3 {
+        let (before, configurations, after) = Snapshot::split_at_configurations(body)?;
+        bytes.extend_from_slice(before);
+        bytes.extend(encode(&configurations.without_lives()));
+        rest = after;
+    }
+    Some(ConvertedStart { bytes, replaced: start.len() - rest.len() })
+}
+
+/// Gives a snapshot the version `reader`, if a program with that version can read its layout.
+/// `start` is the beginning of the snapshot, at least 16 bytes. Only the version in it changes, so
+/// version 2 still cannot read a snapshot in which a member has rejoined.
+pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
+    if let Some(VersionEnvelope { body, .. }) = needs_conversion(start, reader) {
+        let relabelled = VersionEnvelope::new(reader, body).join();
+        start.copy_from_slice(&relabelled);
+    }
+}
+
+/// A chosen value for a program that supports only the version `reader`. The switch to a newer
+/// version becomes the switch to an older one with the same replay rules, if there is one.
+///
+/// Invariant: both values have the same effect on the service and on the hash of all values.
+pub fn convert_value(value: &Value, reader: FrameworkVersion) -> Cow<'_, Value> {
+    if let Value::Commands(batch) = value
+        && let Some(ExtendedEntry::Upgrade(version)) = ExtendedEntry::decode(&batch.bytes)
+        && version > reader
+        && version.replay_rules() <= reader
+    {
+        let bytes = ExtendedEntry::Upgrade(version.replay_rules()).encode();
+        return Cow::Owned(Value::Commands(Batch { bytes, ..*batch }));
+    }
+    Cow::Borrowed(value)
+}
+
+/// The envelope of a snapshot that `reader` refuses, and can read after a conversion.
+fn needs_conversion(start: &[u8], reader: FrameworkVersion) -> Option<VersionEnvelope<&[u8]>> {
+    let envelope = VersionEnvelope::split(start)?;
+    // The `backup` of version 1 does not decode its copy. Version 3 appends to the layout of
+    // version 2, whose readers ignore further bytes. Version 4 has the layout of version 3.
+    let is_convertible = reader >= FrameworkVersion::V2 && envelope.version <= FrameworkVersion::V4;
+    (is_convertible && reader < envelope.version).then_some(envelope)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::base::ids::{Ballot, IdempotencyKey, NodeId, Origin, Time};
+    use crate::cluster::membership::{Configurations, Membership};
+    use crate::protocol::value::Proposal;
+    use crate::service::batch::{Commands, Entry, Operation};
+    use crate::service::replica::Replica;
+    use crate::service::state_machine::{Context, StateMachine};
+
+    /// Stores the version of the framework that each command has seen.
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct SeenVersions(Vec<FrameworkVersion>);
+
+    impl StateMachine for SeenVersions {
+        const NAME: &'static str = "seen";
+        type Command = ();
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+
+        fn apply(&mut self, context: &mut Context<'_>, (): ()) {
+            self.0.push(context.framework_version());
+        }
+
+        fn query(&self, (): ()) {}
+    }
+
+    fn switch_to(version: FrameworkVersion) -> Value {
+        Proposal::Commands(ExtendedEntry::Upgrade(version).encode()).stamped(Time(1), Ballot::ZERO)
+    }
+
+    fn command() -> Value {
+        let key = IdempotencyKey::new("key", b"");
+        let operation = Operation::RunOnce { key, command: encode(&()).into() };
+        let commands: Commands = Commands {
+            origin: Origin { node: NodeId(1), incarnation: 1, number: 1 },
+            identities: vec!["client/ada".to_owned()],
+            entries: vec![Entry { identity: 0, operation }],
+        };
+        Proposal::Commands(commands.encode()).stamped(Time(2), Ballot::ZERO)
+    }
+
+    fn replay(log: &[Value]) -> Replica<SeenVersions> {
+        let membership = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
+        let mut replica = Replica::new(Configurations::genesis(membership));
+        for value in log {
+            replica.apply(replica.next(), value).unwrap();
+        }
+        replica
+    }
+
+    #[test]
+    fn the_log_for_version_3_gives_the_state_and_the_hash_of_the_cluster() {
+        for first in FrameworkVersion::supported() {
+            let log = [switch_to(first), switch_to(FrameworkVersion::LATEST), command()];
+            let convert = |value| convert_value(value, FrameworkVersion::V3).into_owned();
+            let cluster = replay(&log);
+            let backup = replay(&log.each_ref().map(convert));
+            assert_eq!(cluster.framework_version(), FrameworkVersion::LATEST);
+            assert_eq!(backup.framework_version(), FrameworkVersion::V3);
+            assert_eq!(backup.machine().0.len(), 1);
+            assert_eq!(backup.machine(), cluster.machine());
+            assert_eq!(backup.log_digest(), cluster.log_digest());
+        }
+    }
+
+    #[test]
+    fn a_switch_is_converted_only_for_an_older_reader_with_the_same_rules() {
+        let switch = switch_to(FrameworkVersion::V4);
+        for reader in [FrameworkVersion::V2, FrameworkVersion::V4] {
+            assert_eq!(*convert_value(&switch, reader), switch);
+        }
+    }
+
+    #[test]
+    fn a_relabelled_snapshot_has_the_version_of_its_reader() {
+        let stored = replay(&[switch_to(FrameworkVersion::LATEST), command()]);
+        for reader in FrameworkVersion::supported().skip(1) {
+            let mut bytes = stored.snapshot().to_vec();
+            relabel_snapshot(&mut bytes[..16], reader);
+            let restored = Replica::<SeenVersions>::restore(&bytes).unwrap();
+            assert_eq!(restored.framework_version(), reader);
+            assert_eq!(restored.machine(), stored.machine());
+        }
+    }
+}
