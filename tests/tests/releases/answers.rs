@@ -90,9 +90,11 @@ fn read(file: &Path) -> Vec<Recorded> {
 }
 
 fn repeat(cluster: &SampleCluster, Recorded { line, code, .. }: &Recorded) -> Value {
+    // With the default of 10 s, a lock could expire before the test lists the locks again.
+    let ttl = if line.starts_with("acquire") { " --ttl 24h" } else { "" };
     // On a busy machine, a leadership transfer may ask for another attempt.
     let output = until(line, || {
-        Some(cluster.run(&format!("-o json {line}"))).filter(|output| output.code != Some(75))
+        Some(cluster.run(&format!("-o json {line}{ttl}"))).filter(|output| output.code != Some(75))
     });
     assert_eq!(output.code, Some(*code), "{line}: {output:?}");
     output.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect()
