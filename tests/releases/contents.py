@@ -3,14 +3,20 @@
 import json
 import re
 import tomllib
+from typing import Any
 
 from deployment import ADMIN, PATIENT, Deployment, Failed, until
+from followers import Follower, add_base
 
 # The members at the end: voters 1, 2 and 6, witness 4, read replicas 5 and 7. Node 3 is removed.
 MEMBERS = (1, 2, 4, 5, 6, 7)
 WITNESS = 4
 # The changes of the lease after the snapshot, which has a lease of 150 ms.
 LEASES_IN_TAIL = {"lock": ["200ms"], "chat": ["auto", "none"]}
+WITH_DATABASE = ("disk_kv", "sql")
+# These apps get a continuous backup: one with its state in memory, and one with exports.
+FOLLOWED = ("chat", "sql")
+EXIT_DENIED = 77
 
 
 def fill(cluster: Deployment) -> list[str]:
@@ -18,12 +24,21 @@ def fill(cluster: Deployment) -> list[str]:
     app = cluster.program.name
     cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS --witnesses ADDRESS --read-replicas ADDRESS")
     cluster.configure(segment_bytes=4096)
-    if app == "disk_kv":
+    if app in WITH_DATABASE:
         # Otherwise a node keeps the log after an export, and a new node would import none.
         for node in (1, 2, 3, 5):
             cluster.settings(node).write_text("catch_up_bytes = 1\n")
     cluster.start(1, 2, 3, 4, 5)
+    create_table(cluster)
+    follower = Follower(cluster) if is_followed(cluster) else None
     lines = write(cluster, "snapshot")
+    if follower:
+        follower.stop()
+        add_base(cluster)
+        follower = Follower(cluster)
+    if cluster.is_since("0.3.0"):
+        for node in (2, WITNESS):
+            cluster.rejoin(node)
     cluster.run(f"members remove 3 {ADMIN}")
     cluster.stop(3)
     # The log is trimmed below the older of two snapshots.
@@ -36,11 +51,13 @@ def fill(cluster: Deployment) -> list[str]:
         cluster.start(node)
     cluster.await_caught_up()
     lines += write(cluster, "tail")
-    if cluster.has_command("keys"):
+    if cluster.is_since("0.2.0"):
         lines += ["keys show", "lease show"]
     for node in (5, 2):
         cluster.stop(node)
         write_one(cluster, f"without-{node}")
+    if follower:
+        follower.await_command("without-2")
     cluster.kill_all()
 
     # New holders come last, because a list would show their process ids.
@@ -48,20 +65,36 @@ def fill(cluster: Deployment) -> list[str]:
     return [listing(cluster), *lines, listing(cluster), *acquisitions]
 
 
+def is_followed(cluster: Deployment) -> bool:
+    return cluster.program.name in FOLLOWED and cluster.is_since("0.3.0")
+
+
 def write(cluster: Deployment, name: str) -> list[str]:
     """Writes the contents of the snapshot or the tail. Returns command lines that show them."""
-    first, later = {
-        "counter": (write_counters, write_keyed_counters),
-        "lock": (write_locks, write_keyed_locks),
-        "chat": (write_messages, write_keyed_messages),
-        "disk_kv": (write_entries, write_keyed_entries),
-    }[cluster.program.name]
-    lines = first(cluster, name)
-    # Release 494ae4f has added this command, and version 2 of the services.
-    if cluster.has_command("keys"):
+    lines = {
+        "counter": write_counters,
+        "lock": write_locks,
+        "chat": write_messages,
+        "disk_kv": write_entries,
+        "sql": write_rows,
+    }[cluster.program.name](cluster, name)
+    if cluster.is_since("0.2.0"):
         write_settings(cluster, name)
-        lines += later(cluster, name)
+        lines += write_with_keys(cluster, name)
+    if cluster.program.name == "chat" and cluster.is_since("0.3.0"):
+        lines += write_private_rooms(cluster, name)
     return lines
+
+
+def write_with_keys(cluster: Deployment, name: str) -> list[str]:
+    """Uses idempotency keys, and the commands of version 2 of the services."""
+    return {
+        "counter": write_keyed_counters,
+        "lock": write_keyed_locks,
+        "chat": write_keyed_messages,
+        "disk_kv": write_keyed_entries,
+        "sql": write_keyed_rows,
+    }[cluster.program.name](cluster, name)
 
 
 def write_settings(cluster: Deployment, name: str) -> None:
@@ -75,8 +108,18 @@ def write_settings(cluster: Deployment, name: str) -> None:
 
 
 def call(kind: str, variant: str, **fields: object) -> str:
-    """The command line of a command or a query. Its JSON has no blanks, so it is one word."""
-    return f"{kind} {json.dumps({variant: fields}, separators=(',', ':'))}"
+    """The command line of a command or a query."""
+    return f"{kind} {as_word({variant: fields})}"
+
+
+def statement(kind: str, sql: str, *params: object) -> str:
+    """Like `call`, for the app sql."""
+    return f"{kind} {as_word({'sql': sql, 'params': params})}"
+
+
+def as_word(value: object) -> str:
+    """JSON without blanks, at which a command line would be split."""
+    return json.dumps(value, separators=(",", ":")).replace(" ", r"\u0020")
 
 
 def run_keyed(cluster: Deployment, key: str, command: str, other: str) -> list[str]:
@@ -88,9 +131,23 @@ def run_keyed(cluster: Deployment, key: str, command: str, other: str) -> list[s
 
 
 def listing(cluster: Deployment) -> str:
-    entries = call("query", "Range", **{"from": "", "to": None, "limit": 1000})
-    lines = {"chat": "history marks --read linearizable", "disk_kv": entries}
-    return lines.get(cluster.program.name, "list")
+    return {
+        "chat": "history marks --read linearizable",
+        "disk_kv": call("query", "Range", **{"from": "", "to": None, "limit": 1000}),
+        "sql": statement("query", "SELECT key, value FROM entries ORDER BY key"),
+    }.get(cluster.program.name, "list")
+
+
+def entries_in(answer: Any) -> dict[str, str]:
+    """The keys and values in the answer of a database to its `listing`."""
+    return dict(answer["rows"] if isinstance(answer, dict) else answer)
+
+
+def create_table(cluster: Deployment) -> None:
+    """Gives sql the table of its `listing`. Other apps need none."""
+    if cluster.program.name == "sql":
+        line = statement("command", "CREATE TABLE entries (key TEXT PRIMARY KEY, value TEXT)")
+        cluster.run(f"{line} {PATIENT}")
 
 
 def await_contents(cluster: Deployment) -> None:
@@ -106,6 +163,7 @@ def write_one(cluster: Deployment, name: str) -> None:
         "lock": f"acquire --ttl 24h {name}",
         "chat": f"say marks {name}",
         "disk_kv": call("command", "Append", key=name, value="once"),
+        "sql": statement("command", "INSERT INTO entries VALUES (?, 'once')", name),
     }[cluster.program.name]
     cluster.run(f"{line} {PATIENT}")
 
@@ -160,7 +218,7 @@ def write_locks(cluster: Deployment, name: str) -> list[str]:
     until("a client waits", lambda: cluster.json(f"show {name} {PATIENT}")["waiting"])
     # Clients of 24bdc03 leave their session open after an error, so it stores these replies.
     cluster.run(f"renew --session {closed} {PATIENT}", code=1)
-    cluster.run(f"renew --session {held['session']} {ADMIN}", code=77)
+    cluster.run(f"renew --session {held['session']} {ADMIN}", code=EXIT_DENIED)
     return [
         f"show {name}",
         f"show {name}-free",
@@ -200,6 +258,20 @@ def write_keyed_messages(cluster: Deployment, name: str) -> list[str]:
     return [*repeats, f"history {reused}", numbers]
 
 
+def write_private_rooms(cluster: Deployment, name: str) -> list[str]:
+    """The identity `client` is a member of the first room, and was removed from the second."""
+    own, closed = f"{name}-own", f"{name}-closed"
+    for room in (own, closed):
+        cluster.run(f"invite {room} bob {PATIENT}")
+        cluster.run(f"say {room} secret {PATIENT}")
+    cluster.run(f"remove {closed} client {ADMIN}")
+    say = call("command", "Say", room=closed, lines=[{"said_at": 1, "text": "denied"}])
+    denied = f"{say} --idempotency-key {closed}"
+    cluster.run(f"{denied} {PATIENT}", code=EXIT_DENIED)
+    reads = [f"{command} {room}" for command in ("who", "history") for room in (own, closed)]
+    return [*reads, f"who {closed} --identity admin", f"history {closed} --identity admin", denied]
+
+
 def write_entries(cluster: Deployment, name: str) -> list[str]:
     deleted = f"{name}-deleted"
     for line in (
@@ -218,3 +290,37 @@ def write_keyed_entries(cluster: Deployment, name: str) -> list[str]:
     key = f"{name}-keyed"
     swap = call("command", "CompareAndSet", key=key, expected=None, value="once")
     return run_keyed(cluster, name, swap, call("command", "Delete", key=key))
+
+
+def write_rows(cluster: Deployment, name: str) -> list[str]:
+    """Uses each type of value, and each kind of object that an export has."""
+    schema = f"""
+        CREATE TABLE {name} (id INTEGER PRIMARY KEY AUTOINCREMENT, value, at DEFAULT (unixepoch()));
+        CREATE INDEX {name}_by_value ON {name} (value);
+        CREATE TABLE {name}_deleted (id PRIMARY KEY) WITHOUT ROWID;
+        CREATE TRIGGER {name}_on_delete AFTER DELETE ON {name}
+            BEGIN INSERT INTO {name}_deleted VALUES (old.id); END;
+        CREATE VIEW {name}_types AS SELECT id, typeof(value) FROM {name}
+    """
+    insert = f"INSERT INTO {name} (value) VALUES (?), (?), (?), (?), (?), (random()), ('last')"
+    for line in (
+        statement("command", " ".join(schema.split())),
+        statement("command", insert, None, -7, 0.1, "grüße", {"blob": "AP8="}),
+        statement("command", f"DELETE FROM {name} WHERE value = 'last'"),
+        # This value exceeds a page of the database and a segment of the log.
+        statement("command", f"INSERT INTO {name} (id, value) VALUES (0, ?)", name * 1100),
+    ):
+        cluster.run(f"{line} {PATIENT}")
+    return [
+        statement("query", f"SELECT * FROM {name} WHERE id > 0"),
+        statement("query", f"SELECT length(value), substr(value, -9) FROM {name} WHERE id = 0"),
+        statement("query", f"SELECT * FROM {name}_types, {name}_deleted ORDER BY 1"),
+        # The number of the deleted row is not used again.
+        statement("command", f"INSERT INTO {name} (value) VALUES (1) RETURNING id"),
+    ]
+
+
+def write_keyed_rows(cluster: Deployment, name: str) -> list[str]:
+    upsert = "INSERT INTO entries VALUES (?, 'x') ON CONFLICT DO UPDATE SET value = value || 'x'"
+    append = statement("command", f"{upsert} RETURNING value", f"{name}-keyed")
+    return run_keyed(cluster, name, append, statement("command", "DELETE FROM entries"))

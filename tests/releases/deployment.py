@@ -4,10 +4,12 @@ import json
 import os
 import random
 import re
+import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
@@ -97,6 +99,22 @@ class Deployment:
     def has_command(self, line: str) -> bool:
         return self.attempt(f"help {line.split()[0]}").returncode == 0
 
+    def is_since(self, release: str) -> bool:
+        """Whether the program is of this release, such as 0.3.0, or of a later one."""
+        found = re.search(r"\(program ([\d.]+)", self.run("--version"))
+        own = found[1] if found else "0.1.0"
+        return [int(part) for part in own.split(".")] >= [int(part) for part in release.split(".")]
+
+    @contextmanager
+    def using(self, program: Path) -> Iterator[None]:
+        """Commands run with another program until the end of `with`."""
+        usual = self.program
+        self.program = program
+        try:
+            yield
+        finally:
+            self.program = usual
+
     def json(self, line: str, program: Path | None = None) -> Any:
         return json.loads(self.run(f"{line} -o json", program))
 
@@ -131,6 +149,18 @@ class Deployment:
         for node in nodes:
             self.nodes[node] = self.spawn(f"node-{node}", self.serve_line(node), program)
         until(f"nodes {nodes} are ready", lambda: all(map(self.is_ready, nodes)))
+
+    def rejoin(self, node: int, program: Path | None = None) -> None:
+        """The node loses its disk, and returns as its next life."""
+
+        def is_healthy() -> bool:
+            return self.attempt("status --check", program).returncode == 0
+
+        until("the cluster can lose a disk", is_healthy)
+        self.stop(node)
+        shutil.rmtree(self.folder / f"node-{node}" / "data")
+        self.nodes[node] = self.spawn(f"node-{node}", f"{self.serve_line(node)} --rejoin", program)
+        until(f"node {node} rejoins", lambda: self.is_ready(node) and is_healthy())
 
     def serve_line(self, node: int) -> str:
         bind = f"--bind 127.0.0.1:{self.ports[node]}" if node in self.ports else ""

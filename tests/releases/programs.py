@@ -7,14 +7,15 @@ from pathlib import Path
 from deployment import require
 
 ROOT = Path(__file__).resolve().parents[2]
-APPS = ("counter", "lock", "chat", "disk_kv")
-WITHOUT_DISK_KV = ("24bdc03", "056cc99")
+APPS = ("counter", "lock", "chat", "disk_kv", "sql")
+# The apps that an early release lacks.
+MISSING = {"24bdc03": ("disk_kv", "sql"), "056cc99": ("disk_kv", "sql"), "494ae4f": ("sql",)}
 # Stands for this tree in the place of a commit.
 TREE = "new"
 
 
 def apps(commit: str) -> list[str]:
-    return [app for app in APPS if app != "disk_kv" or commit not in WITHOUT_DISK_KV]
+    return [app for app in APPS if app not in MISSING.get(commit, ())]
 
 
 def names(commit: str) -> list[str]:

@@ -1,9 +1,13 @@
 //! Data directories and backups open with all their contents.
 
+use std::fs;
+
 use lock::{Command, LockService, LockServiceError, LockSession};
-use paxos_core::{FrameworkVersion, SessionId, StateMachine};
+use paxos_actors::log::Snapshots;
+use paxos_core::{FrameworkVersion, Life, Replica, SessionId, StateMachine};
 use paxos_net::Client;
 use paxos_tests::processes::binary::APPS;
+use paxos_tests::processes::cluster::copy;
 use paxos_tests::processes::until;
 use serde_json::Value;
 
@@ -12,14 +16,14 @@ use crate::answers::{
     assert_same_values_with_new_tokens,
 };
 use crate::sample_cluster::SampleCluster;
-use crate::samples::{BEFORE_0_2, FIRST, releases, releases_since_0_2, sample};
+use crate::samples::{BEFORE_0_2, FIRST, releases, releases_since_0_2, releases_since_0_3, sample};
 
 #[test]
 fn a_migrated_read_replica_leads_only_if_its_settings_allow_it() {
     let mut cluster = SampleCluster::open(FIRST, "chat");
     for (node, leads) in [(1, false), (2, false), (6, false), (7, true)] {
         let settings = cluster.path(&format!("node-{node}/settings.toml"));
-        std::fs::write(settings, format!("leads = {leads}")).unwrap();
+        fs::write(settings, format!("leads = {leads}")).unwrap();
     }
     cluster.restart();
     // Node 5 would rank before node 7.
@@ -39,6 +43,21 @@ fn counters_and_request_ids_from_before_0_2_are_kept() {
 fn assert_counters_are_kept(release: &str) {
     let cluster = assert_opens(release, "counter", "list");
     assert_same_fields(&cluster, &sample(release, "counter/reports.jsonl"));
+    let has_rejoins = releases_since_0_3().any(|later| later == release);
+    let expected: &[u64] = if has_rejoins { &[2, 4] } else { &[] };
+    assert_eq!(rejoined_members(&cluster), expected, "{release}");
+}
+
+/// The members that are beyond their first life in the backup that a report has taken.
+fn rejoined_members(cluster: &SampleCluster) -> Vec<u64> {
+    let file = cluster.file();
+    let bytes = fs::read(cluster.path("second-backup/state.snap")).unwrap();
+    let (_, state) = Snapshots::state_of(file.cluster, bytes).unwrap();
+    let replica = Replica::<counter::CounterService>::restore(&state).unwrap();
+    let configurations = replica.configurations();
+    let nodes = configurations.nodes().into_iter();
+    let rejoined = nodes.filter(|node| configurations.newest_life(*node) != Life::FIRST);
+    rejoined.map(|node| node.0).collect()
 }
 
 #[test]
@@ -62,12 +81,36 @@ fn chat_rooms_are_kept() {
 fn databases_and_their_backups_are_kept() {
     for release in releases_since_0_2() {
         let listing = r#"query {"Range":{"from":"","to":null,"limit":1000}}"#;
-        // It restarts the nodes after the switch, so they have converted their databases.
+        // It restarts the nodes after the switch, so they have converted a database on redb.
         let database = assert_opens(release, "disk_kv", listing);
         let has = |name: &str| database.path("node-1/data/database").join(name).exists();
         assert!(has("keys") && !has("store.redb"));
         let cluster = SampleCluster::restore(release, "disk_kv");
         assert_same_values(&cluster, &sample(release, "disk_kv/restored.jsonl"));
+    }
+}
+
+#[test]
+fn sql_databases_and_their_backups_are_kept() {
+    for release in releases_since_0_3() {
+        let cluster = assert_opens(release, "sql", "select SELECT*FROM[entries]");
+        assert_same_fields(&cluster, &sample(release, "sql/reports.jsonl"));
+        let cluster = SampleCluster::restore(release, "sql");
+        assert_same_values(&cluster, &sample(release, "sql/restored.jsonl"));
+    }
+}
+
+#[test]
+fn continuous_backups_are_verified_listed_and_restored() {
+    for release in releases_since_0_3() {
+        for app in ["chat", "sql"] {
+            let recorded = sample(release, app);
+            let offline = SampleCluster::empty(app);
+            copy(recorded.join("followed"), offline.path("followed"));
+            assert_same_values(&offline, &recorded.join("followed.jsonl"));
+            let cluster = SampleCluster::restore_from(app, &offline.path("followed"));
+            assert_same_values(&cluster, &recorded.join("restored.jsonl"));
+        }
     }
 }
 

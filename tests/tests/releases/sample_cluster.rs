@@ -1,7 +1,7 @@
 //! Nodes of this tree that run on a copy of the data of a release.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
@@ -59,9 +59,14 @@ impl SampleCluster {
 
     /// Starts one node with the recorded backup.
     pub fn restore(release: &str, app: &'static str) -> Self {
+        Self::restore_from(app, &sample(release, app).join("backup"))
+    }
+
+    /// Starts one node with a backup of either kind.
+    pub fn restore_from(app: &'static str, backup: &Path) -> Self {
         let mut cluster = Self::empty(app);
         let mut restore = cluster.command("restore --nodes ADDRESS");
-        restore.arg(sample(release, app).join("backup"));
+        restore.arg(backup);
         run_command(restore).assert_ok();
         cluster.restart();
         cluster

@@ -16,6 +16,7 @@ const RELEASES: &[(&str, &str)] = &[
     (FIRST, "e7b6924a2e014012aaa8f647bc0072312457d65c4268cff1db59d4eb99321570"),
     ("056cc99", "99f18b0e428b76a1e77b96b2536367432162db1c62fa5070adddf905f9ce5a3b"),
     ("494ae4f", "13eb26074a565bfec909dd9dabde3449c7b97cc99eac8bb161c16afae4f41eab"),
+    ("56dd466", "2c31733c6c2f106532736808bff397c4657f74613ce59309a8f2147d3368f548"),
 ];
 
 /// The newest release comes first: its failures are the easiest to explain.
@@ -25,6 +26,10 @@ pub fn releases() -> impl Iterator<Item = &'static str> {
 
 pub fn releases_since_0_2() -> impl Iterator<Item = &'static str> {
     releases().filter(|release| !BEFORE_0_2.contains(release))
+}
+
+pub fn releases_since_0_3() -> impl Iterator<Item = &'static str> {
+    releases_since_0_2().filter(|release| *release != "494ae4f")
 }
 
 pub fn sample(release: &str, name: &str) -> PathBuf {

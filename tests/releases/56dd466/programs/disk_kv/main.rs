@@ -1,0 +1,14 @@
+//! The program of the store. It has every command of a service, such as `dev`, `serve`, `command`
+//! and `query`.
+
+use std::process::ExitCode;
+
+use disk_kv::EitherStore;
+use paxos_actors::OnDisk;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    paxos_app::main::<OnDisk<EitherStore>>()
+}

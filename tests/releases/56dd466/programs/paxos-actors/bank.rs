@@ -1,0 +1,113 @@
+//! A bank inside an actix-web application. Run it with `cargo run --example bank --`:
+//!
+//! ```text
+//! bank init D 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! bank serve D/cluster.toml 1 127.0.0.1:8080    # the same with nodes 2 and 3, on other ports
+//! curl -X PUT http://127.0.0.1:8080/payments/p1 -H 'Content-Type: application/json' \
+//!   -d '{"from":"ada","to":"bob","amount":30}'
+//! curl http://127.0.0.1:8080/accounts/bob
+//! ```
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use actix_web::web::{Bytes, Data, get, put};
+use actix_web::{App, HttpResponse, HttpServer, web};
+use paxos_actors::http::HttpError;
+use paxos_actors::{
+    ClientOf, Context, Encoding, IdempotencyKey, InitOptions, Node, NodeId, StateMachine, init,
+};
+use serde::{Deserialize, Serialize};
+
+/// The balance of each account.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Bank(BTreeMap<String, u64>);
+
+/// Moves money. The account `ada` starts with 100.
+#[derive(Serialize, Deserialize)]
+pub struct Payment {
+    from: String,
+    to: String,
+    amount: u64,
+}
+
+impl Bank {
+    fn balance(&self, account: &str) -> u64 {
+        let start = if account == "ada" { 100 } else { 0 };
+        self.0.get(account).copied().unwrap_or(start)
+    }
+}
+
+impl StateMachine for Bank {
+    const NAME: &'static str = "bank";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+    type Command = Payment;
+    type Reply = Result<u64, String>;
+    type Query = String;
+    type Answer = u64;
+
+    /// Returns the new balance of the payer.
+    fn apply(&mut self, _: &mut Context<'_>, payment: Payment) -> Result<u64, String> {
+        let Payment { from, to, amount } = payment;
+        let rest = self.balance(&from).checked_sub(amount);
+        let rest = rest.ok_or_else(|| format!("{from} has only {}", self.balance(&from)))?;
+        self.0.insert(from, rest);
+        self.0.insert(to.clone(), self.balance(&to) + amount);
+        Ok(rest)
+    }
+
+    fn query(&self, account: String) -> u64 {
+        self.balance(&account)
+    }
+}
+
+async fn balance(
+    client: Data<ClientOf<Bank>>,
+    account: web::Path<String>,
+) -> actix_web::Result<HttpResponse> {
+    Ok(HttpResponse::Ok().json(client.query(&account).await.map_err(HttpError::from)?))
+}
+
+/// The id in the path makes it safe to repeat a payment within an hour, also at another node.
+async fn pay(
+    client: Data<ClientOf<Bank>>,
+    id: web::Path<String>,
+    body: Bytes,
+) -> actix_web::Result<HttpResponse> {
+    let payment = serde_json::from_slice(&body)?;
+    let key = IdempotencyKey::new(&id, &body);
+    let paid = client.execute_once(key, &payment).await.map_err(HttpError::from)?;
+    Ok(HttpResponse::Ok().json(paid.map_err(|why| HttpError::rejected(&why))?))
+}
+
+/// Runs a node and a web server until one of them stops.
+pub async fn run(cluster_file: &Path, node: u64, address: &str) -> anyhow::Result<()> {
+    let mut node = Node::<Bank>::builder(cluster_file, NodeId(node)).start().await?;
+    let client = Data::new(node.client().typed::<Bank>()?);
+    let server = HttpServer::new(move || {
+        App::new()
+            .app_data(client.clone())
+            .route("/accounts/{name}", get().to(balance))
+            .route("/payments/{id}", put().to(pay))
+    });
+    let server = server.workers(2).bind(address)?.run();
+    tokio::select! {
+        stopped = server => stopped?,
+        failure = node.failed() => return Err(failure.into()),
+    }
+    node.stop().await;
+    Ok(())
+}
+
+#[actix_rt::main]
+async fn main() -> anyhow::Result<()> {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["init", folder, addresses] => {
+            let addresses = addresses.split(',').map(String::from).collect();
+            init::<Bank>(&InitOptions::new(folder, addresses))?;
+            Ok(())
+        }
+        ["serve", file, node, address] => run(file.as_ref(), node.parse()?, address).await,
+        _ => anyhow::bail!("init DIR A1,A2,A3 | serve CLUSTER_FILE NODE HTTP_ADDRESS"),
+    }
+}
