@@ -1,7 +1,6 @@
 """Upgrades a counter cluster node by node, and back, while clients of the old release increment."""
 
 import re
-import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +9,7 @@ from pathlib import Path
 
 from answers import ask, ask_restored, require_same
 from deployment import ADMIN, PATIENT, TIMEOUT, Deployment, free_port, require, until
+from followers import FOLDER, Follower
 from old_frames import remove_key_from_frames
 from relay import Relay
 
@@ -30,7 +30,6 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 target = cluster.ports[node["node"]] = free_port()
                 port = int(node["addr"].split(":")[1])
                 relays.enter_context(Relay(port, target, rtt_ms / 2000))
-        old_identity = (cluster.folder / IDENTITY).read_bytes()
         cluster.start(*NODES)
         cluster.await_caught_up()
         before = await_versions(cluster, new)[0]
@@ -42,10 +41,11 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 require(running == {before["framework"]}, "the version rose too early")
 
         with long_lived_client(cluster), one_client_per_increment(cluster):
-            # An old leader has no guard, and must get a forced change without its mark.
+            # A leader before 0.3.0 has no guard, and must get a forced change without its mark.
             cluster.run(f"members move 1 {created['nodes'][0]['addr']} --force {ADMIN}", new)
-            refusal = cluster.attempt(f"backup --follow refused {ADMIN}", new).stderr
-            require("needs release 0.3.0" in refusal, f"old nodes are followed: {refusal}")
+            if not cluster.is_since("0.3.0"):
+                refusal = cluster.attempt(f"backup --follow refused {ADMIN}", new).stderr
+                require("needs release 0.3.0" in refusal, f"old nodes are followed: {refusal}")
             restart_without_switch(new, 1, 2)
             restart_without_switch(old, 1, 2)
             print("  node 1 holds the upgrade", flush=True)
@@ -54,13 +54,13 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
             cluster.settings(1).unlink()
             restart_without_switch(old, 3, 2, 1)
             restart_without_switch(new, 1, 2)
-            backup = cluster.spawn("follow", f"backup --follow followed {ADMIN}", new)
-            until("the backup follows", lambda: "following" in cluster.log("follow"))
+            follower = Follower(cluster, new)
+            old_identity = (cluster.folder / IDENTITY).read_bytes()
             restart(cluster, 3, new, new)
             await_new_framework(cluster, new)
             await_increments(cluster)
 
-        require_backup_spans_switch(cluster, new, backup)
+        require_backup_spans_switch(cluster, new, follower)
         after = await_versions(cluster, new)[0]
         has_switched = after["framework"] > before["framework"]
         if has_switched:
@@ -168,15 +168,12 @@ def one_client_per_increment(cluster: Deployment) -> Iterator[None]:
     print(f"  {total} runs of incr: none failed, lost or doubled")
 
 
-def require_backup_spans_switch(
-    cluster: Deployment, new: Path, backup: subprocess.Popen[bytes]
-) -> None:
+def require_backup_spans_switch(cluster: Deployment, new: Path, follower: Follower) -> None:
     cluster.run(f"incr newest {PATIENT}")
-    listing = "backup --commands followed"
-    until("the backup is current", lambda: "newest" in cluster.run(listing, new))
-    backup.kill()
-    cluster.run("backup --verify followed", new)
-    answers = ask_restored(new, cluster.folder / "followed", cluster.folder / "rewound", ["list"])
+    follower.await_command("newest")
+    follower.process.kill()
+    cluster.run(f"backup --verify {FOLDER}", new)
+    answers = ask_restored(new, cluster.folder / FOLDER, cluster.folder / "rewound", ["list"])
     require_same(ask(cluster, ["list"]), answers)
 
 
@@ -229,7 +226,8 @@ def require_old_node_stops_at_switch(cluster: Deployment, new: Path, old_identit
     """As after a crash between the slot of the switch and the new format number."""
     cluster.await_caught_up()
     cluster.stop(1)
-    remove_key_from_frames((cluster.folder / IDENTITY).parent)
+    if not cluster.is_since("0.3.0"):
+        remove_key_from_frames((cluster.folder / IDENTITY).parent)
     (cluster.folder / IDENTITY).write_bytes(old_identity)
     refusal = cluster.attempt(cluster.serve_line(1))
     # A snapshot may cover the switch already, or the version of the service may have risen first.

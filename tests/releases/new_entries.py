@@ -1,0 +1,134 @@
+"""Adds each newer kind of log entry to an upgraded cluster, and then uses the old program on it."""
+
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+from answers import ask, ask_restored, require_same
+from contents import (
+    create_table,
+    listing,
+    write_one,
+    write_private_rooms,
+    write_settings,
+    write_with_keys,
+)
+from deployment import ADMIN, PATIENT, Deployment, require, until
+from followers import FOLDER, Follower, add_base, copy_folder
+from rolling import NODES, await_health, await_new_framework, await_versions
+from rolling_chat import await_newest_service
+
+OPERATOR_COMMANDS = ("status", "members list", "leader show", "leader history", "snapshot now")
+# Release 0.2.0 has added these commands.
+LATER_COMMANDS = ("lease show", "keys show", "keys set --lifetime 719h")
+
+
+def survive_new_entries(old: Path, new: Path, folder: Path) -> None:
+    with Deployment(old, folder / "cluster") as cluster:
+        cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS")
+        cluster.start(*NODES)
+        create_table(cluster)
+        write_one(cluster, "before")
+        old_service = await_versions(cluster, new)[0]["service"]
+        follower = Follower(cluster) if cluster.is_since("0.3.0") else None
+        for node in NODES:
+            cluster.stop(node)
+            cluster.start(node, program=new)
+            await_health(cluster, new)
+        await_new_framework(cluster, new)
+        has_service = await_newest_service(cluster, new) == old_service
+        # The `restore` of 056cc99 reads no backup of a cluster that has switched.
+        restorers = [new, old] if has_service and cluster.is_since("0.2.0") else [new]
+        for number, event in enumerate(add_entries(cluster, new)):
+            print(f"  after {event}", flush=True)
+            use_old_program(cluster, new, f"step-{number}", restorers)
+        if follower:
+            restore_followed(cluster, follower, new)
+
+
+def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
+    """The log has batches of release 24bdc03, which only a migration creates."""
+    with Deployment(first, folder / "cluster") as cluster:
+        cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS")
+        cluster.start(*NODES)
+        write_one(cluster, "before")
+        cluster.kill_all()
+        for node in NODES:
+            cluster.run(f"migrate --node {node}", new)
+        cluster.start(*NODES, program=new)
+        await_new_framework(cluster, new)
+        await_newest_service(cluster, new)
+        cluster.program = old
+        replace_cluster_file(cluster)
+        require(cluster.run(f"get before {PATIENT}") == "1", "the migrated command is lost")
+        use_old_program(cluster, new, "after", [new, old] if cluster.is_since("0.2.0") else [new])
+
+
+def replace_cluster_file(cluster: Deployment) -> None:
+    """Lets the program write the file, because 056cc99 does not read that of 24bdc03."""
+    present = tomllib.loads(cluster.file.read_text())
+    addresses = ",".join(node["address"] for node in present["node"])
+    cluster.run(f"init --nodes {addresses} --dir template")
+    cluster.file.write_text((cluster.folder / "template" / "cluster.toml").read_text())
+    cluster.configure(cluster=present["cluster"])
+
+
+def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
+    """Adds entries to the log with the new program, and yields after each kind."""
+    yield "the switch of the framework and the service, and the announcement of the date"
+    with cluster.using(new):
+        write_settings(cluster, "snapshot")
+        write_with_keys(cluster, "keyed")
+    yield "changes of the lease and of the limits on keys, and commands with keys"
+    if new.name == "chat":
+        with cluster.using(new):
+            write_private_rooms(cluster, "private")
+        yield "private rooms and denied commands"
+    cluster.rejoin(2, new)
+    yield "a rejoin"
+    cluster.rejoin(3, new)
+    cluster.run(f"members add ADDRESS {ADMIN}")
+    cluster.start(4, program=new)
+    cluster.run(f"members remove 4 {ADMIN}")
+    cluster.stop(4)
+    yield "another rejoin, and changes of members by the old program"
+
+
+def use_old_program(cluster: Deployment, new: Path, name: str, restorers: list[Path]) -> None:
+    await_health(cluster, new)
+    write_one(cluster, name)
+    transfer = f"leader transfer {ADMIN}"
+    until("the leadership is transferred", lambda: cluster.attempt(transfer).returncode == 0)
+    for line in OPERATOR_COMMANDS + (LATER_COMMANDS if cluster.is_since("0.2.0") else ()):
+        cluster.run(f"{line} {ADMIN}")
+    cluster.run(f"backup {name} {ADMIN}")
+    require_restores(cluster, cluster.folder / name, name, restorers)
+
+
+def restore_followed(cluster: Deployment, follower: Follower, new: Path) -> None:
+    """The old follower has run since before the switch, and its only base is from that time."""
+    both = [new, cluster.program]
+    write_one(cluster, "newest")
+    follower.await_command("newest")
+    follower.stop()
+    require_restores(cluster, copy_folder(cluster, cluster.folder / "one-base"), "newest", both)
+    add_base(cluster)
+    follower = Follower(cluster, new)
+    write_one(cluster, "continued")
+    follower.await_command("continued")
+    follower.stop()
+    for program in both:
+        ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]
+        require(len(ranges) == 1, f"the backup has a gap: {ranges}")
+    require_restores(cluster, cluster.folder / FOLDER, "continued", both)
+    print("  both programs restore what the old `backup --follow` has stored across the switch")
+
+
+def require_restores(cluster: Deployment, backup: Path, newest: str, programs: list[Path]) -> None:
+    """Each program restores the state of the cluster, whose last command has the text `newest`."""
+    lines = [listing(cluster)]
+    expected = ask(cluster, lines)
+    require(newest in str(expected), f"the old client does not read `{newest}`: {expected}")
+    for number, program in enumerate(programs):
+        restored = backup.with_name(f"{backup.name}-restored-{number}")
+        require_same(expected, ask_restored(program, backup, restored, lines))
