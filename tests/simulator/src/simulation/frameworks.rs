@@ -1,7 +1,8 @@
 //! Clusters whose nodes run different releases of the framework.
 //!
-//! A node of version 1 receives no extended messages. At a restart, the operator installs the new
-//! release, or goes back as long as another member has the old one.
+//! A node of version 1 receives no extended messages, and only the new release receives those of
+//! version 4. At a restart, the operator installs the new release, or goes back as long as another
+//! member has the old one.
 
 use std::collections::BTreeSet;
 
@@ -18,17 +19,23 @@ pub(super) struct Frameworks {
     old: BTreeSet<NodeId>,
     /// How often a node went back to the old release.
     pub(super) rollbacks: u64,
-    /// Whether a replica has applied the switch to the latest version.
+    /// Whether a replica has applied a switch to the replay rules of version 3.
     pub(super) switched: bool,
     /// The slot of that switch.
     pub(super) switch: Slot,
+    /// Whether a replica has applied the switch to the latest version.
+    pub(super) is_latest: bool,
 }
 
 impl Plan {
     /// The same plan with crashes, for a cluster that begins with one of the old releases.
     pub fn with_mixed_frameworks(self) -> Self {
-        let is_first = self.adaptation.seed % 4 < 2;
-        let framework = if is_first { FrameworkVersion::V1 } else { FrameworkVersion::V2 };
+        // Even and odd seeds have different adaptations, so each version gets both.
+        let framework = match self.adaptation.seed % 6 {
+            0 | 1 => FrameworkVersion::V1,
+            2 | 3 => FrameworkVersion::V2,
+            _ => FrameworkVersion::V3,
+        };
         Plan { mixed_frameworks: true, framework, ..self.with_usual_faults() }
     }
 }
@@ -73,9 +80,11 @@ impl World<'_> {
         slot: Slot,
         version: FrameworkVersion,
     ) -> Result<(), String> {
-        if version == FrameworkVersion::LATEST && !self.frameworks.switched {
-            (self.frameworks.switched, self.frameworks.switch) = (true, slot);
+        if version >= FrameworkVersion::V3 && !self.frameworks.switched {
+            self.frameworks.switched = true;
+            self.frameworks.switch = slot;
         }
+        self.frameworks.is_latest |= version == FrameworkVersion::LATEST;
         match self.old_member().filter(|_| version > self.plan.framework) {
             Some(old) => {
                 Err(format!("upgrades: {old} cannot run framework {version} after {slot}"))

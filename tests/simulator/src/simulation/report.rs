@@ -201,7 +201,7 @@ impl World<'_> {
             answered: history.len() + logged_calls + lock_replies,
             received_messages: self.follower_checker.message_count(),
             rollbacks: self.frameworks.rollbacks,
-            switched: self.frameworks.switched,
+            switched: self.frameworks.is_latest,
             moved: self.moved,
             lagged: self.lagged,
             locks,

@@ -179,7 +179,11 @@ impl World<'_> {
     }
 
     fn send_extended(&mut self, from: NodeId, to: NodeId, message: ExtendedMessage) {
-        let understands = |node| self.running.get(&node).is_some_and(|it| it.has_extensions);
+        let understands = |node| {
+            // A simulated node of version 2 also exchanges the messages of version 3.
+            self.running.get(&node).is_some_and(|running| running.has_extensions)
+                && self.hosts[&node].release.max(FrameworkVersion::V3) >= message.since()
+        };
         if understands(from)
             && understands(to)
             && let Some(delay) = self.stream_delay(from, to)
