@@ -42,7 +42,8 @@
 //! seeded [`Entropy`] and the virtual clock of a single-threaded runtime, everything except key
 //! material is reproducible. Invariant: the order of events never depends on chance. Every
 //! `select!` is `biased`, and no unordered map is iterated. No two tasks wait for a change of the
-//! same `watch` channel of tokio, which would wake them in a random order.
+//! same `watch` channel of tokio, which would wake them in a random order. A packet that cannot be
+//! decrypted has no effect, whatever its bytes are.
 //!
 //! # Making a certificate
 //!

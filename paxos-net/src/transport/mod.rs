@@ -5,6 +5,7 @@ pub(crate) mod addresses;
 pub(crate) mod congestion;
 pub(crate) mod connection_ids;
 pub mod dial;
+pub(crate) mod first_packets;
 pub mod https;
 pub mod limits;
 pub mod network;

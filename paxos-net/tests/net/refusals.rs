@@ -1,12 +1,13 @@
 //! Connections that are refused, and the reasons that the other side receives.
 
-use paxos_core::{Message, NodeId};
+use paxos_core::{Message, NodeId, Random};
 use paxos_net::authority::Authority;
 use paxos_net::client::{Client, ClientError};
 use paxos_net::credentials::Credentials;
 use paxos_net::endpoint::{BindError, Endpoint};
 use paxos_net::identity::Identity;
 use paxos_net::protocol::VERSION;
+use tokio::net::UdpSocket;
 
 use crate::support::{
     self, CLUSTER, OTHER, Stub, World, address, one_node, one_node_with, raw, until,
@@ -243,4 +244,26 @@ async fn sec8_handshakes_above_the_limit_are_refused_and_counted() {
         .unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     assert!(endpoint.report().handshakes_refused > 0);
+}
+
+/// The packets look like those of a connection that has ended.
+#[tokio::test]
+async fn first_packets_that_cannot_be_decrypted_begin_no_handshake() {
+    let (world, _, endpoint) = one_node();
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut random = Random::new(1);
+    for _ in 0..40 {
+        // An Initial packet of version 1 with two ids of 8 bytes, no token and 1,200 further bytes.
+        let mut packet = vec![0xc0, 0, 0, 0, 1];
+        for _ in 0..2 {
+            packet.push(8);
+            packet.extend(random.draw().to_be_bytes());
+        }
+        packet.extend([0, 0x44, 0xb0]);
+        packet.extend((0..1200).map(|_| random.draw() as u8));
+        socket.send_to(&packet, endpoint.local_addr().unwrap()).await.unwrap();
+    }
+    // The endpoint reads the packets of this client after the others.
+    world.client(&[(1, &endpoint)]).execute(support::encoded(&1u64)).await.unwrap();
+    assert_eq!(endpoint.report().handshakes_refused, 0);
 }

@@ -29,7 +29,6 @@ mod faults;
 mod link;
 mod operator;
 pub mod partitions;
-mod quic;
 mod switch;
 mod syncs;
 mod trace;

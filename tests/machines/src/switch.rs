@@ -23,7 +23,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::link::{DirectedLink, LinkBytes, LinkProfile, Undelivered};
-use crate::quic;
 use crate::trace::Trace;
 
 /// The receive buffer of a socket in datagrams. Further datagrams are lost, as in a kernel.
@@ -285,9 +284,8 @@ async fn deliver(shared: Arc<Shared>) {
         let (due, next) = shared.state.lock().due(Instant::now());
         for datagram in due {
             let socket = shared.state.lock().sockets.get(&datagram.to).and_then(Weak::upgrade);
-            match socket {
-                Some(socket) if socket.accepts(&datagram.bytes) => socket.take(datagram),
-                _ => {}
+            if let Some(socket) = socket {
+                socket.take(datagram);
             }
         }
         let new_datagram = shared.new_datagram.notified();
@@ -345,8 +343,7 @@ impl Sockets for Host {
         if state.sockets.get(&address).is_some_and(|socket| socket.strong_count() > 0) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        let (inbox, connection_ids) = Default::default();
-        let socket = Arc::new(Socket { host: self.clone(), address, inbox, connection_ids });
+        let socket = Arc::new(Socket { host: self.clone(), address, inbox: Mutex::default() });
         if self.connected.load(Ordering::Relaxed) {
             state.sockets.insert(address, Arc::downgrade(&socket));
         }
@@ -367,8 +364,6 @@ struct Socket {
     host: Host,
     address: SocketAddr,
     inbox: Mutex<Inbox>,
-    /// The connection ids that this endpoint has chosen in handshakes.
-    connection_ids: Mutex<BTreeSet<Bytes>>,
 }
 
 #[derive(Default)]
@@ -378,16 +373,6 @@ struct Inbox {
 }
 
 impl Socket {
-    /// Rejects Initial packets for a connection of an earlier process on this address.
-    fn accepts(&self, bytes: &[u8]) -> bool {
-        // Excluded: such packets, which cannot be decrypted and have no effect. QUIC first checks
-        // bits that are still encrypted and answers one in four, which no seed controls.
-        match quic::initial_destination(bytes) {
-            Some(id) if id.len() == quic::ID_LENGTH => self.connection_ids.lock().contains(id),
-            _ => true,
-        }
-    }
-
     fn take(&self, datagram: Datagram) {
         let mut inbox = self.inbox.lock();
         if inbox.datagrams.len() < INBOX_MAX {
@@ -414,9 +399,6 @@ impl AsyncUdpSocket for Socket {
         if self.host.connected.load(Ordering::Relaxed) {
             let size = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
             for datagram in transmit.contents.chunks(size) {
-                if let Some((_, own)) = quic::connection_ids(datagram) {
-                    self.connection_ids.lock().insert(Bytes::copy_from_slice(own));
-                }
                 self.host.switch.send(self.address, transmit.destination, datagram);
             }
         }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::{CertificateReport, Credentials};
 use crate::transport::congestion::CongestionControl;
+use crate::transport::first_packets::AuthenticFirstPackets;
 use crate::transport::limits::Limits;
 use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError, Verifier};
@@ -87,7 +88,8 @@ pub(crate) fn tls_configs(
     codec: Codec,
     congestion: CongestionControl,
 ) -> Result<(ServerConfig, DialConfig), TlsError> {
-    let mut server = ServerConfig::with_crypto(Arc::new(tls::listening(credentials)?));
+    let listening = AuthenticFirstPackets(Arc::new(tls::listening(credentials)?));
+    let mut server = ServerConfig::with_crypto(Arc::new(listening));
     limits.apply(&mut server, congestion);
     let alpn = Protocol::Peer.alpn(codec);
     let dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
