@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::repository::{assert_none, files, root, rust_files, violations};
+use crate::repository::{assert_none, code, files, names, root, rust_files, violations};
 
 const COLUMNS_MAX: usize = 100;
 
@@ -92,9 +92,75 @@ fn code_that_runs_in_virtual_time_wakes_tasks_in_a_fixed_order() {
     }
 }
 
+/// The maps of the standard library have another order in each process. `FxHashMap` and `BTreeMap`
+/// do not.
+#[test]
+fn code_that_runs_in_virtual_time_has_no_map_with_a_random_order() {
+    let is_random = |line: &str| {
+        // The messages of the test kit name these types in backticks.
+        let mut outside_backticks = code(line).split('`').step_by(2);
+        let types = ["HashMap", "HashSet", "RandomState"];
+        outside_backticks.any(|text| types.iter().any(|name| names(text, name)))
+    };
+    assert_none("maps with a random order", &violations(&virtual_time_files(), is_random));
+}
+
+/// Time comes from tokio or a `Clock`, and randomness from an `Entropy`.
+#[test]
+fn code_that_runs_in_virtual_time_depends_on_no_real_clock_or_randomness() {
+    let known = [
+        // The sources that a run in virtual time replaces.
+        "runtime/clock.rs",
+        "transport/network.rs",
+        // Only real disks, real certificate folders and HTTP use these.
+        "log/directory.rs",
+        "log/disk.rs",
+        "log/own_files.rs",
+        "node/bootstrap.rs",
+        "node/disk_watch.rs",
+        "node/renewal.rs",
+        "http/access.rs",
+        "http/metrics.rs",
+        "transport/https.rs",
+        // Durations for lines of the log and for messages of the test kit.
+        "graph/recovery.rs",
+        "log/read_times.rs",
+        "log/recovery.rs",
+        "check/diagnosis.rs",
+        // The time limit of a query, which takes no virtual time.
+        "database/reader.rs",
+        // The instants come from quinn, which reads the clock of tokio.
+        "dial/gauge.rs",
+        "transport/congestion.rs",
+        "transport/round_trips.rs",
+        // Certificates are new in each run. They and the date in a status have fixed lengths.
+        "actors/gateway/mod.rs",
+        "client/cluster_status.rs",
+        "client/health/node.rs",
+        "pki/authority.rs",
+        "transport/tls.rs",
+    ];
+    let sources = ["SystemTime::now", "UNIX_EPOCH.elapsed", "UnixTime::now", "getrandom::"];
+    let is_real = |line: &str| {
+        let line = code(line);
+        let has_instant = line.contains("std::time::") && names(line, "Instant");
+        has_instant || sources.iter().any(|source| line.contains(source))
+    };
+    let mut files = virtual_time_files();
+    files.retain(|path| !known.iter().any(|file| path.ends_with(file)));
+    assert_none("real clocks and randomness", &violations(&files, is_real));
+}
+
 fn virtual_time_files() -> Vec<PathBuf> {
-    let folders = ["paxos-net", "paxos-actors", "tests/machines", "tests/testkit", "tests/virtual"];
-    folders.iter().flat_map(|folder| rust_files(&root().join(folder).join("src"))).collect()
+    let folders = [
+        "paxos-net/src",
+        "paxos-actors/src",
+        "apps/leadership/src/cluster",
+        "tests/machines/src",
+        "tests/testkit/src",
+        "tests/virtual/src",
+    ];
+    folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 
 #[test]
