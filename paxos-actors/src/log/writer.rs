@@ -527,7 +527,7 @@ impl Log {
             return Err(error.into());
         }
         self.full = false;
-        self.segment += 1;
+        self.segment = self.segment.checked_add(1).expect("a log has fewer than 2^32 segments");
         self.name = segment::name(self.segment);
         self.disk.rename(&self.next, &self.name)?;
         self.disk.sync_dir()?;
