@@ -66,6 +66,9 @@ impl RoleActor {
                 ExtendedEffect::Beat { punctual } => {
                     self.router.upkeep.mailbox.do_send(ForUpkeep::Beat { punctual })
                 }
+                ExtendedEffect::Stamps { stamp, at } => {
+                    self.router.upkeep.send(UpkeepInput::Stamps { stamp, at });
+                }
                 _ => {}
             }
         }

@@ -121,6 +121,15 @@ pub enum ExtendedEffect {
         /// The peers with punctual heartbeats. Until the next beat, they need no probes.
         punctual: Vec<NodeId>,
     },
+    /// The stamps of this leader continue from `stamp` at the local time `at`. Pass it on as
+    /// [`UpkeepInput::Stamps`](crate::upkeep::UpkeepInput::Stamps). Only a proposer that has got
+    /// an announcement of the date reports it.
+    Stamps {
+        /// The stamp of a batch that gets its slot at that time.
+        stamp: Time,
+        /// The time by the clock of the roles.
+        at: Time,
+    },
 }
 
 impl ExtendedEffect {

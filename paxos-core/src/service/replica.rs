@@ -152,6 +152,10 @@ impl<S: StateMachine> Replica<S> {
         self.framework
     }
 
+    pub(crate) fn highest_stamp(&self) -> Time {
+        self.stamp
+    }
+
     /// Replicated time. It advances with the stamps of the applied batches.
     pub fn time(&self) -> Time {
         self.extension.offsets.time(self.stamp)

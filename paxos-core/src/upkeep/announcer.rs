@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::ids::{Ballot, NodeId, Time};
+use super::allowance::Allowance;
+use super::replica_report::ReplicaSummary;
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::extension::ExtendedEntry;
 use crate::extension::announcement::{Announcement, ServiceTypes};
 use crate::protocol::local::LocalMessage;
@@ -15,6 +17,15 @@ const TOLERANCE: Duration = Duration::from_millis(500);
 /// The clock of a peer counts as set back if its dates stay earlier for this long.
 const SET_BACK_AFTER: Duration = Duration::from_secs(5);
 
+/// Two clocks drift apart by at most one part in this many: 200 ppm.
+const DRIFT_ONE_IN: u32 = 5000;
+
+/// Late reports can make the date of the peers look earlier by up to this.
+const LATENESS_MAX: Duration = Duration::from_secs(60);
+
+/// This many corrections of drift or of late reports can follow each other at once.
+const CORRECTIONS_AT_ONCE: u32 = 4;
+
 /// After a refusal, the next proposal waits this long.
 pub(super) const RETRY: Duration = Duration::from_millis(10);
 
@@ -24,6 +35,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(10);
 /// The date is the median of the clocks of the nodes, so a minority of wrong clocks has no effect,
 /// even if the leader has one. Of two middle clocks the earlier one counts: the date can catch up
 /// later, but never go back.
+///
+/// Invariant: time alone causes at most one announcement per day, after the first few. Only a jump
+/// of the clocks or a new lag of the applied date is corrected beyond that.
 #[derive(Clone, Debug)]
 pub struct Announcer {
     types: ServiceTypes,
@@ -33,9 +47,14 @@ pub struct Announcer {
     /// The ballot and the version of the service at the last proposal, and its date.
     proposed: Option<((Ballot, u32), Reading)>,
     retry_at: Time,
-    /// The lag of the applied date that was corrected last, and when. `None` once it is gone.
-    correction: Option<(Duration, Time)>,
+    /// The slot of the last proposal, once it has one.
+    slot: Option<Slot>,
+    /// A stamp of the proposer, and the local time at which it was current.
+    stamps: Option<(Time, Time)>,
+    /// The lag of the applied date that was corrected last. `None` once it is gone.
+    corrected_lag: Option<Duration>,
     must_correct: bool,
+    allowance: Allowance,
 }
 
 /// A date, and the local time at which it was current.
@@ -60,8 +79,12 @@ impl Announcer {
             doubted: BTreeMap::new(),
             proposed: None,
             retry_at: Time(0),
-            correction: None,
+            slot: None,
+            stamps: None,
+            corrected_lag: None,
             must_correct: false,
+            // The overdraft counts the correction that undoes one for late reports.
+            allowance: Allowance::new(CORRECTIONS_AT_ONCE, 1),
         }
     }
 
@@ -100,24 +123,46 @@ impl Announcer {
 
     /// The corrections of an earlier leadership say nothing about the next one.
     pub(super) fn on_leader_change(&mut self) {
-        self.correction = None;
+        self.corrected_lag = None;
     }
 
-    /// The replica of a leader has applied a batch, and has the date `applied`. The own clock shows
-    /// `date`. The applied date falls behind if a late batch of an old leader is chosen, or if an
-    /// announcement reaches the proposer late.
+    /// The proposer has given a slot to the last announcement.
+    pub(super) fn on_slot(&mut self, slot: Slot) {
+        self.slot = Some(slot);
+    }
+
+    /// The stamps of the proposer continue from `stamp` at the local time `at`.
+    pub(super) fn on_stamps(&mut self, stamp: Time, at: Time) {
+        self.stamps = Some((stamp, at));
+    }
+
+    /// The replica of a leader has applied a batch. The own clock shows `date`.
     ///
-    /// The time to choose and apply a batch looks like a lag too. So a similar lag after a
-    /// correction does not cause the next one at once, and a slow cluster can become idle.
+    /// The time to choose and apply that batch is no lag: the stamp of the next batch contains it.
+    pub(super) fn on_replica(&mut self, now: Time, date: Duration, replica: &ReplicaSummary) {
+        let has_announcement = self.slot.is_some_and(|slot| slot < replica.next);
+        if has_announcement && let Some(applied) = replica.date {
+            let stamp = self.stamps.map_or(replica.stamp, |(stamp, at)| stamp.after(now.since(at)));
+            self.on_applied(now, date, applied.saturating_add(stamp.since(replica.stamp)));
+        }
+    }
+
+    /// The replica of a leader has applied the last announcement. A batch that is stamped now would
+    /// see the date `applied`, and the own clock shows `date`. The applied date falls behind if a
+    /// late batch of an old leader is chosen, or if an announcement reaches the proposer late.
+    ///
+    /// A similar lag after a correction is corrected only a few times, because the next correction
+    /// may be just as late.
     pub fn on_applied(&mut self, now: Time, date: Duration, applied: Duration) {
-        let lag = self.median(now, date).saturating_sub(applied);
-        let is_new = |(last, at): (Duration, Time)| {
-            lag < last / 2 || lag.max(now.since(at)) > last.saturating_mul(2)
-        };
+        let Some((_, last)) = self.proposed else { return };
+        // Clocks that are ahead of the announcement are a matter for `is_outdated`.
+        let lag = self.median(now, date).min(last.date_at(now)).saturating_sub(applied);
+        let is_new = |corrected: Duration| lag < corrected / 2 || lag > corrected.saturating_mul(2);
         if lag <= TOLERANCE {
-            self.correction = None;
-        } else if self.correction.is_none_or(is_new) {
-            (self.correction, self.must_correct) = (Some((lag, now)), true);
+            self.corrected_lag = None;
+        } else if self.corrected_lag.is_none_or(is_new) || self.allowance.has_room(now) {
+            self.corrected_lag = Some(lag);
+            self.must_correct = true;
         }
     }
 
@@ -138,16 +183,28 @@ impl Announcer {
     ) -> Option<LocalMessage> {
         let date = self.median(now, date);
         let last = self.proposed.filter(|(under, _)| *under == (ballot, version));
-        let is_current =
-            last.is_some_and(|(_, last)| last.date_at(now).abs_diff(date) <= TOLERANCE);
-        if (is_current && !self.must_correct) || now < self.retry_at {
+        let is_due = last.is_none_or(|(_, last)| self.is_outdated(now, last, date));
+        if !(is_due || self.must_correct) || now < self.retry_at {
             return None;
         }
+        if last.is_some() {
+            self.allowance.spend(now);
+        }
         self.must_correct = false;
+        self.slot = None;
         self.proposed = Some(((ballot, version), Reading { date, at: now }));
         let types = (last.is_none() && version == self.types.version).then(|| self.types.clone());
         let entry = ExtendedEntry::Announce(Announcement { date, types });
         Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
+    }
+
+    /// Whether the clocks, whose median is `date`, have moved away from the `last` announcement.
+    fn is_outdated(&self, now: Time, last: Reading, date: Duration) -> bool {
+        let announced = last.date_at(now);
+        let error = announced.abs_diff(date);
+        let drift = now.since(last.at) / DRIFT_ONE_IN;
+        let has_jumped = error > drift + if date > announced { TOLERANCE } else { LATENESS_MAX };
+        has_jumped || (error > TOLERANCE && self.allowance.has_room(now))
     }
 
     fn median(&self, now: Time, own: Duration) -> Duration {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::allowance::Allowance;
 use crate::base::ids::Time;
 use crate::cluster::lease_setting::{LeaseChange, LeaseSetting};
 use crate::cluster::measurements::LinkMeasurement;
@@ -15,11 +16,18 @@ const GROW_AFTER: Duration = Duration::from_secs(1);
 /// The lease shrinks once it was too long for this long.
 const SHRINK_AFTER: Duration = Duration::from_secs(10);
 
+/// After this many changes in a short time, the lease shrinks only as far as one change per day
+/// allows. It can always grow.
+const CHANGES_AT_ONCE: u32 = 8;
+
 /// The part of a node that finds [`LeaseChange::Measured`].
 #[derive(Clone, Debug)]
 pub struct LeaseTuner {
     initial: Duration,
     trend: Option<Trend>,
+    /// The length in the last proposal.
+    proposed: Option<Duration>,
+    allowance: Allowance,
 }
 
 /// Consecutive measurements that all ask for a change in the same direction.
@@ -38,7 +46,9 @@ impl LeaseTuner {
     /// The tuner of a cluster that was created with this lease. Measurements never lead to a
     /// shorter one, nor to leases in a cluster that was created without.
     pub fn new(initial: Duration) -> Self {
-        LeaseTuner { initial, trend: None }
+        let growth_steps = Self::MAX.as_millis() as u64 / STEP_MS;
+        let allowance = Allowance::new(CHANGES_AT_ONCE, growth_steps as u32);
+        LeaseTuner { initial, trend: None, proposed: None, allowance }
     }
 
     /// The lease for a leader with this round trip to a quorum. One round trip has passed when the
@@ -65,7 +75,9 @@ impl LeaseTuner {
         let current = setting.length.unwrap_or(self.initial);
         let grows = length > current;
         let shrinks = length < current && (length <= current / 3 * 2 || length == self.initial);
-        if !grows && !shrinks {
+        // The repeat of a lost proposal is no further change.
+        let may_shrink = self.allowance.has_room(now) || self.proposed == Some(length);
+        if !(grows || (shrinks && may_shrink)) {
             return None;
         }
         let mut trend =
@@ -74,6 +86,9 @@ impl LeaseTuner {
         if now.since(trend.since) < if grows { GROW_AFTER } else { SHRINK_AFTER } {
             self.trend = Some(trend);
             return None;
+        }
+        if self.proposed.replace(trend.length) != Some(trend.length) {
+            self.allowance.spend(now);
         }
         Some(LeaseChange::Measured(trend.length))
     }

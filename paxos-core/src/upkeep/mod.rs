@@ -11,6 +11,7 @@
 //! | first batch | leader, applied batches | a batch without commands |
 //! | settings of operators | [`UpkeepStatus::propose_setting`] | proposal or refusal |
 
+mod allowance;
 mod announcer;
 mod condition;
 mod divergence;
@@ -221,6 +222,8 @@ impl Upkeep {
             }
             // The other duties repeat their proposals anyway.
             UpkeepInput::Refused(_) => {}
+            UpkeepInput::Announced(slot) => self.announcer.on_slot(slot),
+            UpkeepInput::Stamps { stamp, at } => self.announcer.on_stamps(stamp, at),
             UpkeepInput::Applied(report) => self.on_applied(readings, *report),
             UpkeepInput::Keys(usage) => self.status.keys = Some(*usage),
             UpkeepInput::Snapshot(digest) => self.divergence.on_snapshot(digest),
@@ -296,11 +299,8 @@ impl Upkeep {
         }
         self.find_first_batch();
         // Earlier batches have the dates of earlier leaders.
-        if self.status.first_batch.is_some()
-            && !slots.batches.is_empty()
-            && let Some(applied) = summary.date
-        {
-            self.announcer.on_applied(readings.now, readings.date, applied);
+        if self.status.first_batch.is_some() && !slots.batches.is_empty() {
+            self.announcer.on_replica(readings.now, readings.date, &summary);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::{Ballot, Slot};
+use crate::base::ids::{Ballot, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::LeaseSetting;
 use crate::extension::digests::LogDigest;
@@ -25,6 +25,8 @@ pub struct ReplicaSummary {
     pub encodings: AcceptedEncodings,
     /// See [`Replica::date`].
     pub date: Option<Duration>,
+    /// The highest stamp of a batch.
+    pub(super) stamp: Time,
 }
 
 impl ReplicaSummary {
@@ -36,6 +38,7 @@ impl ReplicaSummary {
             lease: replica.lease(),
             encodings: replica.accepted_encodings(),
             date: replica.date(),
+            stamp: replica.highest_stamp(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! | from | what | to |
 //! |---|---|---|
 //! | a role | an effect for which [`UpkeepInput::of_effect`] succeeds | upkeep |
+//! | the proposer | [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps) | upkeep |
 //! | a peer | an extended message, except for the following ones | upkeep |
 //! | a peer | [`ExtendedMessage::History`] | the fork check, at once |
 //! | a peer | [`ExtendedMessage::Members`] | the links; on a witness also election and upkeep |
@@ -17,7 +18,7 @@ use bytes::Bytes;
 
 use super::replica_report::ReplicaReport;
 use crate::ancestry::HistoryReport;
-use crate::base::ids::{NodeId, Time};
+use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
 use crate::extension::ExtendedMessage;
@@ -81,6 +82,15 @@ pub enum UpkeepInput {
     Disk(DiskCondition),
     /// The data directory names this version now.
     FormatStored(FrameworkVersion),
+    /// The proposer has given this slot to an announcement of the date.
+    Announced(Slot),
+    /// See [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps).
+    Stamps {
+        /// The stamp of a batch that gets its slot at that time.
+        stamp: Time,
+        /// The time by the clock of the roles.
+        at: Time,
+    },
 }
 
 impl UpkeepInput {
@@ -96,6 +106,9 @@ impl UpkeepInput {
             Effect::MembershipChanged(members) => Ok(Self::Members(members)),
             Effect::Refuse { ticket, .. } if ticket >= Duty::FIRST_TICKET => {
                 Ok(Self::Refused(ticket))
+            }
+            Effect::Proposed { ticket, slot } if ticket == Duty::Date.ticket() => {
+                Ok(Self::Announced(slot))
             }
             other => Err(other),
         }

@@ -54,6 +54,19 @@ fn peaks_and_small_changes_leave_the_lease_alone() {
 }
 
 #[test]
+fn on_a_link_that_keeps_changing_the_lease_stays_long_for_days() {
+    let mut phases = [(100, 2000), (1, 11_000)].repeat(20);
+    let mut lengths = [300, 100].repeat(4);
+    lengths.push(300);
+    assert_eq!(proposed(100, LeaseSetting::default(), &phases), lengths);
+
+    // The last growth was beyond the allowance, so it takes two days.
+    phases.push((1, 2 * 24 * 3_600_000));
+    lengths.push(100);
+    assert_eq!(proposed(100, LeaseSetting::default(), &phases), lengths);
+}
+
+#[test]
 fn measurements_never_override_an_operator() {
     let fixed = LeaseSetting::default().changed(LeaseChange::Fix(50 * MS));
     assert!(proposed(100, fixed, &[(300, 5000)]).is_empty());

@@ -26,6 +26,7 @@ mod scenarios;
 mod single_decree;
 mod stamps;
 mod status;
+mod steady_leader;
 #[path = "../support/sum.rs"]
 mod sum;
 mod support;

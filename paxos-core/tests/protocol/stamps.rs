@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use paxos_core::{
-    AcceptorMessage, Announcer, Ballot, Effect, ExtendedEntry, ExtendedInput, FrameworkVersion,
-    Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Proposal, Proposer,
-    ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot, Time, Value,
+    AcceptorMessage, Announcer, Ballot, Effect, ExtendedEffect, ExtendedEntry, ExtendedInput,
+    FrameworkVersion, Learner, LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId,
+    Proposal, Proposer, ProposerOptions, Record, Recovered, Refusal, Replica, Restored, Role, Slot,
+    Time, Value,
 };
 
 use crate::sum::Sum;
@@ -48,6 +49,21 @@ fn leader_with_date(options: ProposerOptions) -> Proposer {
     assert_eq!(stamp(&mut leader, 31), None, "the date is missing");
     assert!(announce(&mut leader, 32));
     leader
+}
+
+#[test]
+fn a_leader_reports_its_stamps_with_its_date_and_when_a_late_batch_raises_them() {
+    assert_eq!(leader(ProposerOptions::default()).poll_extended(), None);
+    let mut leader = leader_with_date(ProposerOptions::default());
+    let Some(ExtendedEffect::Stamps { stamp: first, at }) = leader.poll_extended() else {
+        panic!("the announcement has a slot");
+    };
+    assert_eq!(stamp(&mut leader, 50), Some(first.after(Time(50).since(at))));
+    assert_eq!(leader.poll_extended(), None);
+
+    advance(&mut leader, 60, 4, 9_000_000);
+    let raised = ExtendedEffect::Stamps { stamp: Time(9_000_000), at: Time(60) };
+    assert_eq!(leader.poll_extended(), Some(raised));
 }
 
 #[test]

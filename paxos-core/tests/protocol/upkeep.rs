@@ -171,15 +171,6 @@ fn a_corrected_clock_counts_at_once_and_does_not_help_the_next_wrong_one() {
 }
 
 #[test]
-fn a_lag_is_corrected_although_a_larger_one_was_corrected_just_before() {
-    let (mut leader, mut effects) = Leader::elect();
-    for (takes, repeats) in [(60_000 * MS, 1), (6000 * MS, 1), (MS, 0)] {
-        effects = leader.commit(&effects, takes);
-        assert_eq!(proposals(&effects).len(), repeats, "{takes:?}");
-    }
-}
-
-#[test]
 fn only_the_refusal_of_an_announcement_repeats_it() {
     let (mut leader, effects) = Leader::elect();
     let [(announcement, _), (switch, _)] = proposals(&effects).try_into().unwrap();
@@ -190,26 +181,6 @@ fn only_the_refusal_of_an_announcement_repeats_it() {
         assert_eq!(proposals(&leader.handle(UpkeepInput::Timeout)).len(), repeats);
     }
     assert!(UpkeepInput::of_effect(Effect::Refuse { ticket: 7, refusal: Refusal::Busy }).is_err());
-}
-
-#[test]
-fn a_slow_announcement_is_repeated_once_so_that_a_slow_cluster_becomes_idle() {
-    for (takes, repeats) in [(100 * MS, 0), (900 * MS, 1)] {
-        let (mut leader, mut effects) = Leader::elect();
-        for round in 0..5 {
-            effects = leader.commit(&effects, takes);
-            assert_eq!(proposals(&effects).len(), if round == 0 { repeats } else { 0 });
-        }
-    }
-}
-
-#[test]
-fn only_a_lag_below_half_of_the_corrected_one_is_new() {
-    for (second_lag, repeats) in [(2999 * MS, 1), (3000 * MS, 0)] {
-        let (mut leader, effects) = Leader::elect();
-        let correction = leader.commit(&effects, 6000 * MS);
-        assert_eq!(proposals(&leader.commit(&correction, second_lag)).len(), repeats);
-    }
 }
 
 #[test]

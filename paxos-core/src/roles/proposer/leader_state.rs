@@ -58,6 +58,9 @@ pub(crate) struct LeaderState {
     /// An announcement of the date has a slot, and none was refused since then.
     #[serde(default)]
     pub(crate) has_date: bool,
+    /// [`ExtendedEffect::Stamps`](crate::ExtendedEffect::Stamps) is due.
+    #[serde(default)]
+    pub(crate) must_report_clock: bool,
     /// The slot and the time stamp of the newest batch of this leadership. Recorded only while a
     /// timer of the state machine is set.
     pub(crate) stamped: Option<(Slot, Time)>,
@@ -104,6 +107,7 @@ impl LeaderState {
             reported_all_chosen: false,
             clock: (Time(0), now),
             has_date: false,
+            must_report_clock: false,
             stamped: None,
             empty_wanted: false,
             empty_after: Time(0),

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
-use crate::protocol::effect::{Effect, ExtendedInput, Input, Refusal, Role};
+use crate::protocol::effect::{Effect, ExtendedEffect, ExtendedInput, Input, Refusal, Role};
 use crate::protocol::local::{LocalMessage, ReadLevel, Resignation};
 use crate::protocol::message::{AcceptorMessage, Promise, ProposerMessage};
 use crate::protocol::round_id::RoundId;
@@ -296,7 +296,10 @@ impl Proposer {
                     out.push(Effect::Refuse { ticket, refusal: Refusal::Busy });
                     continue;
                 }
-                leadership.has_date = leadership.has_date || waiting.is_announcement();
+                if !leadership.has_date && waiting.is_announcement() {
+                    leadership.has_date = true;
+                    leadership.must_report_clock = true;
+                }
                 out.push(Effect::Proposed { ticket, slot });
                 waiting.into_value(now, leadership.stamp(now), leadership.ballot)
             } else if leadership.first_proposed.is_none() || slot < self.configurations.newest().0 {
@@ -490,6 +493,7 @@ impl Proposer {
         }
         if clock > leadership.stamp(now) {
             leadership.clock = (clock, now);
+            leadership.must_report_clock |= leadership.has_date;
         }
         if !leadership.ready && leadership.first_proposed.is_some_and(|opened| opened < next) {
             leadership.ready = true;
@@ -640,6 +644,13 @@ impl Role for Proposer {
             }
             _ => {}
         }
+    }
+
+    fn poll_extended(&mut self) -> Option<ExtendedEffect> {
+        let leadership = self.leadership.as_mut()?;
+        let (stamp, at) = leadership.clock;
+        let is_due = std::mem::take(&mut leadership.must_report_clock);
+        is_due.then_some(ExtendedEffect::Stamps { stamp, at })
     }
 
     fn next_deadline(&self) -> Option<Time> {

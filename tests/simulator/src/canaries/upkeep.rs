@@ -28,6 +28,23 @@ pub(super) const CANARIES: &[Canary] = &[
         },
     },
     Canary {
+        id: "commit-time-counts-as-lag",
+        property: Property::Progress,
+        rule: "a steady leader repeats no announcement, however long its commits take",
+        source: "the rule of `Announcer::on_replica`",
+        detected_by: Seeds(|plan| Plan {
+            operations: 10,
+            ..latest_framework(plan).with_slow_disks()
+        }),
+        bug: || {
+            upkeeps(|upkeep, readings, input, out| {
+                if !matches!(input, UpkeepInput::Stamps { .. }) {
+                    upkeep.handle(readings, input, out);
+                }
+            })
+        },
+    },
+    Canary {
         id: "priorities-are-not-sent",
         property: Property::Progress,
         rule: "a steady node with the highest priority becomes the leader",

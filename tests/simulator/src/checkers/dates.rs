@@ -1,5 +1,5 @@
 //! A minority of wrong clocks has no effect on the date that a leader announces, and the date that
-//! commands see does not stay behind.
+//! commands see does not stay behind. A leader does not keep announcing a date that is right.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,6 +88,45 @@ impl DateLag {
         match has_commands && stamped.since(*since) > CORRECTED_WITHIN {
             true => Err(format!("date: commands of {ballot} see a date that is {lag:?} behind")),
             false => Ok(()),
+        }
+    }
+}
+
+/// An announcement that moves the date by less than this was not needed.
+const CORRECTION_MIN: Duration = Duration::from_millis(20);
+
+/// A ballot may have this many needless announcements. Each version of the service gets one, and
+/// a correction that reaches the proposer late can miss by just the error that it corrects.
+const NEEDLESS_MAX: u64 = 2;
+
+/// Bounds the announcements in the log, because each of them begins an epoch.
+#[derive(Debug, Default)]
+pub struct Announcements {
+    /// The ballot of the last announcement, and its needless ones.
+    needless: Option<(Ballot, u64)>,
+}
+
+impl Announcements {
+    /// The log has an announcement of the leader of `ballot`. Without it, the date would be
+    /// `running` in its slot.
+    pub fn applied(&mut self, ballot: Ballot, announced: Duration, running: Option<Duration>) {
+        let is_needless = running.is_some_and(|date| date.abs_diff(announced) < CORRECTION_MIN);
+        match &mut self.needless {
+            Some((last, count)) if *last == ballot => *count += u64::from(is_needless),
+            _ => self.needless = Some((ballot, 0)),
+        }
+    }
+
+    /// Checks the announcements of the last leader.
+    ///
+    /// # Errors
+    /// A description of the violation.
+    pub fn check(&self) -> Result<(), String> {
+        match self.needless {
+            Some((ballot, count)) if count > NEEDLESS_MAX => {
+                Err(format!("date: {ballot} has announced a date that was right {count} times"))
+            }
+            _ => Ok(()),
         }
     }
 }

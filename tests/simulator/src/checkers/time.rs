@@ -7,6 +7,7 @@ use paxos_core::{
     AcceptorMessage, Ballot, Batch, Envelope, ExtendedEntry, Message, Slot, Time, Value,
 };
 
+use super::dates::Announcements;
 use super::memberships::Memberships;
 
 /// What each slot counts towards a regular snapshot, in addition to the bytes of its value.
@@ -41,6 +42,7 @@ pub struct Timeline {
     has_new_quorums: bool,
     /// The last announced date plus the replicated time since then.
     running_date: Option<Duration>,
+    announcements: Announcements,
     /// The real time at which each campaign began, and at which each batch was stamped.
     campaigns: BTreeMap<Ballot, Time>,
     stamped: BTreeMap<(Slot, Ballot), Time>,
@@ -96,6 +98,11 @@ impl Timeline {
     /// The number of late batches that had the highest stamp so far.
     pub fn late_batches(&self) -> u64 {
         self.late_batches
+    }
+
+    /// The announcements of the date so far.
+    pub fn announcements(&self) -> &Announcements {
+        &self.announcements
     }
 
     /// The first node applies the next slot.
@@ -160,7 +167,11 @@ impl Timeline {
             self.late_batches += u64::from(!step.is_zero());
         } else {
             moment.time = moment.time.after(step);
-            self.running_date = announced.or(self.running_date.map(|date| date + step));
+            let running = self.running_date.map(|date| date + step);
+            if let Some(announced) = announced {
+                self.announcements.applied(batch.by, announced, running);
+            }
+            self.running_date = announced.or(running);
             moment.date = moment.date.max(self.running_date);
         }
         // Excluded: the pace of time in framework version 1. A late batch does advance the time

@@ -130,6 +130,9 @@ impl World<'_> {
                 self.schedule_store_step(write);
             }
             Some(ExtendedEffect::ReadLog(fetch)) => self.read_log(node, fetch)?,
+            Some(ExtendedEffect::Stamps { stamp, at }) => {
+                self.upkeep_input(node, UpkeepInput::Stamps { stamp, at })?;
+            }
             _ => {}
         }
         self.schedule_timer(node, kind);

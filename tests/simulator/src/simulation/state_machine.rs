@@ -105,6 +105,7 @@ impl World<'_> {
         if *slot == self.timeline.next() {
             self.count_lease_change(value);
             self.timeline.extend(value, self.agreement.memberships());
+            self.timeline.announcements().check()?;
             // Excluded: the pace of time with drift, jumps or stopped clocks. The check has no
             // tolerance.
             if self.clocks_are_accurate() {

@@ -3,6 +3,7 @@
 
 mod bandwidth;
 mod elections;
+mod epochs;
 mod findings;
 mod links;
 mod partitions;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use paxos_actors::NodeStep;
 use paxos_core::{
-    AcceptorMessage, ElectionMessage, LocalMessage, Message, NodeId, ProposerMessage, RoundId,
-    Slot, SnapshotMessage,
+    AcceptorMessage, ElectionMessage, ExtendedEntry, LocalMessage, Message, NodeId,
+    ProposerMessage, RoundId, Slot, SnapshotMessage, Value,
 };
 use paxos_net::Client;
 use paxos_virtual::{
@@ -41,6 +41,8 @@ pub struct Seen {
     pub snapshot_bytes: u64,
     /// The first slot that each node has not applied.
     pub next: BTreeMap<NodeId, Slot>,
+    /// The applied slots that announce the date.
+    pub announcements: BTreeSet<Slot>,
 }
 
 impl World {
@@ -156,8 +158,13 @@ impl Seen {
         match step {
             NodeStep::Sent(envelope) => self.on_sent(now, &envelope.message),
             NodeStep::Received { from, message } => self.on_received(now, *from, node, message),
-            NodeStep::Applied { slot, .. } => {
+            NodeStep::Applied { slot, value } => {
                 self.next.insert(node, slot.next());
+                if let Value::Commands(batch) = value
+                    && let Some(ExtendedEntry::Announce(_)) = ExtendedEntry::decode(&batch.bytes)
+                {
+                    self.announcements.insert(*slot);
+                }
             }
             NodeStep::Restored { next } => {
                 self.next.insert(node, *next);
