@@ -14,6 +14,7 @@ pub(crate) mod path_probe;
 pub(crate) mod round_trips;
 mod system;
 pub mod tls;
+pub(crate) mod token_clock;
 
 pub use congestion::CongestionControl;
 pub use path_probe::required_mtu;

@@ -13,6 +13,7 @@ use crate::transport::first_packets::AuthenticFirstPackets;
 use crate::transport::limits::Limits;
 use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError, Verifier};
+use crate::transport::token_clock::TokenClock;
 use crate::wire::codec::{Codec, Protocol};
 
 /// The certificate of an endpoint.
@@ -90,6 +91,7 @@ pub(crate) fn tls_configs(
 ) -> Result<(ServerConfig, DialConfig), TlsError> {
     let listening = AuthenticFirstPackets(Arc::new(tls::listening(credentials)?));
     let mut server = ServerConfig::with_crypto(Arc::new(listening));
+    server.time_source(Arc::new(TokenClock::new()));
     limits.apply(&mut server, congestion);
     let alpn = Protocol::Peer.alpn(codec);
     let dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
