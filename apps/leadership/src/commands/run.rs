@@ -62,6 +62,9 @@ pub struct RunTrial {
     /// The parameter of a detector that this program adds
     #[arg(long, value_name = "VALUE")]
     parameter: Option<f64>,
+    /// Print every datagram too
+    #[arg(long)]
+    datagrams: bool,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -77,7 +80,8 @@ impl RunTrial {
         if is_policy && policy.detector.family == Family::Adaptive && network.is_plain() {
             policy.detector.family = Family::Fixed;
         }
-        match (Trial { policy, network, settings, scenario, seed }).run(Printed::Events) {
+        let printed = if self.datagrams { Printed::Datagrams } else { Printed::Events };
+        match (Trial { policy, network, settings, scenario, seed }).run(printed) {
             Ok(outcome) => {
                 writeln!(std::io::stdout(), "{outcome:#?}")?;
                 Ok(Exit::Done)
