@@ -53,9 +53,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
 use crate::pki::credentials::Credentials;
-use crate::transport::connection_ids::seed_endpoint;
+use crate::transport::connection_ids::{seed_endpoint, seed_first_ids};
 use crate::transport::limits::Limits;
-use crate::transport::network::Network;
+use crate::transport::network::{Entropy, Network};
 use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError};
 use crate::wire::codec::{Codec, Protocol};
@@ -242,7 +242,7 @@ impl Client {
         let via = local.as_ref().map(LocalNode::node).or(via.transpose()?);
         let quic =
             bind(network).map_err(|error| wrong(format!("cannot open a UDP socket: {error}")))?;
-        let dialing = tls_config(&config.credentials, config.codec)
+        let dialing = tls_config(&config.credentials, config.codec, &network.entropy)
             .map_err(|error| wrong(error.to_string()))?;
         let credentials = config.credentials;
         let dialer = Dialer {
@@ -325,7 +325,7 @@ impl Client {
     /// [`ClientError::Configuration`] if it cannot be used. The old one then stays in use.
     pub fn set_credentials(&self, credentials: &Credentials) -> Result<(), ClientError> {
         let dialer = self.inner.nodes.dialer();
-        let config = tls_config(credentials, dialer.codec)
+        let config = tls_config(credentials, dialer.codec, &dialer.network.entropy)
             .map_err(|error| ClientError::Configuration(error.to_string()))?;
         *dialer.config.lock() = config;
         Ok(())
@@ -548,9 +548,15 @@ impl Client {
     }
 }
 
-fn tls_config(credentials: &Credentials, codec: Codec) -> Result<DialConfig, TlsError> {
+fn tls_config(
+    credentials: &Credentials,
+    codec: Codec,
+    entropy: &Entropy,
+) -> Result<DialConfig, TlsError> {
     let crypto = tls::dialing(credentials, Protocol::Client.alpn(codec))?;
-    Ok(DialConfig::new(quinn::ClientConfig::new(Arc::new(crypto)), || Limits::default().client()))
+    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    seed_first_ids(&mut config, entropy);
+    Ok(DialConfig::new(config, || Limits::default().client()))
 }
 
 /// Binds a socket for IPv6 and IPv4, or for IPv4 alone if that fails.

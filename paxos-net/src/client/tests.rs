@@ -22,7 +22,7 @@ use crate::pki::credentials::Credentials;
 use crate::pki::identity::Identity;
 use crate::transport::dial;
 use crate::transport::limits::Limits;
-use crate::transport::network::{Network, Sockets, Udp};
+use crate::transport::network::{Entropy, Network, Sockets, Udp};
 use crate::transport::packets::DialConfig;
 use crate::wire::codec::Codec;
 use crate::wire::protocol::*;
@@ -86,7 +86,7 @@ impl Service for StoringService {
 /// A node on loopback, and the configuration of one of its clients.
 fn node(service: Arc<StoringService>) -> (Endpoint, DialConfig) {
     let (endpoint, ada) = node_and_credentials(service);
-    (endpoint, super::tls_config(&ada, Codec::Binary).unwrap())
+    (endpoint, super::tls_config(&ada, Codec::Binary, &Entropy::System).unwrap())
 }
 
 fn node_and_client(connections: usize) -> (Arc<StoringService>, Endpoint, Client) {

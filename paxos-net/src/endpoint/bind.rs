@@ -173,11 +173,12 @@ impl Endpoint {
                 wanted: wanted.to_string(),
             });
         }
+        let entropy = &network.entropy;
         let (server, dialing) =
-            tls_configs(&config.credentials, &config.limits, config.codec, congestion)?;
+            tls_configs(&config.credentials, &config.limits, config.codec, congestion, entropy)?;
         let weak_socket = Arc::downgrade(&socket);
         let quic = quinn::Endpoint::new_with_abstract_socket(
-            endpoint_config(config.credentials.key().secret_der(), &network.entropy),
+            endpoint_config(config.credentials.key().secret_der(), config.node, entropy),
             Some(server),
             socket,
             Arc::new(TokioRuntime),
@@ -218,7 +219,7 @@ impl Endpoint {
 /// The QUIC configuration, with keys derived from the node's private key. After a restart, the node
 /// recognises connections of its previous run and resets them immediately, so that the other ends
 /// need not wait for their idle timeout.
-fn endpoint_config(secret: &[u8], entropy: &Entropy) -> quinn::EndpointConfig {
+fn endpoint_config(secret: &[u8], node: NodeId, entropy: &Entropy) -> quinn::EndpointConfig {
     let root = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let derive = |label: &[u8]| hmac::sign(&root, label);
     let reset = hmac::Key::new(hmac::HMAC_SHA256, derive(b"paxos stateless reset").as_ref());
@@ -229,6 +230,6 @@ fn endpoint_config(secret: &[u8], entropy: &Entropy) -> quinn::EndpointConfig {
     config.min_reset_interval(RESET_INTERVAL);
     let ids = move || WithProbeId(HashedConnectionIdGenerator::from_key(id_key));
     config.cid_generator(move || Box::new(ids()));
-    seed_endpoint(&mut config, entropy, id_key as u32);
+    seed_endpoint(&mut config, entropy, node.0 as u32);
     config
 }

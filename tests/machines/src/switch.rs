@@ -199,7 +199,7 @@ impl Switch {
         state.traffic.sent += 1;
         let copies = state.delays(from.ip(), to.ip(), now, bytes.len() as u64);
         let text = || format!("{from} -> {to}: {} bytes, {copies:?}", bytes.len());
-        self.shared.trace.datagram(&(from, to, bytes.len(), &copies), text);
+        self.shared.trace.datagram(&(from, to, bytes.len(), plain_part(bytes), &copies), text);
         if copies.is_empty() {
             return;
         }
@@ -276,6 +276,14 @@ impl State {
         }
         (due, self.in_flight.keys().next().map(|(at, _)| *at))
     }
+}
+
+/// The bytes that a receiver reads without a key: those of a retry packet (RFC 9000, section
+/// 17.2.5). All others are encrypted with keys that differ in each run.
+fn plain_part(datagram: &[u8]) -> &[u8] {
+    const RETRY_BITS: u8 = 0xb0;
+    let is_retry = datagram.first().is_some_and(|first| first & RETRY_BITS == RETRY_BITS);
+    if is_retry { datagram } else { &[] }
 }
 
 /// Delivers datagrams at their arrival time.

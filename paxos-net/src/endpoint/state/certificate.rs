@@ -9,8 +9,10 @@ use tokio::sync::watch;
 use crate::endpoint::state::Shared;
 use crate::pki::credentials::{CertificateReport, Credentials};
 use crate::transport::congestion::CongestionControl;
+use crate::transport::connection_ids::{seed_first_ids, seed_tokens};
 use crate::transport::first_packets::AuthenticFirstPackets;
 use crate::transport::limits::Limits;
+use crate::transport::network::Entropy;
 use crate::transport::packets::DialConfig;
 use crate::transport::tls::{self, TlsError, Verifier};
 use crate::transport::token_clock::TokenClock;
@@ -37,8 +39,9 @@ impl EndpointCertificate {
     /// [`TlsError`] if the certificate cannot be used. The old one then stays in use.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), TlsError> {
         let Some(shared) = self.0.upgrade() else { return Ok(()) };
+        let entropy = &shared.network.entropy;
         let (server, dialing) =
-            tls_configs(credentials, &shared.limits, shared.codec, shared.congestion)?;
+            tls_configs(credentials, &shared.limits, shared.codec, shared.congestion, entropy)?;
         shared.quic.set_server_config(Some(server));
         shared.certificate.replace(credentials, dialing)
     }
@@ -88,12 +91,15 @@ pub(crate) fn tls_configs(
     limits: &Limits,
     codec: Codec,
     congestion: CongestionControl,
+    entropy: &Entropy,
 ) -> Result<(ServerConfig, DialConfig), TlsError> {
     let listening = AuthenticFirstPackets(Arc::new(tls::listening(credentials)?));
     let mut server = ServerConfig::with_crypto(Arc::new(listening));
     server.time_source(Arc::new(TokenClock::new()));
+    seed_tokens(&mut server, entropy);
     limits.apply(&mut server, congestion);
     let alpn = Protocol::Peer.alpn(codec);
-    let dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
+    let mut dialing = ClientConfig::new(Arc::new(tls::dialing(credentials, alpn)?));
+    seed_first_ids(&mut dialing, entropy);
     Ok((server, DialConfig::new(dialing, || limits.link(congestion))))
 }
