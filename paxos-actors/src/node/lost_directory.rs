@@ -158,6 +158,16 @@ impl LostDirectory {
         Ok(Some(folder))
     }
 
+    /// Completes a move that has failed after the grant of a life. If it cannot succeed, each start
+    /// would otherwise waste a further life.
+    pub(super) fn finish_move(&mut self) -> Result<(), StartError> {
+        if self.path.join(UNFINISHED).exists() {
+            self.move_aside(self.folder_for_remains()?)?;
+            self.remains.clear();
+        }
+        Ok(())
+    }
+
     /// Moves the files of the node `aside`, creates the log of a new life, and unlocks the
     /// directory.
     pub(super) fn begin_life(
@@ -166,15 +176,20 @@ impl LostDirectory {
         identity: &DataIdentity,
         life: Life,
     ) -> Result<(), StartError> {
-        if let Some(folder) = aside {
-            self.move_to(&folder).map_err(|error| OpenError::Log(error.into()))?;
-            tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
-        }
+        self.move_aside(aside)?;
         self.note_request(None)?;
         match format_for_rejoin(&mut Directory::new(&self.path), identity, life) {
             Err(FormatError::Disk(error)) => Err(OpenError::Log(error.into()).into()),
             other => other.map_err(|error| StartError::Rejoin(error.to_string())),
         }
+    }
+
+    fn move_aside(&self, aside: Option<PathBuf>) -> Result<(), StartError> {
+        if let Some(folder) = aside {
+            self.move_to(&folder).map_err(|error| OpenError::Log(error.into()))?;
+            tracing::warn!(target: LOG_TARGET, "the damaged data is now in {}", folder.display());
+        }
+        Ok(())
     }
 
     /// Invariant: the identity moves first, so no node starts on the rest after a crash.
@@ -197,6 +212,12 @@ impl LostDirectory {
             .map_err(|source| DiskError::new(DiskOperation::Rename, &unfinished, source))?;
         Directory::new(&self.path).sync_dir()
     }
+}
+
+/// The files in this directory have opened. A life that they once asked for may go to other ones.
+pub(super) fn forget_request(path: &Path) {
+    // Usually there is no such file.
+    fs::remove_file(path.join(REQUEST)).ok();
 }
 
 fn belongs_to_node(name: &str) -> bool {
@@ -247,5 +268,21 @@ mod tests {
         };
         assert!(lost.lack_of_space(1).unwrap().contains("needs 1 MB"));
         assert_eq!(lost.lack_of_space(8192), None);
+    }
+
+    #[test]
+    fn a_move_that_cannot_finish_fails_before_the_next_request() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data");
+        fs::create_dir_all(path.join(UNFINISHED)).unwrap();
+        let lock = DirectoryLock::acquire(&path).unwrap();
+        let remains = vec!["database".to_owned()];
+        let mut lost = LostDirectory { remains, path, lock, life: None, requested: None };
+        assert!(lost.finish_move().is_err());
+
+        fs::create_dir(lost.path.join("database")).unwrap();
+        lost.finish_move().unwrap();
+        assert!(lost.path.join("damaged-1/database").exists());
+        assert_eq!(lost.folder_for_remains().unwrap(), None);
     }
 }

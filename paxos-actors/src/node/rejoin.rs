@@ -14,7 +14,7 @@ use paxos_net::{Client, ClientConfig, ClientError, Credentials, Identity};
 use tokio::time::{sleep, timeout};
 
 use super::config::NodeConfig;
-use super::lost_directory::LostDirectory;
+use super::lost_directory::{LostDirectory, forget_request};
 use super::running::Launch;
 use crate::config::listen_address;
 use crate::config::start_error::StartError;
@@ -51,7 +51,7 @@ pub(super) async fn start<T, F: Future<Output = Result<T, StartError>>>(
                     return start(launch).await;
                 }
             }
-            result => return result,
+            result => return result.inspect(|_| forget_request(&rejoin.data)),
         }
     }
 }
@@ -175,6 +175,7 @@ impl Rejoin {
             return Err(Setback::Wait(why));
         }
         directory.check_space()?;
+        directory.finish_move()?;
         let aside = directory.folder_for_remains()?;
 
         directory.note_request(plan.former.next())?;
@@ -253,9 +254,13 @@ impl From<StartError> for Setback {
 impl From<ClientError> for Setback {
     fn from(error: ClientError) -> Self {
         Setback::Wait(match error {
-            ClientError::Unavailable(_) | ClientError::Unreachable { .. } => {
+            ClientError::Unavailable(_) => {
                 format!("it needs a quorum of the other nodes, with their data: {error}")
             }
+            ClientError::Unreachable { .. } => format!(
+                "it needs a quorum of the other nodes, with their data. If all others in its \
+                 cluster file were replaced, restart it with the current file: {error}"
+            ),
             ClientError::Refused(Refused::Unsupported) => {
                 "the leader runs a release before 0.3.0: use `members replace`".to_owned()
             }
