@@ -47,13 +47,10 @@ fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
     let leader = cluster.leader();
     let killed = leader % 3 + 1;
     cluster.kill(killed);
-    // A transfer to the killed node cannot end the leadership before the leader has noticed.
-    until("the leader refuses", || {
-        let output = cluster.run_as_admin(&["leader", "transfer", &killed.to_string()]);
-        output.stderr.contains("an election needs 3 votes").then_some(())
-    });
     let refused = cluster.run_as_admin(&["leader", "transfer"]);
-    refused.assert_error(75, &["an election needs 3 votes"]);
+    refused.assert_error(75, &["2 of the 3 votes needed", &format!("node {killed} is down")]);
+    let refused = cluster.run_as_admin(&["leader", "transfer", &killed.to_string()]);
+    refused.assert_error(75, &[&format!("node {killed} is down")]);
     assert_eq!(cluster.incr("hits", 1), 1);
 }
 
