@@ -383,6 +383,8 @@ impl Service for Ingress {
         if up {
             self.router.upkeep.send(UpkeepInput::LinkUp(peer));
             if let Some(peers) = self.router.peers.get() {
+                // The peer must know of a fork before it believes the members.
+                self.router.forks.send_report(peer, peers);
                 peers.report_members([peer]);
             }
         }

@@ -61,6 +61,7 @@ impl Forks {
             check.has_stopped(from)
         });
         if has_stopped && !had_stopped {
+            peers.forget_report(from);
             self.send_report(from, peers);
         }
     }

@@ -111,6 +111,14 @@ impl Peers {
         lives.filter(|(_, life)| *life > Life::FIRST).collect()
     }
 
+    /// Whether a node is an acceptor of a membership that an election may need.
+    pub(crate) fn needs_votes_of(&self, node: NodeId) -> bool {
+        let memberships = self.memberships.lock();
+        let MembershipStatus { configurations, settled } = memberships.newest();
+        let from = if *settled { configurations.newest().0 } else { Slot(0) };
+        configurations.from(from).any(|membership| membership.quorums.contains(node))
+    }
+
     /// Handles a change of the memberships of the learner, or that the newest one has settled.
     ///
     /// # Errors
@@ -157,6 +165,11 @@ impl Peers {
             self.log_membership(report);
         }
         self.follow_newest().map(|()| true)
+    }
+
+    /// This peer is on the other side of a fork, so its report no longer counts.
+    pub(crate) fn forget_report(&self, of: NodeId) {
+        self.memberships.lock().reported.take_if(|(sender, _)| *sender == of);
     }
 
     /// Sends the memberships of the learner to these peers. All nodes know the first one.

@@ -74,6 +74,16 @@ impl ClusterEvidence {
         }
     }
 
+    /// This node goes on leading, so those without a link to it do not count. A leader keeps its
+    /// leadership while a quorum confirms it, even over links that carry no large values.
+    pub fn keep_leader(&mut self, leader: NodeId) {
+        let nodes = self.conditions.keys().copied();
+        let cut_off: Vec<_> = nodes.filter(|node| !self.are_linked(leader, *node)).collect();
+        for node in cut_off {
+            self.set_condition(node, NodeCondition::Unreachable);
+        }
+    }
+
     /// The condition of a node.
     pub fn condition(&self, node: NodeId) -> NodeCondition {
         self.conditions.get(&node).copied().unwrap_or(NodeCondition::Unreachable)
@@ -233,6 +243,15 @@ mod tests {
         assert!(star.shortfall_under(&five, NodeId(2)).is_some());
         assert_eq!(star.survivable_failures(&five), 0);
         assert_eq!(with_cuts(&five, &[(2, 3)]).survivable_failures(&five), 2);
+    }
+
+    #[test]
+    fn a_leader_that_stays_needs_the_links_itself() {
+        let four = voters(4);
+        let mut evidence = with_cuts(&four, &[(1, 3), (1, 4)]);
+        assert_eq!(evidence.shortfall(&four), None);
+        evidence.keep_leader(NodeId(1));
+        assert_eq!(evidence.shortfall(&four), Some(Shortfall::Commands { votes: 2, needed: 3 }));
     }
 
     #[test]

@@ -12,6 +12,9 @@ use tokio::time::{Instant, timeout_at};
 /// No node lets a command wait longer, so a slower cluster serves none.
 const PACE_MAX: Duration = Duration::from_secs(60);
 
+/// A reported pace counts for this long. A procedure that then runs out of time measures again.
+const PACE_KEPT: Duration = Duration::from_secs(60);
+
 /// The delays between a client and the nodes, and within the cluster.
 #[derive(Default)]
 pub(crate) struct Delays {
@@ -21,10 +24,8 @@ pub(crate) struct Delays {
     slowest_link: SharedDuration,
     /// The time that the cluster needs to choose a small command.
     commit: SharedDuration,
-    /// The [pace](crate::NodeDetails::pace) that each node has reported last.
-    paces: Mutex<BTreeMap<NodeId, Duration>>,
-    /// The slowest of them.
-    slowest_pace: SharedDuration,
+    /// The [pace](crate::NodeDetails::pace) that each node has reported last, and when.
+    paces: Mutex<BTreeMap<NodeId, (Duration, Instant)>>,
 }
 
 impl Delays {
@@ -39,16 +40,15 @@ impl Delays {
         self.slowest_link.store(links.values().copied().fold(timeout, Duration::max));
     }
 
-    /// The slowest pace of a node; zero if none was asked.
+    /// The slowest pace of a node; zero if none was asked recently.
     pub(crate) fn pace(&self) -> Duration {
-        self.slowest_pace.load()
+        let mut paces = self.paces.lock();
+        paces.retain(|_, (_, reported)| reported.elapsed() < PACE_KEPT);
+        paces.values().map(|(pace, _)| *pace).max().unwrap_or_default()
     }
 
     pub(crate) fn record_pace(&self, node: NodeId, pace: Duration) {
-        let pace = pace.min(PACE_MAX);
-        let mut paces = self.paces.lock();
-        paces.insert(node, pace);
-        self.slowest_pace.store(paces.values().copied().fold(pace, Duration::max));
+        self.paces.lock().insert(node, (pace.min(PACE_MAX), Instant::now()));
     }
 
     /// Forgets removed nodes.
@@ -90,5 +90,23 @@ impl SharedDuration {
 
     pub(super) fn store(&self, duration: Duration) {
         self.0.store(duration.as_micros() as u64, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_pace_ends_with_its_node_or_after_a_while() {
+        let delays = Delays::default();
+        let (fast, slow) = (Duration::from_millis(100), Duration::from_secs(20));
+        delays.record_pace(NodeId(1), fast);
+        delays.record_pace(NodeId(2), slow);
+        assert_eq!(delays.pace(), slow);
+        delays.retain(|node| *node == NodeId(1));
+        assert_eq!(delays.pace(), fast);
+        tokio::time::advance(PACE_KEPT).await;
+        assert_eq!(delays.pace(), Duration::ZERO);
     }
 }

@@ -1,7 +1,5 @@
 //! Collects the evidence for the guard, and takes part in the surveys of links.
 
-use std::time::Duration;
-
 use actix::{Context, Handler};
 use paxos_core::internal::{SurveyAnswer, SurveyRound};
 use paxos_core::{ExtendedInput, ExtendedMessage, FrameworkVersion, LinkMeasurement, NodeId, Time};
@@ -77,9 +75,10 @@ impl GatewayActor {
         }
     }
 
-    /// An election may follow a survey. The roles then allow for the slowest disk that it has found.
-    pub(super) fn note_write_time(&mut self, now: Time, write_time: Duration) {
-        if let Some(slowest) = self.survey.slowest_write(now, write_time) {
+    /// An election may follow a survey. The roles then allow for the slowest disk of an acceptor.
+    pub(super) fn update_write_time(&mut self, now: Time) {
+        let Some(peers) = self.router.peers.get() else { return };
+        if let Some(slowest) = self.survey.slowest_write(now, |node| peers.needs_votes_of(node)) {
             self.router.send_to_roles(ExtendedInput::WriteTime(slowest));
         }
     }
@@ -113,8 +112,11 @@ impl Handler<SurveyMessage> for GatewayActor {
         match message {
             SurveyMessage::Round { from, round, write_time } => {
                 self.on_round(from, round);
+                let now = self.router.clock.now();
+                self.survey.on_write_time(now, from, write_time);
                 let own = self.router.load.steady_write_time();
-                self.note_write_time(self.router.clock.now(), write_time.max(own));
+                self.survey.on_write_time(now, self.router.me, own);
+                self.update_write_time(now);
             }
             SurveyMessage::Answer(from, answer) => self.survey.on_answer(from, answer),
         }

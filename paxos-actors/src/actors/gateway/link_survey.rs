@@ -5,6 +5,7 @@
 //! before the first round therefore never counts as working.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use paxos_core::internal::{SurveyAnswer, SurveyRound};
@@ -20,14 +21,16 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The part of one node in the surveys of the newest ballot. Pure, like a role.
 #[derive(Debug, Default)]
-pub(super) struct LinkSurvey {
+pub(super) struct NodeSurvey {
     round: Option<SurveyRound>,
     /// For each peer: when the newest round that arrived from it began.
     heard: BTreeMap<NodeId, Time>,
     /// On the leader: the last answer of each peer.
     answers: BTreeMap<NodeId, SurveyAnswer>,
-    /// The longest time for a write to a log that a round has reported, and until when it counts.
-    slowest_write: (Duration, Time),
+    /// For each node: the longest recent time for a write to its log, and until when it counts.
+    write_times: BTreeMap<NodeId, (Duration, Time)>,
+    /// The longest of them that the roles know.
+    slowest_write: Duration,
 }
 
 /// The messages that a node has to send after a round has arrived.
@@ -50,7 +53,7 @@ pub(super) struct OwnLinks {
     pub(super) narrow: BTreeSet<NodeId>,
 }
 
-impl LinkSurvey {
+impl NodeSurvey {
     /// Makes this round the newest one, unless it is outdated. Returns whether it is new.
     pub(super) fn begin(&mut self, round: SurveyRound) -> bool {
         if self.round >= Some(round) {
@@ -98,14 +101,24 @@ impl LinkSurvey {
         }
     }
 
-    /// A node has reported this time for a write. Returns the slowest recent one if it has changed.
-    pub(super) fn slowest_write(&mut self, now: Time, reported: Duration) -> Option<Duration> {
-        let (before, until) = self.slowest_write;
+    /// A node has reported this time for a write.
+    pub(super) fn on_write_time(&mut self, now: Time, node: NodeId, reported: Duration) {
         let reported = reported.min(WRITE_TIME_MAX);
-        if reported >= before || until <= now {
-            self.slowest_write = (reported, now.after(WRITE_TIME_KEPT + KEPT_WRITES * reported));
+        if self.write_times.get(&node).is_none_or(|(before, _)| reported >= *before) {
+            let until = now.after(WRITE_TIME_KEPT + KEPT_WRITES * reported);
+            self.write_times.insert(node, (reported, until));
         }
-        Some(self.slowest_write.0).filter(|slowest| *slowest != before)
+    }
+
+    /// The slowest recent write of a node that votes, if that time has changed.
+    pub(super) fn slowest_write(
+        &mut self,
+        now: Time,
+        votes: impl Fn(NodeId) -> bool,
+    ) -> Option<Duration> {
+        self.write_times.retain(|node, (_, until)| now < *until && votes(*node));
+        let slowest = self.write_times.values().map(|(time, _)| *time).max().unwrap_or_default();
+        (mem::replace(&mut self.slowest_write, slowest) != slowest).then_some(slowest)
     }
 
     /// Forgets the nodes that are no longer peers.
@@ -140,7 +153,7 @@ mod tests {
     #[test]
     fn a_node_passes_each_round_on_once_and_reports_the_newest_one_of_each_peer() {
         let links = OwnLinks { awaited: [LEADER, PEER].into(), ..OwnLinks::default() };
-        let mut survey = LinkSurvey::default();
+        let mut survey = NodeSurvey::default();
         assert_eq!(survey.on_round(PEER, round(1, 10), &links), reaction(true, false));
         assert_eq!(survey.on_round(LEADER, round(1, 10), &links), reaction(false, true));
         assert_eq!(survey.on_round(LEADER, round(1, 20), &links), reaction(true, true));
@@ -151,19 +164,31 @@ mod tests {
 
     #[test]
     fn the_slowest_write_counts_until_it_expires() {
-        let mut survey = LinkSurvey::default();
+        let mut survey = NodeSurvey::default();
         let second = Duration::from_secs(1);
         let at = |seconds| Time(0).after(seconds * second);
-        assert_eq!(survey.slowest_write(at(0), second), Some(second));
-        assert_eq!(survey.slowest_write(at(39), Duration::ZERO), None);
-        assert_eq!(survey.slowest_write(at(40), Duration::ZERO), Some(Duration::ZERO));
-        assert_eq!(survey.slowest_write(at(41), Duration::ZERO), None);
+        survey.on_write_time(at(0), PEER, second);
+        assert_eq!(survey.slowest_write(at(0), |_| true), Some(second));
+        survey.on_write_time(at(39), PEER, Duration::ZERO);
+        assert_eq!(survey.slowest_write(at(39), |_| true), None);
+        assert_eq!(survey.slowest_write(at(40), |_| true), Some(Duration::ZERO));
+        assert_eq!(survey.slowest_write(at(41), |_| true), None);
+    }
+
+    #[test]
+    fn the_disk_of_a_node_without_a_vote_delays_no_election() {
+        let mut survey = NodeSurvey::default();
+        let (fast, slow) = (Duration::from_millis(5), Duration::from_secs(10));
+        survey.on_write_time(Time(0), LEADER, fast);
+        survey.on_write_time(Time(0), PEER, slow);
+        assert_eq!(survey.slowest_write(Time(0), |_| true), Some(slow));
+        assert_eq!(survey.slowest_write(Time(1), |node| node != PEER), Some(fast));
     }
 
     #[test]
     fn the_times_of_another_ballot_prove_nothing() {
         let links = OwnLinks::default();
-        let mut survey = LinkSurvey::default();
+        let mut survey = NodeSurvey::default();
         survey.on_round(PEER, round(1, 900), &links);
         survey.on_round(LEADER, round(2, 10), &links);
         assert_eq!(survey.on_round(PEER, round(1, 901), &links), reaction(false, false));
@@ -173,7 +198,7 @@ mod tests {
     #[test]
     fn an_old_peer_counts_by_its_heartbeats_and_a_narrow_link_never() {
         let links = OwnLinks { old: [PEER].into(), narrow: [LEADER].into(), ..OwnLinks::default() };
-        let mut survey = LinkSurvey::default();
+        let mut survey = NodeSurvey::default();
         survey.on_round(LEADER, round(1, 10), &links);
         assert_eq!(survey.answer(&links, false).unwrap().heard, [(PEER, Time(10))].into());
     }

@@ -36,7 +36,7 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 pub use crate::config::gateway_options::GatewayOptions;
-use link_survey::LinkSurvey;
+use link_survey::NodeSurvey;
 pub use pending::Source;
 use quorum_log::QuorumLog;
 pub use request_table::RequestTable;
@@ -85,7 +85,7 @@ pub struct GatewayActor {
     leader: Arc<AtomicU64>,
     /// The ballot of that leader.
     ballot: Option<Ballot>,
-    survey: LinkSurvey,
+    survey: NodeSurvey,
     heartbeat_interval: Duration,
     quorum_log: QuorumLog,
     /// The nodes with a recent heartbeat.
@@ -125,7 +125,7 @@ impl GatewayActor {
             next,
             leader,
             ballot: None,
-            survey: LinkSurvey::default(),
+            survey: NodeSurvey::default(),
             heartbeat_interval: Duration::ZERO,
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),

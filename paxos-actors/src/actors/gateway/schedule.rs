@@ -75,7 +75,7 @@ impl Handler<LinksMeasured> for GatewayActor {
         }
         if is_due(&mut self.schedule.cleanup, now, CLEANUP_INTERVAL) {
             self.request_table.drop_disconnected();
-            self.note_write_time(now, Duration::ZERO);
+            self.update_write_time(now);
         }
         let asks = self.router.state.is_some()
             && is_due(&mut self.schedule.progress, now, IDLE_PROGRESS_INTERVAL);

@@ -92,9 +92,9 @@ impl ClusterHealth {
         let finding = |symptom, text| HealthFinding::new(symptom, Some(node), text);
         if self.is_former_life(node) {
             // Its other findings would only mislead.
-            let text = "it is a former life, whose votes do not count: stop this process, and start \
-                        the node with its newest data directory. If that is lost, move this one \
-                        away and use `serve --rejoin`";
+            let text = "it is a former life, whose votes do not count: stop this process, and \
+                        start the node with its newest data directory. If that is lost, move this \
+                        one away and use `serve --rejoin`";
             return vec![finding(Symptom::FormerLife, text.to_owned())];
         }
         let refusals = self.refusals(node);

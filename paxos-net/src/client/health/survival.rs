@@ -63,14 +63,11 @@ impl ClusterHealth {
     /// The nodes on which the cluster can count after these have stopped.
     fn evidence_without(&self, stopped: &[NodeId]) -> ClusterEvidence {
         let mut evidence = self.evidence(|finding| finding.severity >= Severity::Unreliable);
-        // A leader keeps its leadership while a quorum confirms it, even one that cannot store
-        // values. So a node without a link to it counts only if the leader stops.
-        let leader = self.status.leader.map(NodeId).filter(|leader| !stopped.contains(leader));
-        for node in self.reports.keys() {
-            let is_cut_off = leader.is_some_and(|leader| !evidence.are_linked(leader, *node));
-            if stopped.contains(node) || is_cut_off {
-                evidence.set_condition(*node, NodeCondition::Unreachable);
-            }
+        if let Some(leader) = self.status.leader.map(NodeId).filter(|it| !stopped.contains(it)) {
+            evidence.keep_leader(leader);
+        }
+        for node in stopped {
+            evidence.set_condition(*node, NodeCondition::Unreachable);
         }
         evidence
     }

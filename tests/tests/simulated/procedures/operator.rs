@@ -33,7 +33,8 @@ impl Monitor for Agreement {
     fn observe(&mut self, now: Time, node: NodeId, step: &NodeStep<'_>) {
         match step {
             NodeStep::Applied { slot, value } => {
-                if self.applied.entry(*slot).or_insert_with(|| (*value).clone()) != *value {
+                let first = self.applied.entry(*slot).or_insert_with(|| (*value).clone());
+                if first != *value {
                     self.violation = Some(format!("{node} applies another value in {slot}"));
                 }
             }

@@ -159,7 +159,11 @@ impl RequestTable {
         }
         let next = &change.membership;
         let (_, slot) = *probe.slots.front()?;
-        let readiness = Readiness::new(evidence.present(), evidence.since(probe.since, Some(slot)));
+        let mut members = evidence.since(probe.since, Some(slot));
+        if next.candidates().any(|node| node == self.me) {
+            members.keep_leader(self.me);
+        }
+        let readiness = Readiness::new(evidence.present(), members);
         let verdict = match rejoining {
             Some(_) => readiness.check_rejoin().and_then(|()| has_time_for(now, pending, took)),
             None => readiness.check(next),
@@ -220,7 +224,7 @@ impl RequestTable {
         let patience = TRANSFER_SILENCE_MIN.max(PACES * evidence.pace);
         let is_final = now.since(since) >= patience || pending.deadline <= now;
         let readiness = Readiness::new(evidence.present(), evidence.since(since, None));
-        let verdict = readiness.choose_successor(self.me, *to);
+        let verdict = readiness.choose_successor(self.me, *to, |node| evidence.progress_of(node));
         // With further answers, the election role may be free to choose.
         if verdict != Ok(*to) && !is_final {
             return self.survey_links(now, since);

@@ -57,6 +57,11 @@ impl LeaderEvidence {
         self.rejoin_obstacle.clone().or_else(|| runs.then(text))
     }
 
+    /// The first slot that a peer did not know at its last heartbeat.
+    pub(super) fn progress_of(&self, node: NodeId) -> Slot {
+        self.heartbeats.get(&node).map_or(Slot::FIRST, |last| last.next)
+    }
+
     fn condition(&self, node: NodeId, role: MemberRole, probe: Option<Slot>) -> NodeCondition {
         if node == self.me {
             return NodeCondition::Ready;

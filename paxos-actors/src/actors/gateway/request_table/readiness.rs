@@ -1,10 +1,12 @@
 //! Whether the members could run the cluster after a change or a transfer, in words for an
 //! operator. [`ClusterEvidence`] has the rule.
 
+use std::cmp::Reverse;
+
 use paxos_core::internal::{ClusterEvidence, NodeCondition};
 use paxos_core::membership::Shortfall;
 use paxos_core::roles::election::successor::successors;
-use paxos_core::{MemberRole, Membership, NodeId};
+use paxos_core::{MemberRole, Membership, NodeId, Slot};
 
 /// The present members, and the evidence about them.
 #[derive(Clone, Debug)]
@@ -39,6 +41,7 @@ impl<'a> Readiness<'a> {
         &self,
         leader: NodeId,
         to: Option<NodeId>,
+        progress: impl Fn(NodeId) -> Slot,
     ) -> Result<Option<NodeId>, String> {
         let mut possible = to.map_or_else(|| successors(self.present, leader), |to| vec![to]);
         let Some(first) = possible.first().copied() else {
@@ -46,7 +49,7 @@ impl<'a> Readiness<'a> {
         };
         possible.retain(|node| self.evidence.can_lead(*node));
         let suits = |node: &NodeId| self.evidence.shortfall_under(self.present, *node).is_none();
-        match possible.iter().copied().find(suits) {
+        match possible.iter().copied().filter(suits).min_by_key(|node| Reverse(progress(*node))) {
             Some(_) if possible.iter().all(suits) => Ok(to),
             Some(successor) => Ok(Some(successor)),
             None => Err(self.explain_successor(possible.first().copied().unwrap_or(first))),
@@ -256,13 +259,24 @@ mod tests {
     #[test]
     fn a_transfer_avoids_a_successor_without_a_quorum() {
         let five = voters(5);
-        let choose =
-            |to: Option<u64>| with_cut_link(&five).choose_successor(NodeId(1), to.map(NodeId));
+        let choose = |to: Option<u64>| {
+            with_cut_link(&five).choose_successor(NodeId(1), to.map(NodeId), |_| Slot(1))
+        };
         assert_eq!(choose(None), Ok(Some(NodeId(2))));
         assert_eq!(choose(Some(4)), Ok(Some(NodeId(4))));
         let why = choose(Some(3)).unwrap_err();
         assert!(why.starts_with("node 3 would have no quorum for commands (2 of the 3"), "{why}");
-        assert_eq!(with_cut_link(&voters(3)).choose_successor(NodeId(1), None), Ok(None));
+        assert_eq!(
+            with_cut_link(&voters(3)).choose_successor(NodeId(1), None, |_| Slot(1)),
+            Ok(None)
+        );
+    }
+
+    #[test]
+    fn a_transfer_that_must_name_a_successor_avoids_one_that_lags() {
+        let progress = |node| Slot(if node == NodeId(2) { 1 } else { 900 });
+        let chosen = with_cut_link(&voters(5)).choose_successor(NodeId(1), None, progress);
+        assert_eq!(chosen, Ok(Some(NodeId(4))));
     }
 
     #[test]
