@@ -74,8 +74,8 @@ impl ClusterEvidence {
         }
     }
 
-    /// This node goes on leading, so those without a link to it do not count. A leader keeps its
-    /// leadership while a quorum confirms it, even over links that carry no large values.
+    /// This node remains the leader, so those without a link to it do not count. A leader keeps
+    /// its leadership while a quorum confirms it, even over links that carry no large values.
     pub fn keep_leader(&mut self, leader: NodeId) {
         let nodes = self.conditions.keys().copied();
         let cut_off: Vec<_> = nodes.filter(|node| !self.are_linked(leader, *node)).collect();

@@ -198,7 +198,7 @@ impl Announcer {
         Some(LocalMessage::Propose { ticket: 0, proposal: Proposal::Commands(entry.encode()) })
     }
 
-    /// Whether the clocks, whose median is `date`, have moved away from the `last` announcement.
+    /// Whether `date`, the median of the clocks, has moved away from the `last` announcement.
     fn is_outdated(&self, now: Time, last: Reading, date: Duration) -> bool {
         let announced = last.date_at(now);
         let error = announced.abs_diff(date);

@@ -71,7 +71,7 @@ pub fn convert_value(value: &Value, reader: FrameworkVersion) -> Cow<'_, Value> 
 fn needs_conversion(start: &[u8], reader: FrameworkVersion) -> Option<VersionEnvelope<&[u8]>> {
     let envelope = VersionEnvelope::split(start)?;
     // The `backup` of version 1 does not decode its copy. Version 3 appends to the layout of
-    // version 2, whose readers ignore further bytes. Version 4 has the layout of version 3.
+    // version 2, and readers ignore further bytes. Version 4 has the layout of version 3.
     let is_convertible = reader >= FrameworkVersion::V2 && envelope.version <= FrameworkVersion::V4;
     (is_convertible && reader < envelope.version).then_some(envelope)
 }

@@ -1,4 +1,4 @@
-//! A cluster, and an operator who knows which of its nodes and links work.
+//! A cluster, and an operator that knows which of its nodes and links work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Random faults and operations. What the status or the guard allows is done under the same
-//! faults, and the cluster must go on serving. What is safe must be allowed.
+//! faults, and the cluster must keep serving. What is safe must be allowed.
 //!
 //! `PROCEDURE_SEEDS=0..200` selects the seeds of the long sweep.
 
