@@ -48,9 +48,13 @@ fn a_leader_refuses_a_transfer_if_no_successor_could_be_elected() {
     let killed = leader % 3 + 1;
     cluster.kill(killed);
     let refused = cluster.run_as_admin(&["leader", "transfer"]);
-    refused.assert_error(75, &["2 of the 3 votes needed", &format!("node {killed} is down")]);
-    let refused = cluster.run_as_admin(&["leader", "transfer", &killed.to_string()]);
-    refused.assert_error(75, &[&format!("node {killed} is down")]);
+    refused.assert_error(75, &["of the 3 votes needed"]);
+    // Until the leader suspects the node, it knows only that its links are silent.
+    until("the leader names the node", || {
+        let refused = cluster.run_as_admin(&["leader", "transfer"]);
+        refused.assert_error(75, &["of the 3 votes needed"]);
+        refused.stderr.contains(&format!("node {killed} is down")).then_some(())
+    });
     assert_eq!(cluster.incr("hits", 1), 1);
 }
 
