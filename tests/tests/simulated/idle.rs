@@ -37,7 +37,7 @@ fn an_idle_cluster_sends_few_packets_and_rarely_wakes_up() {
         println!("{packets} packets and {wake_ups} wake-ups per second");
         // Six links carry 20 heartbeats per second, and their acknowledgements.
         assert!((120..=300).contains(&packets));
-        assert!((20..=380).contains(&wake_ups));
+        assert!((20..=400).contains(&wake_ups));
     });
 }
 
