@@ -162,8 +162,8 @@ async fn probe_until_closed(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// A source of randomness. TLS uses its own source. With a seed, the tokens by which QUIC checks the
-/// address of a peer can be predicted, so a seed suits only tests.
+/// A source of randomness. TLS uses its own source. With a seed, the tokens by which QUIC checks
+/// the address of a peer can be predicted, so a seed suits only tests.
 #[derive(Clone, Debug)]
 pub enum Entropy {
     /// The operating system.

@@ -79,7 +79,9 @@ pub fn assert_same_values_with_new_tokens(cluster: &SampleCluster, file: &Path) 
 /// Asserts that each command in a file prints the recorded fields.
 pub fn assert_same_fields(cluster: &SampleCluster, file: &Path) {
     for recorded in read(file) {
-        let missing = &fields(&recorded.output) - &fields(&repeat(cluster, &recorded));
+        let mut missing = &fields(&recorded.output) - &fields(&repeat(cluster, &recorded));
+        // Node 3 was removed. A witness of 0.3.0 or earlier did not know that, and listed it.
+        missing.retain(|field| !field.contains(".links.3") && !field.ends_with(".suspicion.3"));
         assert!(missing.is_empty(), "{}: {} lacks {missing:?}", file.display(), recorded.line);
     }
 }
