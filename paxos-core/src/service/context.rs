@@ -110,7 +110,7 @@ impl<'a> Context<'a> {
         AccessContext::new(self.identity, self.version)
     }
 
-    /// The version of the framework whose replay rules apply in this slot. No program of a release
+    /// The framework version that sets the replay rules of this slot. No program of a release
     /// before that version applies the slot. Version 4 keeps the rules of version 3.
     ///
     /// The example services need it for new rules. As a part of another service they get the

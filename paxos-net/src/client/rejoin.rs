@@ -54,7 +54,7 @@ impl Client {
     /// Invariant: no two calls return the same life, because only one change of a membership
     /// succeeds.
     ///
-    /// A life whose answer comes too late is lost. So with an
+    /// A life is lost if the answer comes too late. So with an
     /// [adaptive timeout](Client::with_adaptive_timeout), the call waits for up to an hour while
     /// the leader is connected.
     ///

@@ -19,7 +19,7 @@ use crate::backup_faults::{files, restore_hits};
 use crate::backup_follow::{folder, follow, stop, verify};
 use crate::lock_answers::hold_before_switch;
 
-/// Calls node 1 as an administrator whose program has this version.
+/// Calls node 1 as an administrator with a program of this version.
 fn as_release<T>(
     cluster: &Cluster,
     version: FrameworkVersion,

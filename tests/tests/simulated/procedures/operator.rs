@@ -59,7 +59,7 @@ pub struct Operator {
     pub cluster: VirtualCluster,
     pub admin: Client,
     pub members: Membership,
-    /// The members whose present life runs.
+    /// The members that run their present life.
     pub working: BTreeSet<NodeId>,
     /// The directions that lose all datagrams.
     cuts: BTreeSet<(NodeId, NodeId)>,

@@ -95,7 +95,7 @@ fn read(file: &[u8]) -> Result<SnapshotContent, &'static str> {
     SnapshotContent::read(CLUSTER, &mut &*file).unwrap()
 }
 
-/// The versions whose `backup` decodes its copy.
+/// The versions in which `backup` decodes its copy.
 fn decoding_readers() -> impl Iterator<Item = FrameworkVersion> {
     FrameworkVersion::supported().filter(|reader| *reader >= FrameworkVersion::V2)
 }
