@@ -1,3 +1,8 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use crate::database::progress::report_progress;
+pub use crate::database::reader::limit_of_rule;
 pub use crate::node::rejoin::Rejoin;
+pub use crate::node::transfer::{
+    TrialFailure, convert_state, has_database, read_plain_file, try_import, write_plain_file,
+};

@@ -2,4 +2,8 @@
 
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
-pub use crate::service::replica::old_readers::{ConvertedStart, convert_start, convert_value};
+pub use crate::service::replica::conversion::change_service;
+pub use crate::service::replica::old_readers::{
+    ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
+};
+pub use crate::upkeep::condition::BLOCKED_AFTER;

@@ -1,22 +1,23 @@
 //! A whole program for a service: the operator commands, `command`, `query`, `dev`, and the
 //! subcommands of its author.
 
-use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::{env, io};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use paxos_actors::http::{HttpCallerOf, HttpError, Method, RouteInput, RouteOutput, Routes};
-use paxos_actors::{ClientOf, NodeBuilder, NodeHandle, NodeOf, Preset};
+use paxos_actors::{ClientOf, DiskStateMachine, NodeBuilder, NodeHandle, NodeOf, OnDisk, Preset};
 use paxos_core::StateMachine;
 
 use crate::cli::exit::Exit;
 use crate::cli::options::declare_service;
 use crate::cli::output::Output;
 use crate::cli::{app, logging};
+use crate::subcommands::backup::{ExportCommand, StateConversion};
 use crate::subcommands::call::{RunCommand, RunQuery};
 use crate::subcommands::commands::{ClusterCommand, ExtendedCommand};
 use crate::subcommands::dev::DevCommand;
@@ -46,6 +47,12 @@ const QUERY_EXAMPLES: &str = r#"Examples:
   {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
   {app} query '"Count"' --read stale
   {app} query -o json"#;
+
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  {app} export out.sqlite --cluster D/cluster.toml --identity D/admin
+  {app} export out.sqlite --from B
+  {app} export out.sqlite --from /var/backups/{app} --until 2027-01-05T14:30:00Z";
 
 const MAN_PAGES_EXAMPLES: &str = "\
 Examples:
@@ -77,6 +84,7 @@ pub struct Program<S> {
     preset: Preset,
     nodes: NodeSetup<S>,
     serve: Option<Serve>,
+    conversion: Option<StateConversion>,
 }
 
 type Serve = fn(&ServeCommand) -> anyhow::Result<Exit>;
@@ -100,6 +108,9 @@ enum BuiltIn {
     Cluster(ClusterCommand),
     #[command(flatten)]
     Extended(ExtendedCommand),
+    /// Write the state as a plain database file, with every acknowledged command
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export(ExportCommand),
     /// Write a manual page for each command
     #[command(after_help = MAN_PAGES_EXAMPLES)]
     ManPages(ManPagesCommand),
@@ -131,6 +142,7 @@ impl<S: StateMachine> Program<S> {
             preset: Preset::default(),
             nodes: NodeSetup::with_routes(Routes::NONE),
             serve: None,
+            conversion: None,
         }
     }
 
@@ -230,11 +242,8 @@ impl<S: StateMachine> Program<S> {
         run: impl FnOnce(C, &Output) -> anyhow::Result<E>,
     ) -> ExitCode {
         declare_service::<S>();
-        app::run_parsed(
-            self.command::<C>(),
-            words,
-            select::<C>,
-            |(output, selected)| match selected {
+        app::run_parsed(self.command::<C>(), words, select::<S, C>, |(output, selected)| {
+            match selected {
                 Selected::Own(command) => {
                     logging::start(&output, "error");
                     run(command, &output).map(Into::into)
@@ -242,8 +251,8 @@ impl<S: StateMachine> Program<S> {
                 Selected::BuiltIn(command) => {
                     self.run_built_in(&command, &output, &|| self.command::<C>()).map(Into::into)
                 }
-            },
-        )
+            }
+        })
     }
 
     /// The whole command line with the subcommands `C`.
@@ -255,7 +264,7 @@ impl<S: StateMachine> Program<S> {
             .about(about)
             .long_about(None)
             .after_help(EXAMPLES);
-        with_built_in(C::augment_subcommands(line))
+        with_built_in::<S>(C::augment_subcommands(line))
     }
 
     fn run_built_in(
@@ -278,18 +287,40 @@ impl<S: StateMachine> Program<S> {
             BuiltIn::Cluster(ClusterCommand::Serve(command)) if let Some(serve) = self.serve => {
                 serve(command)
             }
+            BuiltIn::Cluster(ClusterCommand::Restore(command)) => {
+                command.run_with::<S>(preset, self.conversion.as_ref(), output)
+            }
             BuiltIn::Cluster(command) => command.run_as(preset, &self.nodes, output, line),
             BuiltIn::Extended(command) => command.run::<S>(output),
+            BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),
         }
     }
 }
 
+impl<D: DiskStateMachine> Program<OnDisk<D>> {
+    /// Lets `restore` also take the backups of the service `Old`, whose state is in memory.
+    /// `convert` writes that state into a new store, with the method `fill` of a ready store.
+    ///
+    /// Sessions and idempotency keys stay, so both services need the same type of replies.
+    pub fn convert_from<Old: StateMachine<Reply = D::Reply>>(
+        self,
+        convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
+    ) -> Self {
+        Program { conversion: Some(StateConversion::new(convert)), ..self }
+    }
+}
+
+fn is_built_in<S: StateMachine>(name: &str) -> bool {
+    BuiltIn::has_subcommand(name) && (name != "export" || S::HAS_PLAIN_FILES)
+}
+
 /// Adds the built-in subcommands that have no replacement, and the table of exit codes.
-fn with_built_in(mut line: Command) -> Command {
+fn with_built_in<S: StateMachine>(mut line: Command) -> Command {
     let built_in = BuiltIn::augment_subcommands(Command::new(""));
     for command in built_in.get_subcommands() {
-        if line.find_subcommand(command.get_name()).is_none() {
+        let name = command.get_name();
+        if is_built_in::<S>(name) && line.find_subcommand(name).is_none() {
             let last = line.get_subcommands().map(Command::get_display_order).max();
             let place = last.map_or(0, |last| last + 1);
             line = line.subcommand(command.clone().display_order(place));
@@ -300,10 +331,12 @@ fn with_built_in(mut line: Command) -> Command {
     app::with_own_name(line.subcommand_required(true).arg_required_else_help(true))
 }
 
-fn select<C: Subcommand>(matches: &ArgMatches) -> Result<(Output, Selected<C>), clap::Error> {
+fn select<S: StateMachine, C: Subcommand>(
+    matches: &ArgMatches,
+) -> Result<(Output, Selected<C>), clap::Error> {
     let name = matches.subcommand_name().unwrap_or_default();
     let is_own = C::augment_subcommands(Command::new("")).find_subcommand(name).is_some();
-    let selected = match is_own || !BuiltIn::has_subcommand(name) {
+    let selected = match is_own || !is_built_in::<S>(name) {
         true => Selected::Own(C::from_arg_matches(matches)?),
         false => Selected::BuiltIn(BuiltIn::from_arg_matches(matches)?.into()),
     };

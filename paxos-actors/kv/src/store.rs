@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use fjall::Slice;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
+use paxos_actors::internal::limit_of_rule;
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -83,6 +84,23 @@ impl<S: KvService> KvStore<S> {
         Ok(reader.outcome(read(&reader))??)
     }
 
+    /// Writes each item into a new store that no node uses, as in `Program::convert_from`. The data
+    /// must have the form of the newest version of the service.
+    ///
+    /// # Errors
+    /// If the disk fails, or the function refuses.
+    pub fn fill<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut KvTransaction, T) -> Result<(), ServiceRefusal>,
+    ) -> io::Result<()> {
+        for item in items {
+            self.write(|transaction| write(transaction, item))?.0?;
+            self.freeze_if_large()?;
+        }
+        Ok(())
+    }
+
     fn state(&self) -> LayeredState {
         LayeredState { changes: self.changes.clone(), below: self.tree.layers() }
     }
@@ -153,6 +171,15 @@ impl<S: KvService> KvStore<S> {
         })
     }
 
+    /// Bounds the memory while a new store is filled.
+    fn freeze_if_large(&mut self) -> io::Result<()> {
+        if self.bytes >= BATCH_BYTES {
+            self.tree.await_durable()?;
+            self.freeze()?;
+        }
+        Ok(())
+    }
+
     /// `None` if the rule denies the query.
     fn answer(
         reader: &KvReader,
@@ -221,7 +248,8 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         caller: AccessContext<'_>,
         access: Access<'_, S::Command, S::Query>,
     ) -> io::Result<bool> {
-        self.read(|reader| Ok(ServiceRefusal::logged("allows", S::allows(reader, caller, access))))
+        let reader = KvReader::new(self.state(), limit_of_rule(self.queries, access));
+        Ok(ServiceRefusal::logged("allows", reader.outcome(S::allows(&reader, caller, access))?))
     }
 
     fn reader(&self) -> Option<DatabaseReader<S::Query, S::Answer>> {
@@ -288,10 +316,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         while let Some((key, value)) = read_entry(from)? {
             let replaced = self.changes.insert(key.clone(), Some(value.clone()));
             self.count(&KeyWrite { key, value: Some(value), replaced });
-            if self.bytes >= BATCH_BYTES {
-                self.tree.await_durable()?;
-                self.freeze()?;
-            }
+            self.freeze_if_large()?;
         }
         Ok(())
     }

@@ -92,6 +92,8 @@ pub(crate) trait AnyDatabase: Any + Send {
     fn hides_changes(&self) -> bool;
     fn is_outdated(&self) -> bool;
     fn spare_copies(&self) -> u64;
+    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()>;
+    fn write_plain_file(self: Box<Self>, file: &Path) -> io::Result<()>;
 }
 
 impl Opener {
@@ -255,14 +257,14 @@ impl Database {
         }
     }
 
-    pub(super) fn typed<D: DiskStateMachine>(&mut self) -> io::Result<&mut D> {
+    pub(crate) fn typed<D: DiskStateMachine>(&mut self) -> io::Result<&mut D> {
         let database: &mut dyn Any = self.usable()?;
         Ok(database.downcast_mut().expect("the opener belongs to the same service"))
     }
 
     pub(super) fn on_restore(&mut self, number: u64) {
         match &mut self.place {
-            // `restore` opens no database. Each node calls the hook after its import.
+            // Each node calls the hook after its import.
             DatabasePlace::Node { first_number } => *first_number = Some(number),
             _ => {
                 self.usable().and_then(|it| it.on_restore(number)).unwrap_or_else(|e| self.fail(e))
@@ -375,6 +377,14 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn spare_copies(&self) -> u64 {
         D::SPARE_COPIES
+    }
+
+    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
+        DiskStateMachine::read_plain_file(self, file, version)
+    }
+
+    fn write_plain_file(self: Box<Self>, file: &Path) -> io::Result<()> {
+        DiskStateMachine::write_plain_file(*self, file)
     }
 }
 

@@ -9,14 +9,15 @@ mod error;
 mod handle;
 mod mark;
 mod on_disk;
-mod reader;
+pub(crate) mod progress;
+pub(crate) mod reader;
 mod refusal;
 mod retention;
 mod state_machine;
 
 pub use self::error::{DatabaseDamage, DatabaseError};
 pub use self::handle::Database;
-pub(crate) use self::handle::{AnyReader, Opened, Opener, View};
+pub(crate) use self::handle::{AnyDatabase, AnyReader, Opened, Opener, View};
 pub(crate) use self::mark::{head_of, mark_of};
 pub use self::on_disk::OnDisk;
 pub(crate) use self::reader::DeniedQuery;

@@ -77,6 +77,7 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     const NAME: &'static str = D::NAME;
     const VERSION: u32 = D::VERSION;
     const ENCODING: Encoding = D::ENCODING;
+    const HAS_PLAIN_FILES: bool = D::HAS_PLAIN_FILES;
     type Command = D::Command;
     type Reply = D::Reply;
     type Query = D::Query;

@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use paxos_core::{AccessContext, Slot, Time};
+use paxos_core::{Access, AccessContext, Slot, Time};
 
 use super::refusal::ServiceRefusal;
+
+/// Commands wait for a rule on their thread, so it gets no more than a query has by default.
+const RULE_TIME: Duration = Duration::from_secs(2);
 
 type Answering<Q, A> = dyn Fn(&mut QueryContext, Q) -> io::Result<A> + Send + Sync;
 
@@ -50,6 +53,15 @@ pub struct QueryContext {
     began: Instant,
     time_limit: Duration,
     is_cancelled: Arc<AtomicBool>,
+}
+
+/// The limit for the rule of a query or a watch, if it runs between commands. `None` for a command,
+/// whose verdict must be equal on all nodes.
+pub fn limit_of_rule<C, Q>(limits: QueryLimits, access: Access<'_, C, Q>) -> Option<QueryContext> {
+    match access {
+        Access::Command(_) => None,
+        _ => Some(QueryContext::new(Time(0), limits.time.min(RULE_TIME))),
+    }
 }
 
 impl Default for QueryLimits {
@@ -147,6 +159,11 @@ impl QueryContext {
     /// For how long the query has run.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
+    }
+
+    /// The time until the query reaches its limit.
+    pub fn time_left(&self) -> Duration {
+        self.time_limit.saturating_sub(self.elapsed())
     }
 
     /// Checks that the query may continue. A long computation should call it now and then.

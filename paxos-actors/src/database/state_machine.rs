@@ -43,6 +43,10 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// How many further copies of the database must fit on the disk, for exports and compactions.
     /// With less space, a leader refuses commands that [add data](Self::adds_data).
     const SPARE_COPIES: u64 = 0;
+    /// Whether it implements [`read_plain_file`](Self::read_plain_file) and
+    /// [`write_plain_file`](Self::write_plain_file). Its program then has the command `export`, and
+    /// `restore` takes such files.
+    const HAS_PLAIN_FILES: bool = false;
 
     /// What [`open`](Self::open) needs, such as the size of a cache. It can differ between nodes,
     /// so it must not change any result. [`NodeBuilder::database`](crate::NodeBuilder::database)
@@ -202,6 +206,26 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// As for `open`.
     fn open_outdated(config: &Self::Config, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         Self::open(config, folder)
+    }
+
+    /// Fills a new, empty database from a file of another program, and converts the data to
+    /// [`VERSION`](Self::VERSION). `version` is that of the file, if the user has named it.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidInput`] with all that the user must change. Also if the disk fails.
+    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
+        let _ = (file, version);
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Writes the last commit into a new file for other programs. The file is on the disk of the
+    /// database, whose folder is deleted afterwards.
+    ///
+    /// # Errors
+    /// If the database or the disk fails.
+    fn write_plain_file(self, file: &Path) -> io::Result<()> {
+        let _ = file;
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Answers a query that shows a time. Default: calls [`query`](Self::query).

@@ -13,6 +13,7 @@ use crate::actors::apply::commits::Committer;
 use crate::actors::apply::watches::{WatchOptions, Watches};
 use crate::config::start_error::StartError;
 use crate::database::Retention;
+use crate::database::progress::report_progress;
 use crate::log::{Disk, DiskSpace, Log, Snapshots};
 use crate::runtime::exports::Exports;
 use crate::runtime::service::BoxedReplica;
@@ -177,7 +178,10 @@ impl State {
                 continue;
             }
             let Applied { outcomes, events, .. } = replica.apply(slot, value)?;
-            folder.iter().try_for_each(|folder| folder.check(&mut *replica))?;
+            if let Some(folder) = folder {
+                folder.check(&mut *replica)?;
+                report_progress();
+            }
             commands += outcomes.len();
             watches.add(slot, &events);
             snapshot_schedule.add(slot, value, replica.configurations());

@@ -1,10 +1,11 @@
-//! The server of a node that cannot start yet. A restart would not help, so `/livez` passes. All
-//! other requests fail with the reason.
+//! The server of a node that cannot start yet. A restart would not help, so `/livez` passes,
+//! unless the work of its start has stopped advancing. All other requests fail with the reason.
 
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use actix_rt::System;
 use actix_web::body::BoxBody;
@@ -23,6 +24,7 @@ use super::login::HttpUser;
 use super::routes::Health;
 use super::{HttpError, PROBE_FAILED, ServerConfig, answer, body, connections_max, listener};
 use crate::config::start_error::StartError;
+use crate::runtime::system::coarse_time;
 
 /// Dropping it frees its port.
 pub(crate) struct WaitingServer {
@@ -34,6 +36,8 @@ struct WaitingState {
     access: HttpAccess,
     https: Option<Arc<HttpsCertificate>>,
     reason: Mutex<String>,
+    /// When the node counts as blocked, as a [`coarse_time`].
+    blocked_at: Mutex<Duration>,
 }
 
 impl WaitingServer {
@@ -41,7 +45,12 @@ impl WaitingServer {
     pub(crate) fn start(config: &ServerConfig<'_>, reason: String) -> Result<Self, StartError> {
         let (access, https) = config.access()?;
         let bound = listener::bind(config.address).map_err(|error| config.failed(error))?;
-        let state = Arc::new(WaitingState { access, https, reason: Mutex::new(reason) });
+        let state = Arc::new(WaitingState {
+            access,
+            https,
+            reason: Mutex::new(reason),
+            blocked_at: Mutex::new(Duration::MAX),
+        });
         let (stop, stopped) = oneshot::channel();
         let shared = state.clone();
         let thread = thread::Builder::new().name("http-waiting".to_owned()).spawn(move || {
@@ -53,9 +62,15 @@ impl WaitingServer {
         Ok(WaitingServer { state, running: Some((stop, thread)) })
     }
 
+    /// `/livez` fails after this time, unless another call or an update comes first.
+    pub(crate) fn expect_progress_within(&self, time: Duration) {
+        *self.state.blocked_at.lock() = coarse_time().saturating_add(time);
+    }
+
     /// Also follows the token and the certificates, because a wait has no time limit.
     pub(crate) fn update(&self, credentials: &Credentials, reason: String) {
         *self.state.reason.lock() = reason;
+        *self.state.blocked_at.lock() = Duration::MAX;
         self.state.access.token.reload();
         if let Some(Err(error)) = self.state.https.as_ref().map(|it| it.replace(credentials)) {
             tracing::error!(%error, "the new certificate files cannot be used");
@@ -100,7 +115,7 @@ async fn respond(
         request.head_mut().method = Method::GET;
     }
     let is_probe = access::is_probe(&request);
-    if is_probe && request.path() == "/livez" {
+    if is_probe && request.path() == "/livez" && coarse_time() < *state.blocked_at.lock() {
         let unread = request.take_payload();
         return Ok(body::close_after(request.into_response(answer(Health::OK)), unread));
     }
@@ -128,7 +143,12 @@ mod tests {
         let (folder, settings) = (tempfile::tempdir().unwrap(), NodeSettings::default());
         let address = "127.0.0.1:0".parse().unwrap();
         let access = HttpAccess::new(address, folder.path(), &settings, authenticate).unwrap();
-        let state = WaitingState { access, https: None, reason: Mutex::new("secret".to_owned()) };
+        let state = WaitingState {
+            access,
+            https: None,
+            reason: Mutex::new("secret".to_owned()),
+            blocked_at: Mutex::new(Duration::MAX),
+        };
         let app = App::new().app_data(web::Data::new(state)).wrap(from_fn(respond));
         let app = init_service(app).await;
         let request = TestRequest::with_uri(path).insert_header(("host", "localhost"));

@@ -59,6 +59,12 @@ impl SnapshotContent {
             sum = crc32c::crc32c_append(sum, &bytes);
         }
     }
+
+    /// Whether a snapshot file begins like one with an export.
+    pub(crate) fn has_export(mut file: impl Read) -> bool {
+        let mut start = [0; PREFIX];
+        file.read_exact(&mut start).is_ok() && head_bytes(&start[HEADER..]).is_some()
+    }
 }
 
 /// Splits a whole state into its head and its export, if it has one.

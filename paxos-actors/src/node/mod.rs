@@ -19,6 +19,7 @@ mod running;
 mod stopped;
 mod subscriptions;
 mod supervisor;
+pub(crate) mod transfer;
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;

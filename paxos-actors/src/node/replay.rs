@@ -6,6 +6,7 @@ use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use paxos_core::internal::{original_snapshot, original_value};
 use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -57,6 +58,7 @@ impl LogReplay {
     /// # Errors
     /// If the service or its database fails. The replay must not be used again.
     pub fn apply(&mut self, value: &Value) -> Result<(), LogReplayError> {
+        let value = &*original_value(value);
         self.replica.apply(self.next_slot(), value).map_err(StartError::from).map_err(failed)?;
         let Some(database) = self.replica.database() else { return Ok(()) };
         database.take_error().map_or(Ok(()), Err).map_err(failed)?;
@@ -94,7 +96,8 @@ impl LogReplay {
     ) -> Result<Self, LogReplayError> {
         let mut file = BufReader::new(File::open(snapshot).map_err(failed)?);
         let content = SnapshotContent::read(cluster, &mut file).map_err(failed)?.map_err(failed)?;
-        let replica = (service.restore_verified)(&content.state).map_err(failed)?;
+        let state = original_snapshot(content.state);
+        let replica = (service.restore_verified)(&state).map_err(failed)?;
         let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
         let mut replay = LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder };
         match ((service.opener)(), content.export_offset) {
@@ -105,11 +108,23 @@ impl LogReplay {
                 database.attach(opener.open(replay.folder.path(), false).map_err(failed)?.0);
                 file.seek(SeekFrom::Start(offset)).map_err(failed)?;
                 database.import(version, &mut file).map_err(failed)?;
-                database.commit(&mark_of(cluster, &content.state)).map_err(failed)?;
+                database.commit(&mark_of(cluster, &state)).map_err(failed)?;
             }
             _ => return Err(failed("only one of the programs has a database")),
         }
         Ok(replay)
+    }
+
+    /// Gives a replica with an empty state a new database below `scratch`.
+    pub(super) fn with_new_database(
+        mut replica: BoxedReplica,
+        cluster: ClusterId,
+        scratch: &Path,
+    ) -> io::Result<Self> {
+        let folder = tempfile::tempdir_in(scratch)?;
+        let database = replica.database().ok_or(io::ErrorKind::Unsupported)?;
+        database.attach(database.opener().open(folder.path(), false)?.0);
+        Ok(LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder })
     }
 
     /// Begins with the last commit of a database, or else with an empty state. It uses a copy,

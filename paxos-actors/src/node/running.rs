@@ -5,10 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+#[cfg(feature = "http")]
+use std::{cell::Cell, rc::Rc};
 
 use actix_rt::System;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
+#[cfg(feature = "http")]
+use paxos_core::internal::BLOCKED_AFTER;
 use paxos_core::{Election, ElectionPolicy, LocalMessage, Role, StateMachine};
 use paxos_net::https::HttpsCertificate;
 use paxos_net::{Client, Credentials};
@@ -31,6 +35,8 @@ use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::AnyService;
+#[cfg(feature = "http")]
+use crate::{database::progress::ProgressScope, runtime::system::coarse_time};
 
 /// Maximum time for the transfer of leadership when a node stops. If it fails, the other nodes
 /// elect a leader after this node has stopped. This time and [`DRAIN_TIMEOUT`] grow in a slow
@@ -43,6 +49,10 @@ const TRANSFER_RETRY: Duration = Duration::from_millis(250);
 /// Maximum time for the new leader to answer the requests that wait at a node that stops. Clients
 /// of the remaining requests have to ask another node.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A node with a database answers probes once its start has taken this long.
+#[cfg(feature = "http")]
+const LONG_START: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -164,6 +174,23 @@ impl Launch {
         Ok(())
     }
 
+    /// Answers probes while a database reports progress with its import or its replay.
+    fn serve_long_start(&self, settings: &NodeSettings) -> ProgressScope {
+        let launch = self.clone();
+        let blocked_after = settings.blocked_after.unwrap_or(BLOCKED_AFTER);
+        let serve_at = Cell::new(coarse_time() + LONG_START);
+        ProgressScope::enter(Rc::new(move || {
+            if coarse_time() >= serve_at.get() {
+                serve_at.set(Duration::MAX);
+                // The server of the node reports the same error later.
+                launch.serve_wait("starting: it imports its data or replays its log".into()).ok();
+            }
+            if let Some(server) = &*launch.waiting_server.lock() {
+                server.expect_progress_within(blocked_after);
+            }
+        }))
+    }
+
     fn server_config<'a>(
         &'a self,
         settings: &'a NodeSettings,
@@ -207,7 +234,11 @@ impl RunningNode {
             let settings = launch.load_settings()?;
             let policy = config.cluster.election.policy;
             settings.check_detector(policy, launch.detector.is_some(), &config.folder)?;
-            let mut node = Self::start_on(service, opener, environment, config, settings.clone())?;
+            let mut node = {
+                #[cfg(feature = "http")]
+                let _progress = launch.serve_long_start(&settings);
+                Self::start_on(service, opener, environment, config, settings.clone())?
+            };
             match node.serve_http(&launch, &settings, &credentials) {
                 Ok(https) => {
                     renewal::start(credentials, node.graph.listener.endpoint.certificate(), https);

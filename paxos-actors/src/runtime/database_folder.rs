@@ -48,9 +48,21 @@ pub(crate) struct DatabaseFolder {
 }
 
 /// The free bytes of a disk, and how many of them are reserved for commits and the log.
-struct FreeSpace {
+pub(crate) struct FreeSpace {
     free: u64,
     reserve: u64,
+}
+
+impl FreeSpace {
+    pub(crate) fn of(folder: &Path) -> Option<Self> {
+        let disk = rustix::fs::statvfs(folder).ok()?;
+        let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+        Some(FreeSpace { free: disk.f_bavail.saturating_mul(disk.f_frsize), reserve })
+    }
+
+    pub(crate) fn lacks(&self, bytes: u64) -> bool {
+        self.free < self.reserve + bytes
+    }
 }
 
 impl DatabaseFolder {
@@ -199,16 +211,16 @@ impl DatabaseFolder {
     /// The disk is short if it lacks `needed` bytes besides the reserve, and full if half of the
     /// reserve is gone too.
     pub(crate) fn space(&self, needed: u64) -> DiskSpace {
-        match self.free_space() {
+        match FreeSpace::of(&self.data) {
             Some(FreeSpace { free, reserve }) if free < reserve / 2 => DiskSpace::Full,
-            Some(FreeSpace { free, reserve }) if free < reserve + needed => DiskSpace::Short,
+            Some(space) if space.lacks(needed) => DiskSpace::Short,
             _ => DiskSpace::Enough,
         }
     }
 
     /// Keeps the retained log out of the room that [`DatabaseFolder::space`] requires.
     pub(crate) fn report_size(&self, retained: &RetainedLog, needed: u64) {
-        let reserve = self.free_space().map_or(0, |space| space.reserve);
+        let reserve = FreeSpace::of(&self.data).map_or(0, |space| space.reserve);
         retained.set_state(self.bytes(), needed + reserve);
     }
 
@@ -246,12 +258,6 @@ impl DatabaseFolder {
 
     fn has_space_for(&self, bytes: u64) -> bool {
         self.space(bytes) == DiskSpace::Enough
-    }
-
-    fn free_space(&self) -> Option<FreeSpace> {
-        let disk = rustix::fs::statvfs(&self.data).ok()?;
-        let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
-        Some(FreeSpace { free: disk.f_bavail.saturating_mul(disk.f_frsize), reserve })
     }
 
     /// Replaces an outdated database by a new one with the same data. If that cannot be made, the

@@ -22,6 +22,9 @@ const UNREADY_AFTER: Duration = Duration::from_secs(10);
 const SYNC_STALLED_AFTER: Duration = Duration::from_secs(10);
 const SYNC_HUNG_AFTER: Duration = Duration::from_secs(30);
 
+/// A call that still advances is reported after this time.
+const LONG_CALL_AFTER: Duration = Duration::from_secs(2);
+
 /// In an alarm, this precedes an error of the service, which can quote its state.
 pub(crate) const SERVICE_REASON: &str = ". The reason: ";
 
@@ -31,7 +34,8 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
-    let found = [fork, stall(router), space(router), no_leader(router), rejoin(router)];
+    let found =
+        [fork, stall(router), space(router), no_leader(router), rejoin(router), long_call(router)];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
     details.findings.extend(lag(router));
@@ -97,6 +101,19 @@ fn lag(router: &Router) -> Option<HealthFinding> {
     let mut finding = HealthFinding::new(symptom, Some(router.me), text);
     finding.progress = meter.progress();
     Some(finding)
+}
+
+fn long_call(router: &Router) -> Option<(Symptom, String)> {
+    let lasted = router.clock.now().since(router.upkeep.advancing_since()?);
+    if lasted < LONG_CALL_AFTER || router.upkeep.status().is_blocked {
+        return None;
+    }
+    let text = format!(
+        "it has run one command or migration for {} s, such as a change of the schema. Other \
+         commands wait for its end: do not restart the node",
+        lasted.as_secs()
+    );
+    Some((Symptom::LongCall, text))
 }
 
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {

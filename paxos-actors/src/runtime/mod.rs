@@ -20,6 +20,6 @@ pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
 mod snapshot_damage;
-mod system;
+pub(crate) mod system;
 pub(crate) mod throughput;
 pub(crate) mod upkeep;

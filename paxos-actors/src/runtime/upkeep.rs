@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
-use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId};
+use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId, Time};
 use tokio::sync::watch;
 
 /// To the upkeep actor.
@@ -48,11 +48,18 @@ pub(crate) struct UpkeepHandle {
     pub(crate) status: watch::Sender<UpkeepStatus>,
     /// Counts the steps of the apply actor. It is odd while the actor works.
     steps: AtomicU64,
+    /// When the present call has first reported progress; 0 if it has not.
+    advancing_since: AtomicU64,
 }
 
 impl UpkeepHandle {
     pub(crate) fn new(mailbox: Recipient<ForUpkeep>, status: UpkeepStatus) -> Self {
-        UpkeepHandle { mailbox, status: watch::Sender::new(status), steps: AtomicU64::new(0) }
+        UpkeepHandle {
+            mailbox,
+            status: watch::Sender::new(status),
+            steps: AtomicU64::new(0),
+            advancing_since: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn send(&self, input: UpkeepInput) {
@@ -72,7 +79,22 @@ impl UpkeepHandle {
 
     /// The apply actor begins an input, a slot or a query. Its lock orders all writes.
     pub(crate) fn begin_step(&self) {
+        self.advancing_since.store(0, Ordering::Relaxed);
         self.steps.store((self.steps.load(Ordering::Relaxed) | 1) + 2, Ordering::Relaxed);
+    }
+
+    /// The present call has reported progress. That counts as a further step.
+    pub(crate) fn advance_step(&self, now: impl FnOnce() -> Time) {
+        if self.advancing_since.load(Ordering::Relaxed) == 0 {
+            self.advancing_since.store(now().0, Ordering::Relaxed);
+        }
+        self.steps.store(self.steps.load(Ordering::Relaxed) + 2, Ordering::Relaxed);
+    }
+
+    /// When the present call has first reported progress.
+    pub(crate) fn advancing_since(&self) -> Option<Time> {
+        let since = self.advancing_since.load(Ordering::Relaxed);
+        (since != 0 && self.step().is_some()).then_some(Time(since))
     }
 
     /// The apply actor has handled an input, or begins work that may take any time.

@@ -22,6 +22,7 @@ impl FrameworkVersion {
     /// idempotency keys in a batch that others have overtaken.
     pub const V3: Self = Self(3);
     /// Release 0.4.0. Nodes send each other their memberships and the condition of their links.
+    /// The store on SQLite has further rules for commands.
     pub const V4: Self = Self(4);
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V4;
@@ -49,11 +50,6 @@ impl FrameworkVersion {
     /// The version for a connection to a program with this protocol; `None` if it is too old.
     pub fn negotiate(protocol: u32) -> Option<Self> {
         Self::supported().filter(|version| version.protocol() <= protocol).last()
-    }
-
-    /// The first version that applies slots as this one does.
-    pub(crate) fn replay_rules(self) -> Self {
-        if self == Self::V4 { Self::V3 } else { self }
     }
 
     /// Each format has the number 2 in `V0` and `in_v1` in `V1`, and rises with each version.

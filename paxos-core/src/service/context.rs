@@ -111,7 +111,7 @@ impl<'a> Context<'a> {
     }
 
     /// The framework version that sets the replay rules of this slot. No program of a release
-    /// before that version applies the slot. Version 4 keeps the rules of version 3.
+    /// before that version applies the slot.
     ///
     /// The example services need it for new rules. As a part of another service they get the
     /// [`version`](Self::version) of that service, which can be high in slots of an old release.

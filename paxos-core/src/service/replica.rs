@@ -1,6 +1,7 @@
 //! Applies chosen values to the client sessions and the state machine.
 
 mod clock;
+pub(crate) mod conversion;
 mod cursor;
 mod keys;
 mod migrated;
@@ -418,7 +419,7 @@ impl<S: StateMachine> Replica<S> {
         events: &'a mut Vec<Event>,
     ) -> Context<'a> {
         let mut context = Context::new(slot, self.time(), SessionId(0), identity, events);
-        context.framework = self.framework.replay_rules();
+        context.framework = self.framework;
         context.version = self.version_in(slot);
         context.encoding = self.encoding_in(context.version);
         context.date = self.date();

@@ -363,6 +363,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         None
     }
 
+    /// Whether its database moves in and out as a plain file.
+    #[doc(hidden)]
+    const HAS_PLAIN_FILES: bool = false;
+
     /// Asks the rule. A node implements it, to name the command if the rule fails.
     #[doc(hidden)]
     fn allows_command(&mut self, context: &Context<'_>, command: &Self::Command) -> bool {

@@ -6,6 +6,9 @@ use super::routing::{Readings, UpkeepEffect};
 use crate::base::ids::Time;
 use crate::protocol::local::{DiskCondition, LocalMessage};
 
+/// By default, a call into the service counts as blocked after this time without progress.
+pub const BLOCKED_AFTER: Duration = Duration::from_secs(5);
+
 /// A longer time between two readings is a pause of the whole process, and not the service's fault.
 const READING_GAP_MAX: Duration = Duration::from_millis(250);
 

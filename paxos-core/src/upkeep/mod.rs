@@ -13,7 +13,7 @@
 
 mod allowance;
 mod announcer;
-mod condition;
+pub(crate) mod condition;
 mod divergence;
 mod lease_tuner;
 mod links;
@@ -94,7 +94,7 @@ impl UpkeepOptions {
             priority: 0,
             has_fixed_timers: false,
             suspect_after: Duration::from_millis(250),
-            blocked_after: Duration::from_secs(5),
+            blocked_after: condition::BLOCKED_AFTER,
         }
     }
 }

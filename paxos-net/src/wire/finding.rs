@@ -127,6 +127,8 @@ pub enum Symptom {
     Changing,
     /// The process that answers is a life that a rejoin has replaced.
     FormerLife,
+    /// A command or a migration has run for 2 s, and still advances.
+    LongCall,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -177,13 +179,14 @@ impl Symptom {
         Self::Starting,
         Self::Alarm,
         Self::Certificate,
+        Self::LongCall,
     ];
 
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
             DiskSlow | SnapshotDamaged | Certificate => Severity::Warning,
-            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | Other => {
+            Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall | Other => {
                 Severity::Fault
             }
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,

@@ -36,7 +36,7 @@ fn selected(line: &str) -> Selected<Own> {
     let command = Program::<Flock>::new().command::<Own>();
     assert_eq!(command.get_about().unwrap().to_string(), "Counts sheep");
     command.clone().debug_assert();
-    select(&command.try_get_matches_from(line.split(' ')).unwrap()).unwrap().1
+    select::<Flock, _>(&command.try_get_matches_from(line.split(' ')).unwrap()).unwrap().1
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod topic_index;
 pub(crate) mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use crate::actors::apply::commits::Committer;
 use crate::actors::apply::query_pool::{QueryPool, ReadState};
 use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies};
 use crate::actors::snapshot_store::{self, FetchedStates};
+use crate::database::progress::ProgressScope;
 use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
@@ -165,6 +167,10 @@ impl Applier {
 
     /// The upkeep notices if this step takes too long.
     fn monitored<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        let _progress = self.committer.is_some().then(|| {
+            let router = self.router.clone();
+            ProgressScope::enter(Rc::new(move || router.upkeep.advance_step(|| router.clock.now())))
+        });
         self.router.upkeep.begin_step();
         let result = step(self);
         self.router.upkeep.become_idle();

@@ -40,10 +40,15 @@ impl Snapshots {
             _ => self.convert(snapshot, reader)?,
         };
         // The read begins before the removed bytes, so that the check of the stored file sees them.
-        let removed = snapshot.bytes - copy.manifest.bytes;
-        let length = bytes.saturating_add(removed).min(snapshot.bytes.saturating_sub(offset));
-        let Some(mut chunk) = self.read_chunk(snapshot, offset, length)? else { return Ok(None) };
-        chunk.drain(..chunk.len().min(removed as usize));
+        let removed = snapshot.bytes.saturating_sub(copy.manifest.bytes);
+        let added = copy.manifest.bytes.saturating_sub(snapshot.bytes);
+        let first = offset.saturating_sub(added);
+        // These bytes of the chunk come before the first stored one.
+        let leading = added.saturating_sub(offset).min(bytes);
+        let length =
+            (bytes - leading).saturating_add(removed).min(snapshot.bytes.saturating_sub(first));
+        let Some(mut chunk) = self.read_chunk(snapshot, first, length)? else { return Ok(None) };
+        chunk.splice(..chunk.len().min(removed as usize), vec![0; leading as usize]);
         let overlap = copy.start.get(offset as usize..).unwrap_or_default();
         for (byte, converted) in chunk.iter_mut().zip(overlap) {
             *byte = *converted;
@@ -101,16 +106,17 @@ impl BackupCopy {
         let head_bytes = head_bytes(state);
         let head_offset = if head_bytes.is_some() { PREFIX - HEADER } else { 0 };
         let ConvertedStart { bytes, replaced } = convert_start(&state[head_offset..], reader)?;
-        let removed = replaced.checked_sub(bytes.len())? as u64;
+        let growth = bytes.len() as i64 - replaced as i64;
         let old_start = &state[..head_offset + replaced];
         let mut new_start = Vec::new();
         if let Some(head_bytes) = head_bytes {
             new_start.extend(EXPORT_MARK);
-            new_start.extend(head_bytes.checked_sub(removed)?.to_le_bytes());
+            new_start.extend(head_bytes.checked_add_signed(growth)?.to_le_bytes());
         }
         new_start.extend(bytes);
 
-        let mut manifest = Manifest { bytes: stored.bytes - removed, ..stored.clone() };
+        let mut manifest =
+            Manifest { bytes: stored.bytes.checked_add_signed(growth)?, ..stored.clone() };
         let old_crc = crc(cluster, &header_from(stored), old_start);
         let new_crc = crc(cluster, &header_from(&manifest), &new_start);
         let rest = stored.bytes as usize - HEADER - old_start.len();

@@ -2,6 +2,9 @@
 //!
 //! Invariant: only such a copy is converted. Disks and peers get the original, because they need
 //! the lives of the members, and because an old replica must stop at the switch.
+//!
+//! Release 0.3.0 gets version 4 as a *padded* 3: a varint of two bytes, which no program writes
+//! otherwise. It reads that as 3. This program restores the 4, and so replays by the right rules.
 
 use std::borrow::Cow;
 
@@ -30,14 +33,12 @@ pub fn convert_start(start: &[u8], reader: FrameworkVersion) -> Option<Converted
     let Some(VersionEnvelope { body, .. }) = needs_conversion(start, reader) else {
         return Some(ConvertedStart::default());
     };
-    let mut bytes = VersionEnvelope::new(reader, &[][..]).join();
-    let mut rest = body;
-    if reader < FrameworkVersion::V3 {
-        let (before, configurations, after) = Snapshot::split_at_configurations(body)?;
-        bytes.extend_from_slice(before);
-        bytes.extend(encode(&configurations.without_lives()));
-        rest = after;
+    if reader == FrameworkVersion::V3 {
+        return Some(ConvertedStart { bytes: padded_header(), replaced: start.len() - body.len() });
     }
+    let (before, configurations, rest) = Snapshot::split_at_configurations(body)?;
+    let mut bytes = VersionEnvelope::new(reader, before).join();
+    bytes.extend(encode(&configurations.without_lives()));
     Some(ConvertedStart { bytes, replaced: start.len() - rest.len() })
 }
 
@@ -45,26 +46,62 @@ pub fn convert_start(start: &[u8], reader: FrameworkVersion) -> Option<Converted
 /// `start` is the beginning of the snapshot, at least 16 bytes. Only the version in it changes, so
 /// version 2 still cannot read a snapshot in which a member has rejoined.
 pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
-    if let Some(VersionEnvelope { body, .. }) = needs_conversion(start, reader) {
+    if let Some(VersionEnvelope { body, .. }) = needs_conversion(start, reader)
+        && !start.starts_with(&padded_header())
+    {
         let relabelled = VersionEnvelope::new(reader, body).join();
         start.copy_from_slice(&relabelled);
     }
 }
 
-/// A chosen value for a program that supports only the version `reader`. The switch to a newer
-/// version becomes the switch to an older one with the same replay rules, if there is one.
+/// A chosen value for a program that supports only the version `reader`.
 ///
-/// Invariant: both values have the same effect on the service and on the hash of all values.
+/// Invariant: both values have the same effect on the hash of all values.
 pub fn convert_value(value: &Value, reader: FrameworkVersion) -> Cow<'_, Value> {
     if let Value::Commands(batch) = value
-        && let Some(ExtendedEntry::Upgrade(version)) = ExtendedEntry::decode(&batch.bytes)
-        && version > reader
-        && version.replay_rules() <= reader
+        && reader == FrameworkVersion::V3
+        && let Some(ExtendedEntry::Upgrade(FrameworkVersion::V4)) =
+            ExtendedEntry::decode(&batch.bytes)
     {
-        let bytes = ExtendedEntry::Upgrade(version.replay_rules()).encode();
+        return Cow::Owned(Value::Commands(Batch { bytes: padded_switch().into(), ..*batch }));
+    }
+    Cow::Borrowed(value)
+}
+
+/// The reverse of [`convert_value`].
+pub fn original_value(value: &Value) -> Cow<'_, Value> {
+    if let Value::Commands(batch) = value
+        && VersionEnvelope::split(&batch.bytes).is_some()
+        && batch.bytes == padded_switch()
+    {
+        let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V4).encode();
         return Cow::Owned(Value::Commands(Batch { bytes, ..*batch }));
     }
     Cow::Borrowed(value)
+}
+
+/// The reverse of [`convert_start`] for version 3. No older release stores a log after its copy.
+pub fn original_snapshot(mut snapshot: Vec<u8>) -> Vec<u8> {
+    let padded = padded_header();
+    if snapshot.starts_with(&padded) {
+        snapshot.splice(..padded.len(), header(FrameworkVersion::V4));
+    }
+    snapshot
+}
+
+fn header(version: FrameworkVersion) -> Vec<u8> {
+    VersionEnvelope::new(version, &[][..]).join()
+}
+
+fn padded_header() -> Vec<u8> {
+    let mut bytes = header(FrameworkVersion::V3);
+    bytes.pop();
+    bytes.extend([0x83, 0]);
+    bytes
+}
+
+fn padded_switch() -> Vec<u8> {
+    [padded_header(), encode(&ExtendedEntry::Upgrade(FrameworkVersion::V3))].concat()
 }
 
 /// The envelope of a snapshot that `reader` refuses, and can read after a conversion.
@@ -131,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_for_version_3_gives_the_state_and_the_hash_of_the_cluster() {
+    fn the_log_for_version_3_has_the_hash_of_the_cluster_and_converts_back() {
         for first in FrameworkVersion::supported() {
             let log = [switch_to(first), switch_to(FrameworkVersion::LATEST), command()];
             let convert = |value| convert_value(value, FrameworkVersion::V3).into_owned();
@@ -139,14 +176,26 @@ mod tests {
             let backup = replay(&log.each_ref().map(convert));
             assert_eq!(cluster.framework_version(), FrameworkVersion::LATEST);
             assert_eq!(backup.framework_version(), FrameworkVersion::V3);
-            assert_eq!(backup.machine().0.len(), 1);
-            assert_eq!(backup.machine(), cluster.machine());
             assert_eq!(backup.log_digest(), cluster.log_digest());
+
+            let original = |value| original_value(&convert(value)).into_owned();
+            assert_eq!(log.each_ref().map(original), log);
+            assert_eq!(cluster.machine().0, [FrameworkVersion::LATEST]);
         }
     }
 
     #[test]
-    fn a_switch_is_converted_only_for_an_older_reader_with_the_same_rules() {
+    fn the_snapshot_for_version_3_gets_its_own_version_back() {
+        for version in FrameworkVersion::supported() {
+            let stored = replay(&[switch_to(version), command()]).snapshot();
+            let start = convert_start(&stored, FrameworkVersion::V3).unwrap();
+            let copy = [&start.bytes, &stored[start.replaced..]].concat();
+            assert_eq!(original_snapshot(copy), stored);
+        }
+    }
+
+    #[test]
+    fn a_switch_is_converted_only_for_version_3() {
         let switch = switch_to(FrameworkVersion::V4);
         for reader in [FrameworkVersion::V2, FrameworkVersion::V4] {
             assert_eq!(*convert_value(&switch, reader), switch);

@@ -16,6 +16,7 @@ use super::files::BackupManifest;
 use super::spool::Spool;
 use crate::cli::app::poll;
 use crate::cli::exit::{Exit, Fault};
+use crate::cli::options::Common;
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 use crate::subcommands::snapshot::{failure_of, save};
@@ -48,6 +49,22 @@ struct DamagedCopy {
 }
 
 impl SnapshotDownload {
+    /// A download of every acknowledged command, from any node.
+    pub(super) fn new(
+        common: &Common,
+        decode: StateDecoder,
+        output: &Output,
+    ) -> anyhow::Result<Self> {
+        Ok(SnapshotDownload {
+            cluster: common.client_config()?.cluster,
+            only: None,
+            without_quorum: false,
+            timeout: common.timeout,
+            decode,
+            output: output.clone(),
+        })
+    }
+
     /// Tries one node after the other. `spool` returns an empty file for each attempt.
     pub(super) async fn run(
         &self,

@@ -15,13 +15,13 @@ use super::spool::Spool;
 use crate::cli::exit::{Exit, Fault};
 
 /// The file in a backup that contains the state, as a snapshot.
-const STATE: &str = "state.snap";
+pub(super) const STATE: &str = "state.snap";
 
 /// The file in a backup that describes it. It is written last, so it marks a finished backup.
 const MANIFEST: &str = "backup.json";
 
 /// The first bytes of gzip, zstd, xz and bzip2.
-const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
+pub(super) const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
 
 /// No more than this is read of a manifest in an archive.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;

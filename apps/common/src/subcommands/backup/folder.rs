@@ -108,15 +108,16 @@ impl BackupFolder {
     }
 
     /// Checks a base. Returns the position after it, and its state without an export.
-    pub(super) fn read_base(&self, end: Slot) -> Result<(LogCursor, Vec<u8>), Fault> {
+    pub(super) fn read_base(&self, end: Slot) -> Result<(LogCursor, CheckedBackup), Fault> {
         let path = self.base_path(end);
         if matches!(path.try_exists(), Ok(false)) {
             return Err(Fault::new(Exit::Disk, format!("{} is missing", path.display())));
         }
-        let state = CheckedBackup::of_snapshot(self.label.cluster, &path)?.content.state;
-        let cursor = LogCursor::after_snapshot(&state).map_err(|why| damaged(&path, why.0))?;
+        let base = CheckedBackup::of_snapshot(self.label.cluster, &path)?;
+        let cursor =
+            LogCursor::after_snapshot(&base.content.state).map_err(|why| damaged(&path, why.0))?;
         match cursor.next_slot() == end {
-            true => Ok((cursor, state)),
+            true => Ok((cursor, base)),
             false => Err(damaged(&path, "its last slot differs from its name")),
         }
     }

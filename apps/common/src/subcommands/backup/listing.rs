@@ -29,12 +29,12 @@ pub(super) fn list_commands<S: StateMachine>(
     let (mut next, mut problems) = (first_base(folder, from), Vec::new());
     while let Some(&end) = folder.bases.range(next..).next() {
         next = end.next();
-        let Ok((cursor, state)) = folder.read_base(end).map_err(|it| problems.push(it.to_string()))
+        let Ok((cursor, base)) = folder.read_base(end).map_err(|it| problems.push(it.to_string()))
         else {
             continue;
         };
-        let (service, _) = service_of_snapshot(&state)?;
-        drop(state);
+        let (service, _) = service_of_snapshot(&base.content.state)?;
+        drop(base);
         if service != S::NAME {
             let text = format!("the backup belongs to the service {service}: use its program");
             return Err(Fault::new(Exit::Configuration, text).into());

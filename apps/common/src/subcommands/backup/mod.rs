@@ -1,16 +1,21 @@
 //! `backup` copies the state of a running cluster; `restore` creates a new cluster from the copy.
+//! `export` writes the state as a plain file.
 
+mod conversion;
 mod download;
+mod export;
 mod files;
 mod folder;
 mod follow;
 mod listing;
 mod moment;
+mod plain_file;
 mod restore;
 mod restore_source;
 mod rewind;
 mod slot_file;
 mod spool;
+mod trial;
 mod verify;
 mod walk;
 
@@ -20,12 +25,15 @@ use anyhow::Context;
 use clap::Args;
 use paxos_core::{NodeId, StateMachine};
 
+pub(crate) use self::conversion::StateConversion;
 use self::download::{SnapshotDownload, StateDecoder};
+pub(crate) use self::export::ExportCommand;
 use self::files::BackupPlace;
 use self::folder::BackupFolder;
 use self::follow::FollowOptions;
 use self::moment::LogMoment;
 pub use self::restore::RestoreCommand;
+use self::trial::TrialImport;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
@@ -66,6 +74,8 @@ pub struct BackupCommand {
     follow_options: FollowOptions,
 
     /// Check every file of the backup in DIR, and print the slots that can be restored
+    ///
+    /// A database is imported on trial, in $TMPDIR.
     #[arg(long, conflicts_with_all = ["node", "without_quorum", "commands", "keep", "base_every"])]
     verify: bool,
 
@@ -98,7 +108,7 @@ impl BackupCommand {
         if self.commands {
             return Err(Fault::usage("--commands needs the program of the service").into());
         }
-        self.run_with(output, |_| Ok(()))
+        self.run_with(output, |_| Ok(()), trial::skip)
     }
 
     /// Like [`BackupCommand::run`], and checks that the service `S` decodes the copy.
@@ -113,12 +123,17 @@ impl BackupCommand {
             let folder = BackupFolder::open(&self.dir)?;
             return listing::list_commands::<S>(&folder, self.from, self.until, output);
         }
-        self.run_with(output, decode_state::<S>)
+        self.run_with(output, decode_state::<S>, trial::import::<S>)
     }
 
-    fn run_with(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<Exit> {
+    fn run_with(
+        &self,
+        output: &Output,
+        decode: StateDecoder,
+        import: TrialImport,
+    ) -> anyhow::Result<Exit> {
         if self.verify {
-            return verify::verify(&self.dir, decode, output);
+            return verify::verify(&self.dir, decode, import, output);
         }
         if self.follow {
             return self.follow_options.run(
@@ -152,12 +167,9 @@ impl BackupCommand {
 
     fn download(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<SnapshotDownload> {
         Ok(SnapshotDownload {
-            cluster: self.common.client_config()?.cluster,
             only: self.node.map(NodeId),
             without_quorum: self.without_quorum,
-            timeout: self.common.timeout,
-            decode,
-            output: output.clone(),
+            ..SnapshotDownload::new(&self.common, decode, output)?
         })
     }
 }

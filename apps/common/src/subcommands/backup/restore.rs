@@ -1,7 +1,7 @@
 //! `restore`: creates a new cluster from a backup.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -10,9 +10,11 @@ use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
 
-use super::files::{CheckedBackup, claim_folder};
+use super::conversion::StateConversion;
+use super::files::{BackupManifest, CheckedBackup, claim_folder};
 use super::moment::LogMoment;
 use super::restore_source::read_state;
+use super::{plain_file, trial};
 use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -25,7 +27,8 @@ use crate::subcommands::quorums::{QuorumOptions, tolerance};
 pub struct RestoreCommand {
     /// The folder of the backup, its tar archive, or - to read that archive from stdin
     ///
-    /// Also the data directory of a stopped node, up to its last intact slot.
+    /// Also the data directory of a stopped node, up to its last intact slot. A service on SQLite
+    /// also takes a SQLite file, or the text of `sqlite3 FILE .dump`.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
 
@@ -34,6 +37,10 @@ pub struct RestoreCommand {
     /// For a folder of `backup --follow`. A data directory takes only a slot.
     #[arg(long, value_name = "SLOT|DATE")]
     until: Option<LogMoment>,
+
+    /// For a SQLite file or a dump: the version of the service whose schema it has
+    #[arg(long, value_name = "N", conflicts_with = "until")]
+    schema_version: Option<u32>,
 
     /// Addresses of the new nodes, numbered from 1 in this order
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',', required = true)]
@@ -59,12 +66,24 @@ impl RestoreCommand {
     /// If the backup is damaged, if a process answers at one of the addresses, or if the folder
     /// already contains a cluster. See also [`paxos_actors::InitError`].
     pub fn run<S: StateMachine>(&self, preset: Preset, output: &Output) -> anyhow::Result<Exit> {
+        self.run_with::<S>(preset, None, output)
+    }
+
+    pub(crate) fn run_with<S: StateMachine>(
+        &self,
+        preset: Preset,
+        conversion: Option<&StateConversion>,
+        output: &Output,
+    ) -> anyhow::Result<Exit> {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
         let scratch = claim_folder(&self.dir, "restore")?;
-        let CheckedBackup { manifest, content, mut snapshot } =
-            read_state::<S>(&self.backup, self.until, scratch.path(), output)?;
+        let (mut backup, origin) = self.read::<S>(conversion, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
+        let progress = Progress::start(output, "testing the import".to_owned(), None);
+        let untested = trial::import::<S>(&mut backup, &self.backup, scratch.path())?;
+        drop(progress);
+        let CheckedBackup { content, mut snapshot, .. } = backup;
         let preset = self.lease.apply(preset);
         let options =
             InitOptions { preset, ..InitOptions::new(self.dir.clone(), self.nodes.clone()) };
@@ -73,19 +92,46 @@ impl RestoreCommand {
         let (cluster, membership) =
             paxos_actors::init_from_file::<S>(&options, &extended, &content, snapshot.rewound()?)?;
         drop(progress);
+        if let Some(warning) = untested {
+            output.message(format_args!("warning: {warning}"));
+        }
         tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
         if membership.lease.is_zero() && options.preset.lease != Some(Duration::ZERO) {
             output.message("leases stay disabled, as in the old cluster; --lease overrides that");
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
-        output.message(format_args!(
-            "the new cluster starts with the state after slot {} of cluster {}",
-            manifest.slot, manifest.cluster
-        ));
+        output.message(format_args!("the new cluster starts with {origin}"));
         let created = CreatedFiles::of(&self.dir, &cluster);
         output.result(created.text(), &created)?;
         Ok(Exit::Done)
+    }
+
+    /// Returns the first state, and its description.
+    fn read<S: StateMachine>(
+        &self,
+        conversion: Option<&StateConversion>,
+        scratch: &Path,
+        output: &Output,
+    ) -> anyhow::Result<(CheckedBackup, String)> {
+        if S::HAS_PLAIN_FILES
+            && self.until.is_none()
+            && let Some(file) = plain_file::find(&self.backup, scratch)?
+        {
+            let _progress = Progress::start(output, "reading the database".to_owned(), None);
+            let backup = plain_file::read::<S>(&file, self.schema_version, scratch)?;
+            return Ok((backup, "the contents of the database".to_owned()));
+        }
+        if self.schema_version.is_some() {
+            let text = "--schema-version needs a service on SQLite, and a SQLite file or a dump";
+            return Err(Fault::usage(text).into());
+        }
+        let backup = match conversion {
+            Some(conversion) => (conversion.read_state)(&self.backup, self.until, scratch, output),
+            None => read_state::<S>(&self.backup, self.until, scratch, output),
+        }?;
+        let BackupManifest { slot, cluster, .. } = backup.manifest;
+        Ok((backup, format!("the state after slot {slot} of cluster {cluster}")))
     }
 }
 

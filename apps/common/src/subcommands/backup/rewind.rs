@@ -53,8 +53,8 @@ fn newest_base<S: StateMachine>(
         match folder.read_base(*end) {
             Ok((cursor, _))
                 if until.is_some_and(|it| DatedSlot::of(&cursor).compare(it).is_gt()) => {}
-            Ok((cursor, state)) => {
-                let (runs, _) = service_of_snapshot(&state)?;
+            Ok((cursor, base)) => {
+                let (runs, _) = service_of_snapshot(&base.content.state)?;
                 return match runs == S::NAME {
                     true => Ok(cursor),
                     false => Err(InitError::OtherService { runs, program: S::NAME }.into()),

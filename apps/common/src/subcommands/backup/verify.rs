@@ -1,6 +1,7 @@
 //! `backup --verify`: checks every file of a backup, and prints the slots that can be restored.
 
 use std::collections::BTreeSet;
+use std::env::temp_dir;
 use std::path::Path;
 
 use paxos_core::service::replica::LogCursor;
@@ -11,6 +12,7 @@ use super::download::StateDecoder;
 use super::files::{BackupPlace, CheckedBackup};
 use super::folder::BackupFolder;
 use super::moment::DatedSlot;
+use super::trial::TrialImport;
 use super::walk::LogWalk;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -30,11 +32,16 @@ struct RestorableRange {
     last: DatedSlot,
 }
 
-pub(super) fn verify(path: &Path, decode: StateDecoder, output: &Output) -> anyhow::Result<Exit> {
+pub(super) fn verify(
+    path: &Path,
+    decode: StateDecoder,
+    import: TrialImport,
+    output: &Output,
+) -> anyhow::Result<Exit> {
     let progress = Progress::start(output, "checking the backup".to_owned(), None);
     let verdict = match BackupFolder::is_at(path) {
-        true => Verdict::of_folder(&BackupFolder::open(path)?, decode),
-        false => Verdict::of_single(path, decode)?,
+        true => Verdict::of_folder(&BackupFolder::open(path)?, decode, import),
+        false => Verdict::of_single(path, decode, import)?,
     };
     drop(progress);
     let mut text = format!("a backup of cluster {}", verdict.cluster);
@@ -50,9 +57,10 @@ pub(super) fn verify(path: &Path, decode: StateDecoder, output: &Output) -> anyh
 }
 
 impl Verdict {
-    fn of_single(path: &Path, decode: StateDecoder) -> Result<Self, Fault> {
-        let CheckedBackup { manifest, content, .. } =
-            BackupPlace::of(path).read(&std::env::temp_dir(), &|_| ())?;
+    fn of_single(path: &Path, decode: StateDecoder, import: TrialImport) -> Result<Self, Fault> {
+        let mut backup = BackupPlace::of(path).read(&temp_dir(), &|_| ())?;
+        let untested = import(&mut backup, path, &temp_dir())?;
+        let CheckedBackup { manifest, content, .. } = backup;
         // Only `restore` converts a state of release 24bdc03.
         if VersionEnvelope::split(&content.state).is_none_or(|it| it.version > FrameworkVersion::V0)
         {
@@ -64,16 +72,20 @@ impl Verdict {
             cluster: manifest.cluster,
             ranges: vec![RestorableRange { first: at, last: at }],
             problems: BTreeSet::new(),
-            warning: manifest.warning(),
+            warning: joined([manifest.warning(), untested]),
         })
     }
 
-    fn of_folder(folder: &BackupFolder, decode: StateDecoder) -> Self {
+    fn of_folder(folder: &BackupFolder, decode: StateDecoder, import: TrialImport) -> Self {
         let mut problems: BTreeSet<_> =
             folder.gaps().into_iter().map(|gap| folder.gap_text(gap)).collect();
-        let read_base = |end: &Slot| {
-            let (cursor, state) = folder.read_base(*end)?;
-            check_state(&folder.base_path(*end), &state, decode).map(|()| cursor)
+        let mut untested = None;
+        let read_base = |end: &Slot| -> Result<LogCursor, Fault> {
+            let (cursor, mut base) = folder.read_base(*end)?;
+            let path = folder.base_path(*end);
+            check_state(&path, &base.content.state, decode)?;
+            untested = import(&mut base, &path, &temp_dir())?.or(untested.take());
+            Ok(cursor)
         };
         let bases = folder.bases.iter().map(read_base);
         let bases = bases.filter_map(|it| it.map_err(|why| problems.insert(why.to_string())).ok());
@@ -102,8 +114,17 @@ impl Verdict {
         if ranges.is_empty() {
             problems.insert(format!("{} has no intact base", folder.path.display()));
         }
-        Verdict { cluster: folder.label.cluster, ranges, problems, warning: folder.tail_warning() }
+        Verdict {
+            cluster: folder.label.cluster,
+            ranges,
+            problems,
+            warning: joined([folder.tail_warning(), untested]),
+        }
     }
+}
+
+fn joined(warnings: [Option<String>; 2]) -> Option<String> {
+    warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
 fn check_state(path: &Path, state: &[u8], decode: StateDecoder) -> Result<(), Fault> {

@@ -66,7 +66,7 @@ impl From<&HealthFinding> for Problem {
         use Symptom::*;
         let check = match finding.symptom {
             Down | Refused | LinkDown => Check::Network,
-            Forked | Blocked | Alarm => Check::Data,
+            Forked | Blocked | LongCall | Alarm => Check::Data,
             DiskHung | DiskStalled | DiskFull | DiskShort | DiskSlow | SnapshotDamaged => {
                 Check::Disk
             }

@@ -1,0 +1,64 @@
+//! Lets `restore` of a service with a database read the backups of a service in memory.
+
+use std::path::Path;
+use std::{fs, io};
+
+use paxos_actors::internal::{convert_state, has_database};
+use paxos_actors::node::StoppedNode;
+use paxos_actors::{DiskStateMachine, OnDisk};
+use paxos_core::StateMachine;
+
+use super::files::CheckedBackup;
+use super::folder::BackupFolder;
+use super::moment::LogMoment;
+use super::restore_source::read_state;
+use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
+use crate::cli::progress::Progress;
+
+type ReadState = dyn Fn(&Path, Option<LogMoment>, &Path, &Output) -> anyhow::Result<CheckedBackup>;
+
+/// Takes the place of [`read_state`].
+pub(crate) struct StateConversion {
+    pub(super) read_state: Box<ReadState>,
+}
+
+impl StateConversion {
+    pub(crate) fn new<Old: StateMachine, D: DiskStateMachine<Reply = Old::Reply>>(
+        convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
+    ) -> Self {
+        let read = move |path: &Path, until, scratch: &Path, output: &Output| {
+            let backup = if has_log_of_database(path) {
+                read_state::<OnDisk<D>>(path, until, scratch, output)?
+            } else {
+                read_state::<Old>(path, until, scratch, output)?
+            };
+            if backup.content.export_offset.is_some() {
+                return Ok(backup);
+            }
+            let progress = Progress::start(output, "converting the state".to_owned(), None);
+            let cluster = backup.manifest.cluster;
+            let folder = scratch.join("converted");
+            let snapshot = fs::create_dir(&folder)
+                .and_then(|()| convert_state(cluster, backup.content.state, &convert, &folder))
+                .map_err(|error| {
+                    Fault::new(Exit::Disk, format!("cannot convert {}: {error}", path.display()))
+                })?;
+            drop(progress);
+            output.message("the state in memory was converted into a database");
+            Ok(CheckedBackup::of_snapshot(cluster, &snapshot)?)
+        };
+        StateConversion { read_state: Box::new(read) }
+    }
+}
+
+/// A log must be applied by the service that has written it. Both read a single backup alike.
+fn has_log_of_database(path: &Path) -> bool {
+    if BackupFolder::is_at(path) {
+        let Ok(folder) = BackupFolder::open(path) else { return true };
+        let intact = folder.bases.iter().find_map(|end| folder.read_base(*end).ok());
+        return intact.is_none_or(|(_, base)| base.content.export_offset.is_some());
+    }
+    let folder = if path.is_file() { path.parent().unwrap_or(path) } else { path };
+    StoppedNode::find(folder).is_some_and(|data| has_database(&data))
+}

@@ -1,0 +1,63 @@
+//! Turns a database file or a dump of another program into a snapshot for `restore`.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal};
+use std::path::{Path, PathBuf};
+
+use paxos_actors::internal::read_plain_file;
+use paxos_core::{ClusterId, StateMachine};
+
+use super::files::{COMPRESSED, CheckedBackup, STATE};
+use crate::cli::exit::{Exit, Fault};
+
+/// Where a header of tar has its checksum, as octal digits. A zero or a space ends them.
+const TAR_CHECKSUM: std::ops::Range<usize> = 148..156;
+
+/// The plain file that an argument of `restore` means; `None` if it means a backup. The content of
+/// stdin is copied into the folder `scratch`.
+pub(super) fn find(argument: &Path, scratch: &Path) -> Result<Option<PathBuf>, Fault> {
+    let find = || -> io::Result<_> {
+        if argument.as_os_str() != "-" {
+            let is_snapshot = argument.extension().is_some_and(|extension| extension == "snap");
+            let is_plain = argument.is_file()
+                && !is_snapshot
+                && !is_archive(BufReader::new(File::open(argument)?).fill_buf()?);
+            return Ok(is_plain.then(|| argument.to_owned()));
+        }
+        let mut stdin = io::stdin().lock();
+        if stdin.is_terminal() || is_archive(stdin.fill_buf()?) {
+            return Ok(None);
+        }
+        let copy = scratch.join("stdin");
+        io::copy(&mut stdin, &mut File::create(&copy)?)?;
+        Ok(Some(copy))
+    };
+    find().map_err(|error| {
+        Fault::new(Exit::Disk, format!("cannot read {}: {error}", argument.display()))
+    })
+}
+
+/// `version` is that of the service whose schema the file has.
+pub(super) fn read<S: StateMachine>(
+    file: &Path,
+    version: Option<u32>,
+    scratch: &Path,
+) -> Result<CheckedBackup, Fault> {
+    let cluster = ClusterId(0);
+    let snapshot = read_plain_file::<S>(cluster, file, version, scratch).map_err(|error| {
+        let exit = if error.kind() == ErrorKind::InvalidInput { Exit::Usage } else { Exit::Disk };
+        let name = file.strip_prefix(scratch).unwrap_or(file).display();
+        Fault::new(exit, format!("no cluster was created from {name}: {error}"))
+    })?;
+    CheckedBackup::of_snapshot(cluster, &snapshot)
+}
+
+/// Also true for an archive of `backup` that is cut short, and for no bytes at all.
+fn is_archive(start: &[u8]) -> bool {
+    let has_checksum = start.get(TAR_CHECKSUM).is_some_and(|field| {
+        field.contains(&0) && field[1..6].iter().all(|digit| (b'0'..=b'7').contains(digit))
+    });
+    has_checksum
+        || STATE.bytes().zip(start).all(|(expected, found)| expected == *found)
+        || COMPRESSED.iter().any(|magic| start.starts_with(magic))
+}
