@@ -43,7 +43,7 @@ def survive_new_entries(old: Path, new: Path, folder: Path) -> None:
             print(f"  after {event}", flush=True)
             use_old_program(cluster, new, f"step-{number}", restorers)
         if follower:
-            restore_followed(cluster, follower, new)
+            restore_followed(cluster, follower, new, restorers)
 
 
 def survive_migration(first: Path, old: Path, new: Path, folder: Path) -> None:
@@ -105,23 +105,25 @@ def use_old_program(cluster: Deployment, new: Path, name: str, restorers: list[P
     require_restores(cluster, cluster.folder / name, name, restorers)
 
 
-def restore_followed(cluster: Deployment, follower: Follower, new: Path) -> None:
+def restore_followed(
+    cluster: Deployment, follower: Follower, new: Path, restorers: list[Path]
+) -> None:
     """The old follower has run since before the switch, and its only base is from that time."""
-    both = [new, cluster.program]
     write_one(cluster, "newest")
     follower.await_command("newest")
     follower.stop()
-    require_restores(cluster, copy_folder(cluster, cluster.folder / "one-base"), "newest", both)
+    copy = copy_folder(cluster, cluster.folder / "one-base")
+    require_restores(cluster, copy, "newest", restorers)
     add_base(cluster)
     follower = Follower(cluster, new)
     write_one(cluster, "continued")
     follower.await_command("continued")
     follower.stop()
-    for program in both:
+    for program in (new, cluster.program):
         ranges = cluster.json(f"backup --verify {FOLDER}", program)["ranges"]
         require(len(ranges) == 1, f"the backup has a gap: {ranges}")
-    require_restores(cluster, cluster.folder / FOLDER, "continued", both)
-    print("  both programs restore what the old `backup --follow` has stored across the switch")
+    require_restores(cluster, cluster.folder / FOLDER, "continued", restorers)
+    print("  what the old `backup --follow` has stored across the switch can be restored")
 
 
 def require_restores(cluster: Deployment, backup: Path, newest: str, programs: list[Path]) -> None:

@@ -4,10 +4,11 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use paxos_actors::client::ClientError;
 use paxos_actors::{ClientOf, OnDisk};
 use paxos_app::Program;
 use paxos_app::escape::escape_text;
-use paxos_app::exit::Exit;
+use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
 use paxos_sqlite::SqlStore;
@@ -26,11 +27,11 @@ const EXAMPLES: &str = r#"Examples:
 const EXEC_EXAMPLES: &str = r#"Examples:
   sql exec 'CREATE TABLE guests (name TEXT UNIQUE)'
   sql exec 'INSERT INTO guests VALUES (?) RETURNING rowid' --param '"Ada"'
-  sql exec - < schema.sql"#;
+  sql exec - --identity admin --timeout 10m < schema.sql"#;
 
 const SELECT_EXAMPLES: &str = r#"Examples:
   sql select 'SELECT * FROM guests'
-  sql select 'SELECT name FROM guests WHERE rowid > ?' --param 7 -o json
+  sql select 'SELECT name FROM guests WHERE rowid > :id' --param id=7 -o json
   sql select 'SELECT count(*) FROM guests' --read stale --timeout 30s"#;
 
 /// A replicated SQLite database
@@ -55,12 +56,18 @@ struct StatementArguments {
     /// The SQL, or - to read it from stdin
     text: String,
 
-    /// The value of the next `?`, as JSON
+    /// The value of the next `?` as JSON, or NAME=JSON for `:NAME`
     #[arg(long = "param", value_name = "JSON", allow_negative_numbers = true, value_parser = parse)]
-    params: Vec<SqlValue>,
+    params: Vec<Parameter>,
 
     #[command(flatten)]
     common: Common,
+}
+
+#[derive(Clone)]
+struct Parameter {
+    name: Option<String>,
+    value: SqlValue,
 }
 
 impl StatementArguments {
@@ -71,8 +78,22 @@ impl StatementArguments {
         }
     }
 
+    fn command(&self) -> anyhow::Result<SqlCommand> {
+        let mut command = SqlCommand::new(self.sql()?, Vec::new());
+        for Parameter { name, value } in self.params.iter().cloned() {
+            match name {
+                Some(name) if command.named.contains_key(&name) => {
+                    return Err(Fault::usage(format!("--param has two values for {name}")).into());
+                }
+                Some(name) => drop(command.named.insert(name, value)),
+                None => command.params.push(value),
+            }
+        }
+        Ok(command)
+    }
+
     fn exec(&self, output: &Output) -> anyhow::Result<Exit> {
-        let command = SqlCommand::new(self.sql()?, self.params.clone());
+        let command = self.command()?;
         let execute = async |client: &ClientOf<Service>| Ok(client.execute(&command).await?);
         let reply = self.common.with_typed_client(execute)?;
         let text = match reply.columns.is_empty() {
@@ -83,13 +104,20 @@ impl StatementArguments {
         Ok(Exit::Done)
     }
 
-    /// Prints nothing before the last page, because a page is refused if earlier rows have changed.
+    /// Prints nothing before the last page, because a node without the cursor may refuse a page.
     fn select(&self, level: ReadOption, output: &Output) -> anyhow::Result<Exit> {
-        let mut query = SqlQuery::new(self.sql()?, self.params.clone(), None);
+        let SqlCommand { sql, params, named, .. } = self.command()?;
+        let mut query = SqlQuery::new(sql, params, None);
+        query.named = named;
+        query.cursor = getrandom::u64().ok();
         let read = self.common.with_typed_client(async |client: &ClientOf<Service>| {
             let (level, mut rows) = (level.apply_to(client)?, Vec::new());
             loop {
-                let mut read = client.read(&query, level).await?;
+                let mut read = match client.read(&query, level).await {
+                    // A node of release 0.3.0 does not know the field.
+                    Err(ClientError::Rejected(_)) if query.cursor.take().is_some() => continue,
+                    read => read?,
+                };
                 rows.append(&mut read.answer.rows);
                 query.after = read.answer.next;
                 if query.after.is_none() {
@@ -104,8 +132,15 @@ impl StatementArguments {
     }
 }
 
-fn parse(json: &str) -> Result<SqlValue, String> {
-    serde_json::from_str(json).map_err(|error| format!(r#"{error}; write a text as '"text"'"#))
+fn parse(argument: &str) -> Result<Parameter, String> {
+    let (name, json) = match argument.split_once('=') {
+        Some((name, json)) if !name.contains('"') => (Some(name.to_owned()), json),
+        _ => (None, argument),
+    };
+    match serde_json::from_str(json) {
+        Ok(value) => Ok(Parameter { name, value }),
+        Err(error) => Err(format!(r#"{error}; write a text as '"text"'"#)),
+    }
 }
 
 fn table(columns: &[String], rows: &[Vec<SqlValue>]) -> String {

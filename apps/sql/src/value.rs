@@ -30,7 +30,11 @@ pub enum SqlValue {
 impl SqlValue {
     /// A text that is no valid UTF-8 becomes a blob, and an infinite number a text.
     pub fn all_of(row: &Row<'_>) -> Result<Vec<Self>> {
-        let convert = |value| match value {
+        (0..row.as_ref().column_count()).map(|index| row.get_ref(index).map(Self::of)).collect()
+    }
+
+    pub(crate) fn of(value: ValueRef<'_>) -> Self {
+        match value {
             ValueRef::Null => Self::Null,
             ValueRef::Integer(number) => Self::Integer(number),
             ValueRef::Real(number) if number.is_finite() => Self::Real(number),
@@ -41,8 +45,7 @@ impl SqlValue {
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
                 Self::Blob { blob: BASE64_STANDARD.encode(bytes) }
             }
-        };
-        (0..row.as_ref().column_count()).map(|index| row.get_ref(index).map(convert)).collect()
+        }
     }
 }
 

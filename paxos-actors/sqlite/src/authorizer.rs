@@ -2,15 +2,13 @@
 
 use libsqlite3_sys as sys;
 
+use crate::catalog::PRAGMAS;
 use crate::ffi::SqlAction;
+use crate::tokens::contains;
 
 /// The names of the store's own tables, triggers and functions begin with this, and its cached
 /// statements contain it. SQLite reports not every read, so the text of a statement is checked.
 pub(crate) const RESERVED: &str = "paxos_store";
-
-/// These pragmas show only the schema.
-const PRAGMAS: [&str; 6] =
-    ["table_info", "table_xinfo", "index_list", "index_info", "index_xinfo", "foreign_key_list"];
 
 /// What a statement does besides reading and changing rows.
 #[derive(Clone, Default)]
@@ -18,9 +16,16 @@ pub(crate) struct StatementKind {
     pub(crate) changes_schema: bool,
     pub(crate) altered_table: Option<String>,
     pub(crate) dropped_table: Option<String>,
+    creates_table: bool,
+    selects: bool,
 }
 
 impl StatementKind {
+    /// Whether it changes the schema, and the stored data bounds its work.
+    pub(crate) fn is_schema_work(&self) -> bool {
+        self.changes_schema && !(self.creates_table && self.selects)
+    }
+
     pub(crate) fn note(&mut self, action: &SqlAction<'_>) {
         let table = action.first.as_deref().unwrap_or_default();
         match action.code {
@@ -28,6 +33,8 @@ impl StatementKind {
                 self.changes_schema = true;
                 self.altered_table = action.second.as_deref().map(str::to_owned);
             }
+            sys::SQLITE_CREATE_TABLE => self.creates_table = true,
+            sys::SQLITE_SELECT => self.selects = true,
             sys::SQLITE_DROP_TABLE => self.dropped_table = Some(table.to_ascii_lowercase()),
             // All other changes of the schema do this. An update is no sign of one: a virtual
             // table compiles it when it is connected.
@@ -41,11 +48,23 @@ impl StatementKind {
 
 /// Checks the text of a statement.
 pub(crate) fn check_text(sql: &str) -> Result<(), String> {
-    let mut parts = sql.as_bytes().windows(RESERVED.len());
-    match parts.any(|part| part.eq_ignore_ascii_case(RESERVED.as_bytes())) {
-        true => Err(format!("a statement may not contain `{RESERVED}`, which the store uses")),
-        false => Ok(()),
+    if contains(sql, RESERVED) {
+        return Err(format!("a statement may not contain `{RESERVED}`, which the store uses"));
     }
+    Ok(())
+}
+
+/// Whether a text may ask a pragma for the columns of a table or a view.
+pub(crate) fn may_list_columns(sql: &str) -> bool {
+    contains(sql, "table_info") || contains(sql, "table_xinfo")
+}
+
+/// The table or view whose columns an action lists, in lower case.
+pub(crate) fn listed_table(action: &SqlAction<'_>) -> Option<String> {
+    if action.code != sys::SQLITE_PRAGMA || !may_list_columns(action.first.as_deref()?) {
+        return None;
+    }
+    action.second.as_deref().map(str::to_ascii_lowercase)
 }
 
 /// Checks one action. While a statement of some kind is `running`, SQLite compiles one of its own.

@@ -8,6 +8,9 @@
 //! The count also depends a little on what SQLite has cached. So a run with caches is only a trial:
 //! it counts at least as much as a run without them. If it reaches a limit, the command runs again
 //! with empty caches, and only that run decides.
+//!
+//! Some callers have further steps for changes of the schema. If such a command reaches a limit, it
+//! runs once more, with an *extended* budget.
 
 /// The most bytes of a text, a blob or a row, except in a migration.
 pub const VALUE_MAX: usize = 2 << 20;
@@ -41,14 +44,45 @@ pub(crate) struct StepBudget {
     written: u64,
     length_max: usize,
     is_trial: bool,
+    /// The further steps for changes of the schema, and how many of them are used.
+    schema_steps_max: u64,
+    schema_steps: u64,
+}
+
+/// What a command spends steps on.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum StepPurpose {
+    /// Any statement. Release 0.3.0 knew no other purpose.
+    #[default]
+    General,
+    Schema,
+    /// The work within one call of a function.
+    Function,
+}
+
+impl StepPurpose {
+    fn advice(self, general: &'static str) -> &'static str {
+        match self {
+            Self::General => general,
+            Self::Schema => "let an administrator or a migration change the schema",
+            Self::Function => "split it, or give its functions shorter arguments",
+        }
+    }
 }
 
 impl StepBudget {
     /// For a first run with empty caches. SQLite checks the length of a literal only when its
     /// statement runs for the first time, so those of the schema must fit from the start.
     pub(crate) fn deciding(steps_max: u64, longest_definition: usize) -> Self {
-        let first =
-            StepBudget { steps_max, steps: 0, written: 0, length_max: VALUE_MIN, is_trial: false };
+        let first = StepBudget {
+            steps_max,
+            steps: 0,
+            written: 0,
+            length_max: VALUE_MIN,
+            is_trial: false,
+            schema_steps_max: 0,
+            schema_steps: 0,
+        };
         let all = std::iter::successors(Some(first), StepBudget::with_longer_values);
         all.reduce(|it, next| if it.length_max < longest_definition { next } else { it })
             .unwrap_or(first)
@@ -67,7 +101,17 @@ impl StepBudget {
 
     /// For the repeat of a run that has succeeded.
     pub(crate) fn without_end(self) -> Self {
-        StepBudget { steps_max: u64::MAX, is_trial: false, ..self }
+        let schema_steps_max = if self.is_extended() { u64::MAX } else { 0 };
+        StepBudget { steps_max: u64::MAX, is_trial: false, schema_steps_max, ..self }
+    }
+
+    /// The same with further steps for changes of the schema.
+    pub(crate) fn extended(self, schema_steps_max: u64) -> Self {
+        StepBudget { schema_steps_max, ..self }
+    }
+
+    pub(crate) fn is_extended(&self) -> bool {
+        self.schema_steps_max > 0
     }
 
     pub(crate) fn is_trial(&self) -> bool {
@@ -86,7 +130,15 @@ impl StepBudget {
     }
 
     /// Fails with the text of the refusal.
-    pub(crate) fn spend(&mut self, steps: u64) -> Result<(), String> {
+    pub(crate) fn spend(&mut self, steps: u64, purpose: StepPurpose) -> Result<(), String> {
+        if purpose == StepPurpose::Schema && self.is_extended() {
+            self.schema_steps = self.schema_steps.saturating_add(steps);
+            let allowed = self.schema_steps_max;
+            if self.schema_steps > allowed {
+                return Err(format!("the changes of the schema need more than {allowed} steps"));
+            }
+            return Ok(());
+        }
         self.steps = self.steps.saturating_add(steps);
         let allowed = self.steps_allowed() / if self.is_trial { TRIAL_DIVISOR } else { 1 };
         if self.steps <= allowed {
@@ -95,20 +147,37 @@ impl StepBudget {
         let values = (self.length_max > VALUE_MIN)
             .then(|| format!(", the limit with rows of up to {} bytes", self.length_max));
         Err(format!(
-            "the command needs more than {allowed} steps of SQLite{}: split it, or add an index",
-            values.unwrap_or_default()
+            "the command needs more than {allowed} steps of SQLite{}: {}",
+            values.unwrap_or_default(),
+            purpose.advice("split it, or add an index")
         ))
     }
 
     /// Counts written rows and index entries. SQLite does not report a computed key of an index,
     /// so that counts as the longest value. Fails with the text of the refusal.
-    pub(crate) fn write(&mut self, bytes: u64, computed_keys: u64) -> Result<(), String> {
+    pub(crate) fn write(
+        &mut self,
+        bytes: u64,
+        computed_keys: u64,
+        purpose: StepPurpose,
+    ) -> Result<(), String> {
+        if purpose == StepPurpose::Schema && self.is_extended() {
+            return Ok(());
+        }
         self.written += bytes + computed_keys * self.length_max as u64;
         let allowed = self.steps_max.saturating_mul(WRITTEN_PER_STEP);
-        match self.written <= allowed {
-            true => Ok(()),
-            false => Err(format!("the command writes more than {allowed} bytes: split it")),
+        if self.written > allowed {
+            let advice = purpose.advice("split it");
+            return Err(format!("the command writes more than {allowed} bytes: {advice}"));
         }
+        Ok(())
+    }
+
+    /// The steps for comparing this many pairs of bytes.
+    pub(crate) fn steps_for(&self, pairs: u64, purpose: StepPurpose) -> u64 {
+        // Long values do not lower the further steps.
+        let is_further = purpose == StepPurpose::Schema && self.is_extended();
+        pairs.saturating_mul(4) / if is_further { VALUE_MIN } else { self.length_max } as u64
     }
 
     pub(crate) fn compile_ticks_max(budget: Option<&Self>) -> u64 {

@@ -1,29 +1,33 @@
 //! A connection that runs the statements of a service within the rules of the store.
 
+mod drops;
+mod schema_changes;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{
-    Batch, Connection, Error, OpenFlags, Result, Row, Statement, StatementStatus, ToSql,
-};
+use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, StatementStatus};
 
 use crate::authorizer::{self, StatementKind};
-use crate::budget::{STEPS_PER_TICK, VALUE_MAX, VALUE_MIN};
+use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX, VALUE_MIN};
 use crate::errors::{self, failed, violation};
-use crate::guard::{CHANGED_ROWS_MAX, CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
-use crate::schema::{self, IndexKey, Schema};
-use crate::values::{hash_value, size_in_sql, size_of_value, values_of};
-use crate::{ffi, functions, schema_rules};
+use crate::ffi::WorkMeter;
+use crate::guard::{CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
+use crate::schema::Schema;
+use crate::script::SqlScript;
+use crate::values::{hash_value, size_of_value, values_of};
+use crate::{ffi, functions, math};
 
 /// They bound the recursion of SQLite's compiler, and the size of its programs.
-const LIMITS: [(Limit, i32); 6] = [
+pub(crate) const LIMITS: [(Limit, i32); 6] = [
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 250),
     (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 100),
     (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 250),
@@ -33,7 +37,7 @@ const LIMITS: [(Limit, i32); 6] = [
 ];
 
 /// Enough for the deepest recursion within [`LIMITS`]. Only the used part takes memory.
-const STACK_BYTES: usize = 256 << 20;
+pub(crate) const STACK_BYTES: usize = 256 << 20;
 
 /// The memory for compiling a statement, and for running one of a query. Nested subqueries can
 /// multiply an expression without end. One that needs this much exceeds the size of a program too.
@@ -51,8 +55,8 @@ const INSTRUCTION_BYTES: u64 = 16;
 /// Receives the result of a statement.
 pub(crate) trait ResultSink {
     /// Called before the rows of each statement.
-    fn begin(&mut self, statement: &Statement<'_>) {
-        let _ = statement;
+    fn begin(&mut self, columns: &mut dyn Iterator<Item = &str>) {
+        let _ = columns;
     }
 
     /// Returns whether it wants more rows.
@@ -66,17 +70,8 @@ pub(crate) struct GuardedConnection {
     pub(crate) schema: RefCell<Schema>,
     /// The statements of the service that rusqlite has cached.
     cached: RefCell<BTreeSet<String>>,
-}
-
-/// One text with its parameters. Each of its statements takes as many as it has.
-struct Script<'a> {
-    sql: &'a str,
-    /// The statements whose instructions are not counted yet.
-    uncounted: &'a str,
-    parameters: &'a [&'a dyn ToSql],
-    may_write: bool,
-    sink: &'a mut dyn ResultSink,
-    changes: u64,
+    /// Passes the work of functions to the guard.
+    meter: WorkMeter,
 }
 
 impl GuardedConnection {
@@ -84,8 +79,15 @@ impl GuardedConnection {
         ffi::initialize()?;
         let flags = OpenFlags::default().difference(OpenFlags::SQLITE_OPEN_URI);
         let raw = Connection::open_with_flags_and_vfs(file, flags, ffi::VFS).map_err(failed)?;
-        let (guard, schema, cached) = Default::default();
-        let mut connection = GuardedConnection { raw, guard, schema, cached };
+        let guard = SharedGuard::default();
+        let payer = guard.clone();
+        let mut connection = GuardedConnection {
+            raw,
+            guard,
+            schema: RefCell::default(),
+            cached: RefCell::default(),
+            meter: Arc::new(move |charge| payer.lock().pay(charge)),
+        };
         connection.configure().map_err(failed)?;
         Ok(connection)
     }
@@ -93,52 +95,31 @@ impl GuardedConnection {
     /// Runs a call of the service under a guard.
     pub(crate) fn call<T>(&self, guard: CallGuard, call: impl FnOnce() -> T) -> (T, CallOutcome) {
         ffi::count_file_growth(guard.is_query());
+        let cursors = (!guard.has_old_rules).then(|| ffi::replace_cursor_count(&self.raw, 0));
         *self.guard.lock() = guard;
         ffi::forget_last_insert(&self.raw);
         ffi::take_failed_write();
+        ffi::take_failed_allocation();
         let result = call();
+        if let Some(count) = cursors {
+            ffi::replace_cursor_count(&self.raw, count);
+        }
         ffi::count_file_growth(false);
         (result, std::mem::take(&mut *self.guard.lock()).outcome)
     }
 
     /// Runs statements of the service. Returns the number of rows that they have changed.
-    pub(crate) fn run(
-        &self,
-        sql: &str,
-        parameters: &[&dyn ToSql],
-        may_write: bool,
-        sink: &mut dyn ResultSink,
-    ) -> Result<u64> {
+    pub(crate) fn run(&self, mut script: SqlScript<'_>, sink: &mut dyn ResultSink) -> Result<u64> {
         self.check()?;
-        let sql = sql.trim().trim_end_matches(';').trim_end();
-        let mut script = Script { sql, uncounted: sql, parameters, may_write, sink, changes: 0 };
-        let is_cached = self.cached.borrow().contains(sql);
-        match is_cached {
-            true => self.run_cached(&mut script)?,
-            false => stacker::grow(STACK_BYTES, || self.run_new(&mut script))?,
+        if self.cached.borrow().contains(script.sql) {
+            self.run_cached(&mut script, sink)?;
+        } else {
+            self.check_text(script.sql).map_err(|reason| self.refuse(reason))?;
+            stacker::grow(STACK_BYTES, || self.run_new(&mut script, sink))
+                .map_err(|error| self.with_place(error, &script))?;
         }
-        match script.parameters.len() {
-            0 => Ok(script.changes),
-            rest => Err(self.refuse(format!("{rest} of the parameters have no place in the text"))),
-        }
-    }
-
-    /// Whether a row has lost its parent, because this call has dropped a table.
-    pub(crate) fn has_orphans(&self) -> Result<bool> {
-        let dropped = std::mem::take(&mut self.guard.lock().outcome.dropped_tables);
-        let schema = self.schema.borrow();
-        for table in schema.tables.values().filter(|_| !dropped.is_empty()) {
-            let parents = self.in_phase(CallPhase::Store, false, || table.parents(&self.raw))?;
-            if parents.iter().any(|parent| dropped.contains(&parent.to_ascii_lowercase())) {
-                let sql = format!("PRAGMA main.foreign_key_check({})", table.name);
-                let mut check =
-                    self.in_phase(CallPhase::Store, false, || self.raw.prepare(&sql))?;
-                if self.in_phase(CallPhase::Running, false, || check.exists([]))? {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        script.check_all_parameters_used().map_err(|reason| self.refuse(reason))?;
+        Ok(script.changes)
     }
 
     /// Runs a statement of the store, which must contain the reserved name.
@@ -156,7 +137,7 @@ impl GuardedConnection {
         self.forget_statements();
         stacker::grow(STACK_BYTES, || {
             self.raw.execute_batch("PRAGMA writable_schema = RESET")?;
-            Schema::load(&self.raw).map(|schema| drop(self.schema.replace(schema)))
+            self.reload_schema().map(drop)
         })
     }
 
@@ -185,6 +166,7 @@ impl GuardedConnection {
             self.raw.set_limit(limit, value)?;
         }
         functions::install(&self.raw, &self.guard)?;
+        math::install(&self.raw)?;
         let guard = self.guard.clone();
         self.raw
             .progress_handler(STEPS_PER_TICK as i32, Some(move || !guard.lock().on_progress()))?;
@@ -204,9 +186,39 @@ impl GuardedConnection {
         fault.as_ref().or(guard.outcome.violation.as_ref()).map_or(Ok(()), |it| Err(violation(it)))
     }
 
-    fn run_cached(&self, script: &mut Script<'_>) -> Result<()> {
-        let (mut statement, kind) = self.compile(|| self.raw.prepare_cached(script.sql))?;
-        let ran = self.run_statement(&mut statement, &kind, script);
+    /// Returns the previous schema.
+    fn reload_schema(&self) -> Result<Schema> {
+        let present = self.schema.borrow().reload(&self.raw)?;
+        Ok(self.schema.replace(present))
+    }
+
+    fn check_text(&self, sql: &str) -> std::result::Result<(), String> {
+        // SQLite would ignore the rest of the text.
+        if !self.guard.lock().has_old_rules && sql.contains('\0') {
+            return Err("SQL may not contain a zero byte: pass the value as a parameter".to_owned());
+        }
+        authorizer::check_text(sql)
+    }
+
+    /// Lets an error of SQLite or of a rule name its statement.
+    fn with_place(&self, error: Error, script: &SqlScript<'_>) -> Error {
+        let mut guard = self.guard.lock();
+        if guard.has_additions()
+            && let Error::SqliteFailure(code, _) = error
+            && let Some(place) = script.place()
+        {
+            if let Some(reason) = &mut guard.outcome.violation {
+                *reason = format!("{reason} ({place})");
+            }
+            return Error::SqliteFailure(code, Some(format!("{error} ({place})")));
+        }
+        error
+    }
+
+    fn run_cached(&self, script: &mut SqlScript<'_>, sink: &mut dyn ResultSink) -> Result<()> {
+        let (mut statement, kind) =
+            self.compile_next(script, || self.raw.prepare_cached(script.sql))?;
+        let ran = self.run_statement(&mut statement, &kind, script, sink);
         // The authorizer must see such a statement each time.
         if kind.changes_schema {
             statement.discard();
@@ -216,23 +228,40 @@ impl GuardedConnection {
         ran
     }
 
-    fn run_new(&self, script: &mut Script<'_>) -> Result<()> {
-        authorizer::check_text(script.sql).map_err(|reason| self.refuse(reason))?;
+    fn run_new(&self, script: &mut SqlScript<'_>, sink: &mut dyn ResultSink) -> Result<()> {
+        let guard = self.guard.lock();
+        let checks_views = !guard.has_old_rules && !guard.is_query();
+        if guard.has_additions() {
+            script.unwrap_transaction();
+        }
+        drop(guard);
+        let names_pragma = authorizer::may_list_columns(script.sql);
+        let may_list_view = || {
+            let schema = self.schema.borrow();
+            !schema.views.is_empty() && (names_pragma || schema.may_list_columns)
+        };
         // SQLite checks the length of a literal only at the first run of its statement.
-        if !script.sql.contains(';') && script.sql.len() <= VALUE_MIN {
+        if !script.sql.contains(';') && script.sql.len() <= VALUE_MIN && !may_list_view() {
             if self.cached.borrow().len() >= CACHED_MAX {
                 self.forget_statements();
             }
-            return self.run_cached(script).or_else(|error| match error {
+            return self.run_cached(script, sink).or_else(|error| match error {
                 Error::Empty => Ok(()),
                 error => Err(error),
             });
         }
         let mut statements = Batch::new(&self.raw, script.sql);
-        while let (Some(mut statement), kind) = self.compile(|| statements.next())? {
-            self.run_statement(&mut statement, &kind, script)?;
+        loop {
+            if checks_views && may_list_view() {
+                self.check_views()?;
+            }
+            let (Some(mut statement), kind) = self.compile_next(script, || statements.next())?
+            else {
+                return Ok(());
+            };
+            self.run_statement(&mut statement, &kind, script, sink)?;
+            script.ended += 1;
         }
-        Ok(())
     }
 
     fn compile<T>(&self, prepare: impl FnOnce() -> Result<T>) -> Result<(T, StatementKind)> {
@@ -245,19 +274,36 @@ impl GuardedConnection {
         &self,
         statement: &mut Statement<'_>,
         kind: &StatementKind,
-        script: &mut Script<'_>,
+        script: &mut SqlScript<'_>,
+        sink: &mut dyn ResultSink,
+    ) -> Result<()> {
+        self.with_purpose(kind.is_schema_work(), || self.execute(statement, kind, script, sink))
+    }
+
+    fn with_purpose<T>(&self, is_schema_work: bool, work: impl FnOnce() -> T) -> T {
+        if !is_schema_work || self.guard.lock().has_old_rules {
+            return work();
+        }
+        self.guard.lock().purpose = StepPurpose::Schema;
+        let result = work();
+        self.guard.lock().purpose = StepPurpose::General;
+        result
+    }
+
+    fn execute(
+        &self,
+        statement: &mut Statement<'_>,
+        kind: &StatementKind,
+        script: &mut SqlScript<'_>,
+        sink: &mut dyn ResultSink,
     ) -> Result<()> {
         let writes = !statement.readonly();
         self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
         self.check()?;
         self.check_program(statement, script)?;
-        let count = statement.parameter_count();
-        let (parameters, rest) = script.parameters.split_at_checked(count).ok_or_else(|| {
-            self.refuse(format!("a statement needs {count} parameters, and has too few"))
-        })?;
-        script.parameters = rest;
-        if kind.altered_table.is_some() {
-            self.in_phase(CallPhase::Store, false, || schema::drop_triggers(&self.raw))?;
+        let parameters = script.take_parameters(statement).map_err(|reason| self.refuse(reason))?;
+        if let Some(table) = &kind.altered_table {
+            self.prepare_to_alter(table)?;
         }
         // Otherwise SQLite would delete the rows that refer to a table which is only being rebuilt.
         if let Some(table) = &kind.dropped_table {
@@ -265,13 +311,18 @@ impl GuardedConnection {
             self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
         }
         let before = self.raw.total_changes();
-        script.sink.begin(statement);
+        // SQLite gives some forms of `ALTER TABLE` a column for its own check.
+        if kind.altered_table.is_some() && !self.guard.lock().has_old_rules {
+            sink.begin(&mut std::iter::empty());
+        } else {
+            sink.begin(&mut statement.column_names());
+        }
         let ran = self.in_phase(CallPhase::Running, kind.changes_schema, || {
-            let mut rows = statement.query(parameters)?;
+            let mut rows = statement.query(&*parameters)?;
             while let Some(row) = rows.next()? {
                 self.check_size(row)?;
                 // A statement that writes must run to its end.
-                if !script.sink.row(row)? && !writes {
+                if !sink.row(row)? && !writes {
                     break;
                 }
             }
@@ -297,7 +348,7 @@ impl GuardedConnection {
         &self,
         statement: &Statement<'_>,
         kind: &StatementKind,
-        script: &Script<'_>,
+        script: &SqlScript<'_>,
     ) -> std::result::Result<(), String> {
         let mut guard = self.guard.lock();
         if !statement.readonly() && !script.may_write {
@@ -323,7 +374,7 @@ impl GuardedConnection {
     }
 
     /// Refuses a program that is too large for the length of its values.
-    fn check_program(&self, statement: &Statement<'_>, script: &mut Script<'_>) -> Result<()> {
+    fn check_program(&self, statement: &Statement<'_>, script: &mut SqlScript<'_>) -> Result<()> {
         let Some(budget) = self.guard.lock().budget().copied() else { return Ok(()) };
         let Some(max) = budget.program_max() else { return Ok(()) };
         // The memory may differ between nodes. It only saves counting a last program that must fit.
@@ -381,77 +432,6 @@ impl GuardedConnection {
         Ok(())
     }
 
-    /// Counts the entries that `CREATE INDEX` has written.
-    fn count_new_indexes(&self, schema: &Schema, earlier: &Schema) -> Result<()> {
-        if self.guard.lock().budget().is_none() {
-            return Ok(());
-        }
-        for (name, table) in &schema.tables {
-            let Some(earlier) = earlier.tables.get(name) else { continue };
-            let new = table.indexes.iter().filter(|(name, _)| !earlier.indexes.contains_key(*name));
-            for key in new.flat_map(|(_, keys)| keys) {
-                let sums = match key {
-                    IndexKey::Column(it) => {
-                        format!("total({}), 0", size_in_sql(&table.stored[*it]))
-                    }
-                    IndexKey::Computed => "0, count(*)".to_owned(),
-                };
-                let sql = format!("SELECT {sums} FROM main.{}", table.name);
-                let (bytes, keys): (f64, f64) = self.raw.query_row(&sql, [], |it| it.try_into())?;
-                if !self.guard.lock().on_written(bytes as usize, keys as usize) {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// SQLite's hook misses the rows of `CREATE TABLE AS`. Their ids begin with 1.
-    fn note_rows_of_new_tables(&self, schema: &Schema, earlier: &Schema) -> Result<()> {
-        for (name, table) in &schema.tables {
-            if !earlier.tables.contains_key(name) && !schema.belongs_to_virtual_table(name) {
-                let count = format!("SELECT count(*) FROM main.{}", table.name);
-                let count: i64 = self.raw.query_row(&count, [], |row| row.get(0))?;
-                let ids = (1..=count).take(CHANGED_ROWS_MAX);
-                self.guard.lock().changed.entry(name.clone()).or_default().extend(ids);
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks the schema after a statement that may have changed it.
-    fn adopt_schema(&self, kind: &StatementKind, sql: &str) -> Result<()> {
-        let mut guard = self.guard.lock();
-        guard.add_to_digest(hash_value(0, sql.into()));
-        // The work below grows with the schema.
-        guard.spend(STEPS_PER_TICK * (1 + self.schema.borrow().tables.len() as u64));
-        drop(guard);
-        let problem = self.in_phase(CallPhase::Store, true, || {
-            let earlier = self.schema.replace(Schema::load(&self.raw)?);
-            let schema = self.schema.borrow();
-            let altered = kind.altered_table.is_some().then_some(&earlier);
-            let problem = schema_rules::problem(&self.raw, &schema, altered)?;
-            if altered.is_none() && problem.is_none() {
-                self.note_rows_of_new_tables(&schema, &earlier)?;
-                self.count_new_indexes(&schema, &earlier)?;
-            }
-            schema.create_triggers(&self.raw).map(|()| problem)
-        });
-        self.forget_statements();
-        problem
-            .unwrap_or_else(|error| Some(error.to_string()))
-            .map_or(Ok(()), |it| Err(self.refuse(it)))?;
-        // An import computes all generated columns, but `ADD COLUMN` does not.
-        let schema = self.schema.borrow();
-        let table = kind.altered_table.as_ref().and_then(|name| schema.tables.get(name));
-        let Some(table) = table.filter(|table| !table.generated.is_empty()) else { return Ok(()) };
-        let counts: Vec<_> = table.generated.iter().map(|it| format!("count({it})")).collect();
-        let sql = format!("SELECT {} FROM main.{}", counts.join(","), table.name);
-        let (mut statement, _) = self.compile(|| self.raw.prepare(&sql))?;
-        self.in_phase(CallPhase::Running, false, || statement.exists([]).map(drop))
-            .map_err(|error| self.refuse(error.to_string()))
-    }
-
     /// Sets the clock and the limits for a part of the work. Such parts can be nested.
     fn in_phase<T>(
         &self,
@@ -461,12 +441,18 @@ impl GuardedConnection {
     ) -> Result<T> {
         let mut guard = self.guard.lock();
         let outer = std::mem::replace(&mut guard.phase, phase);
-        let limits_heap = match phase {
-            CallPhase::Store => false,
-            CallPhase::Compiling(_) => true,
-            CallPhase::Running => guard.is_query(),
+        let heap_bytes = match phase {
+            // Caches save memory, so only a run without them may come near the limit.
+            CallPhase::Compiling(_) if guard.budget().is_some_and(StepBudget::is_trial) => {
+                Some(HEAP_BYTES / 2)
+            }
+            CallPhase::Compiling(_) => Some(HEAP_BYTES),
+            CallPhase::Running if guard.is_query() => Some(HEAP_BYTES),
+            CallPhase::Running | CallPhase::Store => None,
         };
-        let _thread = ffi::ThreadSettings::enter(guard.clock(), limits_heap.then_some(HEAP_BYTES));
+        let meter =
+            (phase == CallPhase::Running && !guard.has_old_rules).then(|| self.meter.clone());
+        let _thread = ffi::ThreadSettings::enter(guard.clock(), heap_bytes, meter);
         self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;
         drop(guard);
         let done = work().map_err(|error| self.classify(error, changes_schema));

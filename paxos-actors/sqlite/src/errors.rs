@@ -23,8 +23,17 @@ pub(crate) fn classify(
     let Some(cause) = error.sqlite_error() else { return error };
     let text = error.to_string();
     let has_heap_limit = guard.is_query() || matches!(guard.phase, CallPhase::Compiling(_));
+    guard.outcome.lacks_function |= text.contains("function");
     match cause.code {
-        ErrorCode::OutOfMemory if has_heap_limit => guard.refuse_at_limit(TOO_COMPLEX.to_owned()),
+        _ if ffi::take_failed_allocation() && !guard.is_query() => {
+            guard.outcome.fault.get_or_insert_with(|| io::ErrorKind::OutOfMemory.into());
+        }
+        // The machine has denied nothing, so this is a limit. Without one of memory, a text of
+        // SQLite's own may have been too long.
+        ErrorCode::OutOfMemory => {
+            guard.outcome.has_long_value |= !has_heap_limit && guard.outcome.violation.is_none();
+            guard.refuse_at_limit(TOO_COMPLEX.to_owned());
+        }
         ErrorCode::TooBig if guard.budget().is_some() => guard.refuse_long_value(),
         // A query writes only temporary files.
         ErrorCode::DiskFull if !ffi::take_failed_write() || guard.is_query() => {
@@ -46,6 +55,14 @@ pub(crate) fn classify(
         guard.refuse(text.clone());
     }
     guard.outcome.violation.as_deref().filter(|reason| *reason != text).map_or(error, violation)
+}
+
+/// The message of an error, without the text of its statement.
+pub(crate) fn message(error: Error) -> String {
+    match error {
+        Error::SqlInputError { msg, .. } => msg,
+        error => error.to_string(),
+    }
 }
 
 /// An error of the store's own statements.
@@ -77,7 +94,6 @@ fn is_of_machine(error: &rusqlite::ffi::Error) -> bool {
         ErrorCode::DatabaseCorrupt => error.extended_code.get() == SQLITE_CORRUPT,
         ErrorCode::SystemIoFailure
         | ErrorCode::DiskFull
-        | ErrorCode::OutOfMemory
         | ErrorCode::CannotOpen
         | ErrorCode::PermissionDenied
         | ErrorCode::ReadOnly

@@ -11,22 +11,19 @@ use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use rusqlite::config::DbConfig;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
 use crate::authorizer::RESERVED;
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
+use crate::loader::{RowLoader, WRITE_OBJECT};
 use crate::position::CommitPosition;
 use crate::rows::{next_row, read_row, write_row};
-use crate::schema::{Schema, StoredTable, TableKey};
-use crate::values::{StoredValue, size_of_value, values_of};
+use crate::schema::{Schema, TableKey};
+use crate::values::{StoredValue, values_of};
 
 const FORMAT: i64 = 1;
-
-/// An import commits after this many bytes, so that the write-ahead log stays small.
-const IMPORT_BYTES: usize = 16 << 20;
 
 /// The data of one commit.
 pub struct SqlView {
@@ -57,10 +54,10 @@ impl SqlView {
                 && table.is_some_and(|table| table.key != TableKey::WithoutRowId);
             row.push(ValueRef::Integer(has_row_ids.into()));
         })?;
-        tables_of(&schema).try_for_each(|table| {
-            let rows = format!("SELECT {} FROM main.{} NOT INDEXED", columns_of(table), table.name);
-            each_row(raw, &rows, to, |_| ())
-        })
+        for (_, table) in schema.exported_tables() {
+            each_row(raw, &table.select_all(), to, |_| ())?;
+        }
+        Ok(())
     }
 }
 
@@ -70,43 +67,23 @@ pub(crate) fn import(file: &Path, from: &mut dyn BufRead) -> io::Result<(u32, i3
     let [Integer(FORMAT), Integer(engine), Integer(version)] = read_row(from)?[..] else {
         return Err(io::Error::other("this is no export of SQLite that this program can read"));
     };
-    let raw = &GuardedConnection::open(file)?.raw;
+    let loader = RowLoader::open(file)?;
     let mut objects = Vec::new();
     while let Some(row) = next_row(from)? {
         objects.push(row);
     }
-    restore_schema(raw, &objects).map_err(failed)?;
-    let mut bytes = 0;
-    for table in tables_of(&Schema::load(raw).map_err(failed)?) {
-        let places =
-            vec!["?"; table.stored.len() + usize::from(table.key != TableKey::WithoutRowId)];
-        let (name, columns, places) = (&table.name, columns_of(table), places.join(","));
-        // The inserts so far have filled `sqlite_sequence`.
-        raw.execute(&format!("DELETE FROM main.{name}"), []).map_err(failed)?;
-        let insert = format!("INSERT INTO main.{name} ({columns}) VALUES ({places})");
-        let mut insert = raw.prepare(&insert).map_err(failed)?;
+    restore_schema(loader.connection(), &objects).map_err(failed)?;
+    loader.load(|_, insert| {
         while let Some(row) = next_row(from)? {
-            insert.execute(params_from_iter(&row)).map_err(failed)?;
-            bytes += row.iter().map(|value| size_of_value(value.borrow())).sum::<usize>();
-            if bytes > IMPORT_BYTES {
-                bytes = 0;
-                raw.execute_batch("COMMIT; BEGIN").map_err(failed)?;
-            }
+            insert(&StoredValue::borrow_all(&row))?;
         }
-    }
-    raw.execute_batch("COMMIT").map_err(failed)?;
+        Ok(())
+    })?;
     Ok((version as u32, engine as i32))
 }
 
-/// Leaves a transaction open, without triggers and checks.
 fn restore_schema(raw: &Connection, objects: &[Vec<StoredValue>]) -> rusqlite::Result<()> {
-    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
-    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
-    raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
-    raw.execute_batch(
-        "PRAGMA synchronous = NORMAL; PRAGMA cache_size = -65536; \
-         PRAGMA ignore_check_constraints = ON; BEGIN",
-    )?;
+    raw.execute_batch("BEGIN")?;
     for object in objects {
         let [_, _, _, _, StoredValue::Integer(root), _, StoredValue::Integer(has_row_ids)] =
             object[..]
@@ -124,25 +101,10 @@ fn restore_schema(raw: &Connection, objects: &[Vec<StoredValue>]) -> rusqlite::R
     raw.execute_batch(&format!(
         "PRAGMA writable_schema = ON; DELETE FROM sqlite_master WHERE name GLOB '{RESERVED}_tree_*'"
     ))?;
-    let insert = "INSERT INTO sqlite_master (rowid, type, name, tbl_name, rootpage, sql) \
-                  VALUES (?, ?, ?, ?, ?, ?)";
     for object in objects {
-        raw.execute(insert, params_from_iter(&object[..6]))?;
+        raw.execute(WRITE_OBJECT, params_from_iter(&object[..6]))?;
     }
-    raw.execute_batch("COMMIT; PRAGMA writable_schema = RESET; BEGIN")
-}
-
-/// `sqlite_sequence` comes last, because inserts change it.
-fn tables_of(schema: &Schema) -> impl Iterator<Item = &StoredTable> {
-    let others = schema.tables.iter().filter(|(name, _)| *name != "sqlite_sequence");
-    others.map(|(_, table)| table).chain(schema.tables.get("sqlite_sequence"))
-}
-
-fn columns_of(table: &StoredTable) -> String {
-    match table.key {
-        TableKey::RowId(alias) => format!("{alias},{}", table.stored.join(",")),
-        _ => table.stored.join(","),
-    }
+    raw.execute_batch("COMMIT; PRAGMA writable_schema = RESET")
 }
 
 /// Writes the rows of a statement, and an empty one.

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::limits::Limit;
 use rusqlite::types::Null;
 use rusqlite::{Connection, Error, Result, params_from_iter};
 use twox_hash::XxHash3_64;
 
+use crate::budget::VALUE_MAX;
 use crate::ffi;
-use crate::guard::SharedGuard;
+use crate::guard::{CallGuard, SharedGuard};
 use crate::values::{StoredValue, hash_value, size_of_value};
 
 /// Adds its arguments to the digest: the number of a table, the event, the number of computed keys,
@@ -99,6 +101,7 @@ fn count_pairs(
                 return Err(failed("the arguments are too long".to_owned()));
             }
             let plain = plain.lock();
+            plain.set_limit(Limit::SQLITE_LIMIT_LENGTH, result_max(&guard.lock()))?;
             let mut original = plain.prepare_cached(&select)?;
             original.query_row(params_from_iter(arguments()), |row| {
                 row.get_ref(0).map(StoredValue::from)
@@ -106,6 +109,11 @@ fn count_pairs(
         })?;
     }
     Ok(())
+}
+
+/// Release 0.3.0 checked the length of a result only after it was built.
+fn result_max(guard: &CallGuard) -> i32 {
+    if guard.has_old_rules { i32::MAX } else { guard.length_max().max(8 * VALUE_MAX as i32) }
 }
 
 fn blob(guard: &SharedGuard, call: &Context<'_>) -> Result<Vec<u8>> {

@@ -7,17 +7,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use paxos_actors::ServiceRefusal;
+use paxos_actors::internal::report_progress;
 
 use crate::authorizer::{self, StatementKind};
-use crate::budget::{STEPS_PER_TICK, StepBudget, VALUE_MAX};
-use crate::ffi::{SqlAction, SqlClock};
+use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX};
+use crate::costs::Charge;
+use crate::ffi::{LongWork, SqlAction, SqlClock};
 use crate::query_budget::QueryBudget;
 
 /// The digest of one statement has at most this many rows. Only a migration can change more.
 pub(crate) const CHANGED_ROWS_MAX: usize = 1 << 20;
 
-/// The product of the lengths of two arguments of a text function in a query.
-const QUERY_PAIRS_MAX: u64 = 1 << 30;
+/// A result in progress may have this many times the length of a value. JSON as a text has up to
+/// six times the bytes of JSONB.
+const BUFFER_FACTOR: u64 = 8;
 
 pub(crate) const TOO_COMPLEX: &str = "the statement is too complex, or needs too much memory";
 
@@ -27,6 +30,13 @@ pub(crate) type SharedGuard = Arc<Mutex<CallGuard>>;
 #[derive(Default)]
 pub(crate) struct CallGuard {
     pub(crate) limit: CallLimit,
+    /// Whether the cluster has not switched to release 0.4.0 in this slot.
+    pub(crate) has_old_rules: bool,
+    /// Whether its steps show that the node is alive. A hook that only reads must end soon.
+    pub(crate) reports_progress: bool,
+    pub(crate) purpose: StepPurpose,
+    /// The views whose columns have no certain names, in lower case.
+    pub(crate) unlisted_views: BTreeSet<String>,
     /// The last migration that has ended.
     pub(crate) version: u32,
     pub(crate) date: Option<Duration>,
@@ -71,6 +81,8 @@ pub(crate) struct CallOutcome {
     /// The first error of this machine.
     pub(crate) fault: Option<io::Error>,
     pub(crate) has_written: bool,
+    /// Whether a statement may have failed for lack of a function.
+    pub(crate) lacks_function: bool,
     pub(crate) has_changed_schema: bool,
     /// In lower case.
     pub(crate) dropped_tables: BTreeSet<String>,
@@ -101,6 +113,17 @@ impl CallGuard {
 
     pub(crate) fn is_query(&self) -> bool {
         matches!(self.limit, CallLimit::Time(..))
+    }
+
+    /// Whether the call may use what release 0.4.0 has added. The first migration of a new cluster
+    /// runs before its switch, and no migration of 0.3.0 has ended with such statements.
+    pub(crate) fn has_additions(&self) -> bool {
+        !self.has_old_rules || self.budget().is_none()
+    }
+
+    /// Whether the ordinary limit of steps does not apply to changes of the schema.
+    pub(crate) fn allows_large_schema(&self) -> bool {
+        self.budget().is_none_or(StepBudget::is_extended)
     }
 
     pub(crate) fn clock(&self) -> SqlClock {
@@ -136,7 +159,7 @@ impl CallGuard {
     pub(crate) fn spend(&mut self, steps: u64) -> bool {
         let spent = match &mut self.limit {
             CallLimit::Unlimited => Ok(()),
-            CallLimit::Steps(budget) => budget.spend(steps),
+            CallLimit::Steps(budget) => budget.spend(steps, self.purpose),
             CallLimit::Time(budget) => budget.check(),
         };
         spent.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
@@ -144,6 +167,9 @@ impl CallGuard {
 
     /// Whether SQLite may continue.
     pub(crate) fn on_progress(&mut self) -> bool {
+        if self.reports_progress || LongWork::is_running() {
+            report_progress();
+        }
         match self.phase {
             CallPhase::Store => true,
             CallPhase::Compiling(ticks) if ticks < StepBudget::compile_ticks_max(self.budget()) => {
@@ -174,22 +200,47 @@ impl CallGuard {
             }
             CallPhase::Running => {}
         }
+        if let Some(view) = authorizer::listed_table(action)
+            && self.unlisted_views.contains(&view)
+        {
+            self.refuse(format!(
+                "the view {view} is invalid, or has too many columns with one name: only a query \
+                 may list its columns"
+            ));
+            return false;
+        }
         let running = Some(&self.kind).filter(|_| self.phase == CallPhase::Running);
         authorizer::check_action(action, running).map_err(|reason| self.refuse(reason)).is_ok()
     }
 
     /// Whether a function may compare this many pairs of bytes. Nothing can interrupt it.
     pub(crate) fn spend_pairs(&mut self, pairs: u64) -> bool {
-        match (&self.limit, self.phase) {
+        let purpose = match self.purpose {
+            StepPurpose::General if !self.has_old_rules => StepPurpose::Function,
+            purpose => purpose,
+        };
+        let spent = match (&mut self.limit, self.phase) {
             (CallLimit::Steps(budget), CallPhase::Running) => {
-                self.spend(pairs.saturating_mul(4) / budget.length_max() as u64)
+                budget.spend(budget.steps_for(pairs, purpose), purpose)
             }
-            (CallLimit::Time(..), CallPhase::Running) if pairs > QUERY_PAIRS_MAX => {
-                self.refuse("the arguments of a text function are too long".to_owned());
-                false
-            }
-            _ => true,
+            (CallLimit::Time(budget), CallPhase::Running) => budget.admit(pairs),
+            _ => Ok(()),
+        };
+        spent.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
+    }
+
+    /// Whether a function with this cost may run.
+    pub(crate) fn pay(&mut self, charge: Charge) -> bool {
+        if let Some(reason) = charge.refusal {
+            self.refuse(reason.to_owned());
+            return false;
         }
+        if charge.buffer_bytes > BUFFER_FACTOR * self.length_max() as u64 {
+            self.refuse_long_value();
+            return false;
+        }
+        let query_work = if self.is_query() { charge.query_work } else { 0 };
+        self.spend_pairs(charge.work.saturating_add(query_work))
     }
 
     pub(crate) fn on_row_change(&mut self, table: &str, row: i64) {
@@ -209,7 +260,7 @@ impl CallGuard {
     /// Whether the call may continue after it has written rows and index entries of this size.
     pub(crate) fn on_written(&mut self, bytes: usize, computed_keys: usize) -> bool {
         let CallLimit::Steps(budget) = &mut self.limit else { return true };
-        let counted = budget.write(bytes as u64, computed_keys as u64);
+        let counted = budget.write(bytes as u64, computed_keys as u64, self.purpose);
         counted.map_err(|reason| self.refuse_at_limit(reason)).is_ok()
     }
 

@@ -39,31 +39,40 @@
 
 mod authorizer;
 mod budget;
+mod catalog;
 mod checkpoints;
 mod connection;
+mod costs;
+mod cursors;
 mod errors;
 mod export;
 #[allow(unsafe_code, reason = "rusqlite does not wrap these functions of SQLite")]
 mod ffi;
 mod functions;
 mod guard;
+mod loader;
 mod logged_commit;
+mod math;
 mod page;
+mod plain;
 mod position;
 mod query_budget;
 mod readers;
 mod rows;
 mod schema;
 mod schema_rules;
+mod script;
 mod service;
 mod sql;
 mod store;
+mod tokens;
+mod triggers;
 mod values;
 mod writer;
 
 pub use paxos_actors::ServiceRefusal;
 pub use paxos_actors::database::{QueryContext, QueryLimits};
-pub use rusqlite::{self, Row, ToSql, params};
+pub use rusqlite::{self, Row, ToSql, named_params, params};
 
 pub use self::budget::VALUE_MAX;
 pub use self::export::SqlView;
@@ -74,3 +83,10 @@ pub use self::rows::recode_rows;
 pub use self::service::SqlService;
 pub use self::sql::{SqlReader, SqlTransaction};
 pub use self::store::{SqlConfig, SqlStore};
+
+/// Items that only the crates of this workspace need. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::catalog::{FUNCTIONS, FunctionClass, MODULES, PRAGMAS};
+    pub use crate::tokens::{StatementSpan, statements};
+}

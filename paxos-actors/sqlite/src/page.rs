@@ -1,6 +1,6 @@
 //! Large results in parts that fit an answer.
 
-use rusqlite::{Result, Row, Statement};
+use rusqlite::{Result, Row};
 use serde::{Deserialize, Serialize};
 
 use crate::connection::ResultSink;
@@ -39,8 +39,15 @@ pub(crate) struct PageSink<T, F> {
     seen: PageToken,
     has_reached: bool,
     bytes: usize,
-    page: SqlPage<T>,
+    pub(crate) page: SqlPage<T>,
     convert: F,
+}
+
+impl PageToken {
+    pub(crate) fn after(self, row: &Row<'_>) -> Self {
+        let hash = values_of(row).fold(self.hash, hash_value) >> (u64::BITS - HASH_BITS);
+        PageToken { rows: self.rows + 1, hash }
+    }
 }
 
 impl<T, F> PageSink<T, F> {
@@ -57,8 +64,8 @@ impl<T, F> PageSink<T, F> {
 }
 
 impl<T, F: FnMut(&Row<'_>) -> Result<T>> ResultSink for PageSink<T, F> {
-    fn begin(&mut self, statement: &Statement<'_>) {
-        self.page.columns = statement.column_names().map(str::to_owned).collect();
+    fn begin(&mut self, columns: &mut dyn Iterator<Item = &str>) {
+        self.page.columns = columns.map(str::to_owned).collect();
         (self.page.next, self.seen, self.bytes) = (None, PageToken::default(), 0);
         self.has_reached = self.after == self.seen;
         self.page.rows.clear();
@@ -73,8 +80,7 @@ impl<T, F: FnMut(&Row<'_>) -> Result<T>> ResultSink for PageSink<T, F> {
             }
             self.page.rows.push((self.convert)(row)?);
         }
-        let hash = values_of(row).fold(self.seen.hash, hash_value) >> (u64::BITS - HASH_BITS);
-        self.seen = PageToken { rows: self.seen.rows + 1, hash };
+        self.seen = self.seen.after(row);
         self.has_reached |= self.seen == self.after;
         Ok(self.has_reached || self.seen.rows < self.after.rows)
     }

@@ -10,7 +10,9 @@ use paxos_actors::ServiceRefusal;
 use paxos_actors::database::QueryContext;
 
 use crate::connection::GuardedConnection;
+use crate::cursors::Cursors;
 use crate::errors::failed;
+use crate::ffi;
 use crate::guard::{CallGuard, CallLimit};
 use crate::position::CommitPosition;
 use crate::query_budget::QueryBudget;
@@ -21,6 +23,7 @@ const CACHE_KIB: i32 = 8 << 10;
 
 pub(crate) struct Readers {
     pub(crate) file: PathBuf,
+    pub(crate) cursors: Cursors,
     temporary_bytes: u64,
     crowded_commits: Arc<AtomicU64>,
     /// Each with the schema for which it has compiled its statements.
@@ -33,7 +36,8 @@ impl Readers {
         temporary_bytes: u64,
         crowded_commits: Arc<AtomicU64>,
     ) -> Self {
-        Readers { file, temporary_bytes, crowded_commits, idle: Mutex::default() }
+        let cursors = Cursors::new(temporary_bytes, file.with_file_name(""));
+        Readers { file, cursors, temporary_bytes, crowded_commits, idle: Mutex::default() }
     }
 
     /// The guard of a query.
@@ -64,8 +68,8 @@ impl Readers {
         context.next = context.next.max(position.next);
         context.version = position.version;
         let guard = CallGuard { version: position.version, ..self.guard(context) };
-        let (result, mut outcome) =
-            connection.call(guard, || query(&SqlReader::new(&connection), context));
+        let reader = SqlReader::new(&connection).with_cursors(&self.cursors, context);
+        let (result, mut outcome) = connection.call(guard, || query(&reader, context));
         let result = outcome.verdict(result)?;
         if !connection.raw.is_autocommit() {
             connection.run_own("ROLLBACK -- paxos_store").map_err(failed)?;
@@ -76,6 +80,7 @@ impl Readers {
 
     fn open(&self) -> io::Result<GuardedConnection> {
         let connection = GuardedConnection::open(&self.file)?;
+        ffi::meter_full_text(&connection.raw).map_err(failed)?;
         let settings = format!("PRAGMA query_only = ON; PRAGMA cache_size = -{CACHE_KIB}");
         connection.raw.execute_batch(&settings).map_err(failed)?;
         Ok(connection)

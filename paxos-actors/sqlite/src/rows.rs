@@ -12,7 +12,7 @@ pub fn recode_rows(mut export: &[u8]) -> io::Result<Vec<u8>> {
     let mut again = Vec::new();
     while !export.is_empty() {
         let row = read_row(&mut export)?;
-        write_row(&mut again, &row.iter().map(StoredValue::borrow).collect::<Vec<_>>())?;
+        write_row(&mut again, &StoredValue::borrow_all(&row))?;
     }
     Ok(again)
 }

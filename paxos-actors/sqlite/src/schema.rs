@@ -1,28 +1,31 @@
 //! What the store knows about the tables of a service.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use rusqlite::{Connection, Result, Row};
 
-use crate::authorizer::RESERVED;
-use crate::functions::ADD_TO_DIGEST;
-
-/// A function takes at most this many columns at once.
-const ARGUMENTS_MAX: usize = 100;
+use crate::authorizer::{RESERVED, may_list_columns};
+use crate::values::hash_value;
 
 /// The kinds of columns, as `table_xinfo` reports them. The last two are generated.
-const PLAIN: u8 = 0;
+pub(crate) const PLAIN: u8 = 0;
 const VIRTUAL: u8 = 2;
-const STORED: u8 = 3;
+pub(crate) const STORED: u8 = 3;
 
 #[derive(Default)]
 pub(crate) struct Schema {
     /// The tables with rows of their own, by name.
-    pub(crate) tables: BTreeMap<String, StoredTable>,
+    pub(crate) tables: BTreeMap<String, Arc<StoredTable>>,
     /// In lower case.
     pub(crate) virtual_tables: Vec<String>,
     /// The length of the longest definition.
     pub(crate) longest_text: usize,
+    /// The same for virtual tables.
+    pub(crate) longest_virtual_text: usize,
+    pub(crate) views: Vec<String>,
+    /// Whether a view, a trigger or a virtual table may ask for the columns of a view.
+    pub(crate) may_list_columns: bool,
     /// Whether a foreign key may be deferred.
     pub(crate) defers_keys: bool,
 }
@@ -39,7 +42,11 @@ pub(crate) struct StoredTable {
     /// The values of an entry of each index, by its name.
     pub(crate) indexes: BTreeMap<String, Vec<IndexKey>>,
     /// Equal for tables whose columns have the same affinities.
-    shape: Vec<Option<usize>>,
+    pub(crate) shape: Vec<Option<usize>>,
+    /// The tables that its foreign keys refer to.
+    pub(crate) parents: Vec<String>,
+    /// The hash of its definition and of those of its indexes.
+    definitions: u64,
 }
 
 /// One value of an index entry, other than the row id.
@@ -62,48 +69,53 @@ pub(crate) enum TableKey {
 
 impl Schema {
     pub(crate) fn load(connection: &Connection) -> Result<Self> {
+        Schema::default().reload(connection)
+    }
+
+    /// The present schema. It shares the unchanged tables with this one.
+    pub(crate) fn reload(&self, connection: &Connection) -> Result<Self> {
         let mut schema = Schema::default();
+        let mut tables = Vec::new();
+        let mut definitions = BTreeMap::new();
         let objects =
-            "SELECT type = 'table', name, rootpage, ifnull(sql, '') FROM main.sqlite_master";
-        let object = |row: &Row<'_>| <(bool, String, u32, String)>::try_from(row);
-        for (is_table, name, root, sql) in all(connection, objects, object)? {
+            "SELECT type, name, lower(tbl_name), rootpage, ifnull(sql, '') FROM main.sqlite_master";
+        let object = |row: &Row<'_>| <(String, String, String, u32, String)>::try_from(row);
+        for (kind, name, owner, root, sql) in all(connection, objects, object)? {
+            let hash = definitions.entry(owner).or_insert(0);
+            *hash = hash_value(hash_value(*hash, name.as_str().into()), sql.as_str().into());
             schema.longest_text = schema.longest_text.max(sql.len());
-            schema.defers_keys |= is_table && sql.to_ascii_lowercase().contains("deferred");
-            if is_table && root == 0 {
-                schema.virtual_tables.push(name.to_ascii_lowercase());
-            } else if is_table && !name.starts_with(RESERVED) {
-                let table = StoredTable::load(connection, &name)?;
-                schema.tables.insert(name, table);
+            schema.defers_keys |= kind == "table" && sql.to_ascii_lowercase().contains("deferred");
+            schema.may_list_columns |= root == 0 && may_list_columns(&sql);
+            match kind.as_str() {
+                "view" => schema.views.push(name),
+                "table" if root == 0 => {
+                    schema.longest_virtual_text = schema.longest_virtual_text.max(sql.len());
+                    schema.virtual_tables.push(name.to_ascii_lowercase());
+                }
+                "table" if !name.starts_with(RESERVED) => tables.push(name),
+                _ => {}
             }
+        }
+        for name in tables {
+            let definitions = definitions.get(&name.to_ascii_lowercase()).copied().unwrap_or(0);
+            let table = match self.tables.get(&name) {
+                Some(table) if table.definitions == definitions => table.clone(),
+                _ => Arc::new(StoredTable::load(connection, &name, definitions)?),
+            };
+            schema.tables.insert(name, table);
         }
         Ok(schema)
     }
 
-    /// SQLite's hook reports only changes of tables with row ids. Temporary triggers add the rows
-    /// of other tables to the digest.
-    pub(crate) fn create_triggers(&self, connection: &Connection) -> Result<()> {
-        drop_triggers(connection)?;
-        let tables = self.tables.iter().filter(|(name, table)| {
-            table.key == TableKey::WithoutRowId && !self.belongs_to_virtual_table(name)
-        });
-        for (number, (_, table)) in tables.enumerate() {
-            for (event, row) in [("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")] {
-                let indexed = table.indexed_columns().map(|column| &table.stored[column]);
-                let columns: Vec<_> = table.stored.iter().chain(indexed).collect();
-                let mut computed_keys = table.computed_keys();
-                let calls = columns.chunks(ARGUMENTS_MAX).map(|columns| {
-                    let columns: Vec<_> = columns.iter().map(|it| format!("{row}.{it}")).collect();
-                    let (keys, columns) = (std::mem::take(&mut computed_keys), columns.join(","));
-                    format!("SELECT {ADD_TO_DIGEST}({number}, '{event}', {keys}, {columns});")
-                });
-                let (name, calls) = (&table.name, calls.collect::<String>());
-                connection.execute_batch(&format!(
-                    "CREATE TEMP TRIGGER {RESERVED}_{event}_{number} AFTER {event} ON main.{name} \
-                     BEGIN {calls} END"
-                ))?;
-            }
-        }
-        self.prevent_raw_copies(connection)
+    /// The tables in the order of an export. `sqlite_sequence` comes last: inserts change it.
+    pub(crate) fn exported_tables(&self) -> impl Iterator<Item = (&String, &Arc<StoredTable>)> {
+        let others = self.tables.iter().filter(|(name, _)| *name != "sqlite_sequence");
+        others.chain(self.tables.get_key_value("sqlite_sequence"))
+    }
+
+    /// Whether SQLite itself has created the table of this name.
+    pub(crate) fn is_inner(&self, name: &str) -> bool {
+        name.to_ascii_lowercase().starts_with("sqlite_") || self.belongs_to_virtual_table(name)
     }
 
     /// Whether this is the name of an inner table of FTS5 or of an R*Tree.
@@ -114,30 +126,20 @@ impl Schema {
         let owner = ends.iter().find_map(|end| name.strip_suffix(end));
         self.virtual_tables.iter().any(|table| Some(table.as_str()) == owner)
     }
-
-    /// Between tables of one shape, `INSERT INTO a SELECT * FROM b` copies rows without a check of
-    /// their length. SQLite does not do that if the target has a trigger.
-    fn prevent_raw_copies(&self, connection: &Connection) -> Result<()> {
-        let tables = || self.tables.iter().filter(|(_, it)| it.key != TableKey::WithoutRowId);
-        for (number, (name, table)) in tables().enumerate() {
-            let is_inner = name.starts_with("sqlite_") || self.belongs_to_virtual_table(name);
-            if !is_inner && tables().any(|(other, it)| other != name && it.shape == table.shape) {
-                connection.execute_batch(&format!(
-                    "CREATE TEMP TRIGGER {RESERVED}_copy_{number} AFTER INSERT ON main.{} WHEN 0 \
-                     BEGIN SELECT 0; END",
-                    table.name
-                ))?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl StoredTable {
-    /// The tables that its foreign keys refer to.
-    pub(crate) fn parents(&self, connection: &Connection) -> Result<Vec<String>> {
-        let keys = format!("PRAGMA main.foreign_key_list({})", self.name);
-        all(connection, &keys, |row| row.get("table"))
+    /// The columns of an export: the row id, if there is one, and those that are not generated.
+    pub(crate) fn exported_columns(&self) -> String {
+        match self.key {
+            TableKey::RowId(alias) => format!("{alias},{}", self.stored.join(",")),
+            _ => self.stored.join(","),
+        }
+    }
+
+    /// Reads those columns of all rows.
+    pub(crate) fn select_all(&self) -> String {
+        format!("SELECT {} FROM main.{} NOT INDEXED", self.exported_columns(), self.name)
     }
 
     /// The position of a stored column, once for each index that has it.
@@ -153,7 +155,7 @@ impl StoredTable {
         self.indexes.values().flatten().filter(|key| matches!(key, IndexKey::Computed)).count()
     }
 
-    fn load(connection: &Connection, name: &str) -> Result<Self> {
+    fn load(connection: &Connection, name: &str, definitions: u64) -> Result<Self> {
         let name = quoted(name);
         let mut shape = Vec::new();
         let column = |row: &Row<'_>| {
@@ -180,8 +182,10 @@ impl StoredTable {
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
         let in_file = [those(&[PLAIN]), those(&[STORED])].concat().join(",");
         let lookup = format!("SELECT {in_file} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}");
+        let keys = format!("PRAGMA main.foreign_key_list({name})");
+        let parents = all(connection, &keys, |row| row.get("table"))?;
         let indexes = BTreeMap::new();
-        StoredTable { name, key, stored, generated, lookup, indexes, shape }
+        StoredTable { name, key, stored, generated, lookup, indexes, shape, parents, definitions }
             .with_indexes(connection)
     }
 
@@ -208,14 +212,6 @@ impl StoredTable {
     }
 }
 
-/// They would keep `ALTER TABLE` from dropping a column.
-pub(crate) fn drop_triggers(connection: &Connection) -> Result<()> {
-    let names = "SELECT name FROM sqlite_temp_master WHERE type = 'trigger'";
-    all(connection, names, |row| row.get::<_, String>(0))?.iter().try_for_each(|name| {
-        connection.execute_batch(&format!("DROP TRIGGER temp.{}", quoted(name)))
-    })
-}
-
 pub(crate) fn all<T>(
     connection: &Connection,
     sql: &str,
@@ -229,7 +225,7 @@ pub(crate) fn quoted(name: &str) -> String {
 }
 
 /// Tells integers and texts from all other types, by the rules of SQLite.
-fn affinity_of(declared: &str) -> Option<usize> {
+pub(crate) fn affinity_of(declared: &str) -> Option<usize> {
     let declared = declared.to_ascii_uppercase();
     let rules: [&[&str]; 2] = [&["INT"], &["CHAR", "CLOB", "TEXT"]];
     rules.iter().position(|words| words.iter().any(|word| declared.contains(word)))

@@ -40,14 +40,14 @@ pub(crate) fn problem(
             return refuse("a name may not begin with pragma_: SQLite uses such tables itself");
         }
         let computes = kind == "index" || table.is_some_and(|table| !table.generated.is_empty());
-        if let Some(function) = reads_subtypes(&sql).filter(|_| computes) {
+        if computes && let Some(function) = reads_subtypes(&sql) {
             return refuse(&format!(
                 "{function}() is not allowed in an index or beside a generated column: it would \
                  give another result for a stored value"
             ));
         }
         if let Some(table) = table
-            && let Some(problem) = problem_of_table(connection, schema, table)?
+            && let Some(problem) = problem_of_table(schema, table)
         {
             return Ok(Some(problem));
         }
@@ -55,25 +55,17 @@ pub(crate) fn problem(
     Ok(None)
 }
 
-fn problem_of_table(
-    connection: &Connection,
-    schema: &Schema,
-    table: &StoredTable,
-) -> Result<Option<String>> {
+fn problem_of_table(schema: &Schema, table: &StoredTable) -> Option<String> {
     if table.key == TableKey::Hidden {
-        return Ok(Some("a table may not have the columns rowid, _rowid_ and oid".to_owned()));
+        return Some("a table may not have the columns rowid, _rowid_ and oid".to_owned());
     }
     if names_of(table).count() > COLUMNS_MAX {
-        return Ok(Some(format!("a table may have at most {COLUMNS_MAX} columns")));
+        return Some(format!("a table may have at most {COLUMNS_MAX} columns"));
     }
-    let parents = table.parents(connection)?;
-    let is_inner = |name: &&String| {
-        schema.belongs_to_virtual_table(name) || name.to_ascii_lowercase().starts_with("sqlite_")
-    };
-    if let Some(parent) = parents.iter().find(is_inner) {
-        return Ok(Some(format!("a foreign key may not refer to the inner table {parent}")));
+    if let Some(parent) = table.parents.iter().find(|parent| schema.is_inner(parent)) {
+        return Some(format!("a foreign key may not refer to the inner table {parent}"));
     }
-    Ok(names_of(table).try_for_each(check_column_name).err())
+    names_of(table).try_for_each(check_column_name).err()
 }
 
 fn names_of(table: &StoredTable) -> impl Iterator<Item = &str> {
@@ -81,7 +73,8 @@ fn names_of(table: &StoredTable) -> impl Iterator<Item = &str> {
 }
 
 fn built_in_names(schema: &Schema) -> Vec<String> {
-    let names = schema.tables.values().flat_map(names_of).map(str::to_ascii_lowercase);
+    let names =
+        schema.tables.values().flat_map(|table| names_of(table)).map(str::to_ascii_lowercase);
     let mut found: Vec<_> = names.filter(|name| BUILT_IN_NAMES.contains(&name.as_str())).collect();
     found.sort();
     found

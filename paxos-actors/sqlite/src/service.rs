@@ -33,6 +33,9 @@ pub trait SqlService: 'static {
     const VERSION: u32 = 1;
     /// How commands, replies, queries, answers and events are encoded.
     const ENCODING: Encoding = Encoding::SelfDescribing;
+    /// The version whose schema `restore` assumes for a SQLite file. Default: `None`, so that the
+    /// user must name it.
+    const FILE_VERSION: Option<u32> = None;
 
     /// Changes the state.
     type Command: Clone + Serialize + DeserializeOwned + Send + 'static;
@@ -64,7 +67,8 @@ pub trait SqlService: 'static {
     ) -> Result<Self::Answer, ServiceRefusal>;
 
     /// The [rule for access](paxos_actors::StateMachine::allows). No limit of steps applies, so
-    /// look rights up by an index. Default: allows all.
+    /// look rights up by an index. For a query or a watch, it has a limit of time. Default:
+    /// allows all.
     ///
     /// # Errors
     /// A refusal, which counts as a denial. Only the log of the node has its text.
@@ -95,6 +99,14 @@ pub trait SqlService: 'static {
     fn steps_max(version: u32) -> u64 {
         let _ = version;
         500_000
+    }
+
+    /// How many further instructions a command of this caller may spend on `CREATE`, `ALTER` and
+    /// `DROP`, except `CREATE TABLE AS`. All other commands wait meanwhile. The result for a caller
+    /// in a version must never change. Default: 0.
+    fn schema_steps_max(caller: AccessContext<'_>) -> u64 {
+        let _ = caller;
+        0
     }
 
     /// Whether a command can enlarge the data. Other commands still run on a disk that is nearly

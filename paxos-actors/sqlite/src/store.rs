@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
+use paxos_actors::internal::limit_of_rule;
 use paxos_actors::service::{SessionId, Slot};
 use paxos_actors::{
     Access, AccessContext, Context, DiskStateMachine, Encoding, ServiceRefusal, Time,
@@ -15,11 +16,13 @@ use paxos_actors::{
 
 use crate::checkpoints::Checkpointer;
 use crate::export::{self, SqlView};
+use crate::ffi::LongWork;
 use crate::guard::CallGuard;
+use crate::plain::{self, invalid};
 use crate::readers::Readers;
 use crate::service::SqlService;
 use crate::sql::{SqlReader, SqlTransaction};
-use crate::writer::Writer;
+use crate::writer::{CallSize, Writer};
 
 const FILE: &str = "data.sqlite";
 const WAL_FILE: &str = "data.sqlite-wal";
@@ -74,6 +77,33 @@ impl<S: SqlService> SqlStore<S> {
         Ok(self.writer.borrow_mut().read(CallGuard::default(), read)??)
     }
 
+    /// Writes each item into a new store that no node uses, as in `Program::convert_from`. All
+    /// migrations run first. The items are one transaction, without a limit of steps.
+    ///
+    /// # Errors
+    /// If the disk fails, or a migration or the function refuses.
+    pub fn fill<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&SqlTransaction<'_>, T) -> Result<(), ServiceRefusal>,
+    ) -> io::Result<()> {
+        self.migrate_offline()?;
+        Ok(self.writer.get_mut().run_offline(None, |transaction| {
+            items.into_iter().try_for_each(|item| write(transaction, item))
+        })??)
+    }
+
+    fn migrate_offline(&mut self) -> io::Result<()> {
+        let writer = self.writer.get_mut();
+        for to in writer.position.version + 1..=S::VERSION {
+            writer.run_offline(None, |transaction| S::migrate(transaction, to))?.map_err(
+                |refusal| invalid(format_args!("the migration to version {to} fails: {refusal}")),
+            )?;
+            writer.position.version = to;
+        }
+        Ok(())
+    }
+
     fn version(&self) -> u32 {
         self.writer.borrow().position.version
     }
@@ -92,8 +122,9 @@ impl<S: SqlService> SqlStore<S> {
     fn migrate(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let writer = self.writer.get_mut();
         for to in writer.position.version + 1..=context.version {
-            let migrated =
-                writer.run(context, None, move |transaction, _| S::migrate(transaction, to));
+            let migrated = writer.run(context, CallSize::Migration, move |transaction, _| {
+                S::migrate(transaction, to)
+            });
             migrated?.map_err(|refusal| refusal.of_upgrade(to))?;
             writer.position.version = to;
         }
@@ -108,7 +139,11 @@ impl<S: SqlService> SqlStore<S> {
         + 'static,
     ) -> io::Result<Result<T, ServiceRefusal>> {
         self.migrate(context)?;
-        self.writer.get_mut().run(context, Some(S::steps_max(context.version)), call)
+        let size = CallSize::Limited {
+            steps_max: S::steps_max(context.version),
+            schema_steps_max: S::schema_steps_max(context.caller()),
+        };
+        self.writer.get_mut().run(context, size, call)
     }
 }
 
@@ -118,6 +153,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     const ENCODING: Encoding = S::ENCODING;
     /// For the stored export, the next one, and the write-ahead log meanwhile.
     const SPARE_COPIES: u64 = 3;
+    const HAS_PLAIN_FILES: bool = true;
     type Config = SqlConfig;
     type View = SqlView;
     type Command = S::Command;
@@ -181,7 +217,11 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         if matches!(access, Access::Watch(_)) && self.version() == 0 {
             return Ok(true);
         }
-        let allows = self.writer.borrow_mut().read_for_hook(|reader| {
+        let guard = || match limit_of_rule(self.queries, access) {
+            Some(context) => self.readers.guard(&context),
+            None => CallGuard::default(),
+        };
+        let allows = self.writer.borrow_mut().read_for_hook(guard, |reader| {
             let allows = S::allows(reader, caller, access);
             self.has_no_rule.set(reader.service_without_rule.get() == Some(TypeId::of::<S>()));
             allows
@@ -209,6 +249,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
 
     fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
         let writer = self.writer.get_mut();
+        let _work = writer.has_long_call.then(|| LongWork::on(&self.readers.file));
         writer.position.next = next;
         if !writer.commit(mark)? {
             return Ok(false);
@@ -231,6 +272,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn bytes(&self) -> Option<u64> {
+        // A node calls this once a second, also while it is idle.
+        self.readers.cursors.remove_idle();
         self.writer.borrow().bytes().ok()
     }
 
@@ -256,6 +299,27 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         writer.load_schema()
     }
 
+    fn read_plain_file(&mut self, file: &Path, version: Option<u32>) -> io::Result<()> {
+        let newest = S::VERSION;
+        let version = version.or(S::FILE_VERSION).filter(|version| (1..=newest).contains(version));
+        let version = version.ok_or_else(|| {
+            invalid(format_args!(
+                "name the last migration that its schema has with --schema-version, from 1 to \
+                 {newest}"
+            ))
+        })?;
+        let writer = self.writer.get_mut();
+        plain::read(file, writer, &self.readers.file)?;
+        writer.position.version = version;
+        self.migrate_offline()
+    }
+
+    fn write_plain_file(self, file: &Path) -> io::Result<()> {
+        let store = self.readers.file.clone();
+        drop(self);
+        plain::write(&store, file)
+    }
+
     fn adds_data(command: &S::Command) -> bool {
         S::adds_data(command)
     }
@@ -269,7 +333,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         if self.version() == 0 {
             return Ok(Some(Time(0)));
         }
-        let deadline = self.writer.borrow_mut().read_for_hook(S::next_deadline)?;
+        let deadline =
+            self.writer.borrow_mut().read_for_hook(CallGuard::default, S::next_deadline)?;
         Ok(ServiceRefusal::logged("next_deadline", deadline))
     }
 
@@ -302,7 +367,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         }
         let mut events = Vec::new();
         let mut context = Context::new(Slot(0), Time(first_number), SessionId(0), "", &mut events);
-        Ok(writer.run(&mut context, None, move |transaction, _| {
+        Ok(writer.run(&mut context, CallSize::Migration, move |transaction, _| {
             S::on_restore(transaction, first_number)
         })??)
     }

@@ -14,6 +14,10 @@ pub(crate) enum StoredValue {
 }
 
 impl StoredValue {
+    pub(crate) fn borrow_all(row: &[Self]) -> Vec<ValueRef<'_>> {
+        row.iter().map(Self::borrow).collect()
+    }
+
     pub(crate) fn borrow(&self) -> ValueRef<'_> {
         match self {
             StoredValue::Null => ValueRef::Null,

@@ -5,14 +5,15 @@
 //! calls that have succeeded, and runs them again.
 //!
 //! The result of a call must not depend on the free space of a node. So if a transaction fills the
-//! disk, it runs again in memory. The migration of a large database waits for space instead.
+//! disk, it runs again in memory. The migration of a large database waits for space instead, and so
+//! does a change of the schema with an extended budget.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use paxos_actors::{Context, ServiceRefusal};
-use paxos_core::SavedContext;
+use paxos_core::{FrameworkVersion, SavedContext, SessionId, Slot, Time};
 use rusqlite::Connection;
 use rustix::fs::{Access, access};
 use twox_hash::XxHash3_64;
@@ -20,10 +21,11 @@ use twox_hash::XxHash3_64;
 use crate::budget::StepBudget;
 use crate::connection::GuardedConnection;
 use crate::errors::failed;
+use crate::ffi::LongWork;
 use crate::guard::{CallGuard, CallLimit, CallOutcome};
 use crate::position::{self, CommitPosition};
 use crate::sql::{SqlReader, SqlTransaction};
-use crate::{checkpoints, ffi, functions};
+use crate::{checkpoints, ffi, functions, math, triggers};
 
 /// A commit is due when a repeat of the calls would take this many ticks.
 const REPEAT_TICKS_MAX: u64 = 2500;
@@ -34,6 +36,26 @@ const CACHES_PER_MIGRATION: u64 = 8;
 /// The pause before another try of a migration doubles, because each try fills the disk again.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A sort reports no progress until it has filled as much memory as the cache has.
+const LONG_CALL_CACHE_BYTES: u64 = 8 << 20;
+
+/// A virtual table builds statements of its own with up to this many times its definition.
+const VIRTUAL_TEXT_FACTOR: usize = 4;
+
+/// How much work a call may do.
+#[derive(Clone, Copy)]
+pub(crate) enum CallSize {
+    Migration,
+    Limited { steps_max: u64, schema_steps_max: u64 },
+}
+
+/// The run of a call that counts.
+struct Decision<T> {
+    result: Result<T, ServiceRefusal>,
+    outcome: CallOutcome,
+    budget: Option<StepBudget>,
+}
 
 type Repeat =
     Box<dyn Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<(), ServiceRefusal> + Send>;
@@ -51,6 +73,11 @@ pub(crate) struct Writer {
     must_empty_caches: bool,
     /// Whether calls write no file until the next commit.
     is_in_memory: bool,
+    /// Whether the last call had the rules of release 0.3.0.
+    had_old_rules: bool,
+    has_math: bool,
+    /// Whether a call since the last commit had no ordinary budget.
+    pub(crate) has_long_call: bool,
     cache_bytes: u64,
     file: PathBuf,
 }
@@ -82,6 +109,7 @@ impl Writer {
         let mark = position::read_mark(raw).map_err(failed)?;
         let position = CommitPosition::read(raw).map_err(failed)?;
         position.check_engine()?;
+        ffi::meter_full_text(raw).map_err(failed)?;
         let mut writer = Writer {
             connection,
             position,
@@ -91,6 +119,9 @@ impl Writer {
             has_changed_schema: false,
             must_empty_caches: false,
             is_in_memory: false,
+            had_old_rules: false,
+            has_math: true,
+            has_long_call: false,
             cache_bytes,
             file: file.to_owned(),
         };
@@ -103,37 +134,32 @@ impl Writer {
         let connection = &self.connection;
         (self.must_empty_caches, self.has_changed_schema) = (true, true);
         connection.empty_caches().map_err(failed)?;
-        connection.schema.borrow().create_triggers(&connection.raw).map_err(failed)
+        triggers::update(&connection.raw, &connection.schema.borrow()).map_err(failed)
     }
 
-    /// Runs a call as a whole or not at all. `steps_max` is `None` for a migration.
+    /// Runs a call as a whole or not at all.
     pub(crate) fn run<T>(
         &mut self,
         context: &mut Context<'_>,
-        steps_max: Option<u64>,
+        size: CallSize,
         call: impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>
         + Send
         + 'static,
     ) -> io::Result<Result<T, ServiceRefusal>> {
-        let (events, mut pause) = (context.savepoint(), PAUSE_MIN);
-        let (result, outcome, budget) = loop {
-            match self.decide(context, steps_max, &call) {
-                Err(error) if error.kind() == ErrorKind::StorageFull => context.roll_back(events),
-                decided => break decided?,
+        let Decision { result, outcome, budget } = match size {
+            CallSize::Migration => self.decide_with_space(context, size, &call)?,
+            CallSize::Limited { steps_max, schema_steps_max } => {
+                let ordinary = CallSize::Limited { steps_max, schema_steps_max: 0 };
+                let first = self.decide_with_space(context, ordinary, &call)?;
+                let may_extend = schema_steps_max > 0 && !has_old_rules(context);
+                if may_extend && first.outcome.is_at_limit && first.outcome.has_changed_schema {
+                    self.decide_with_space(context, size, &call)?
+                } else {
+                    first
+                }
             }
-            self.move_to_memory()?;
-            if steps_max.is_some()
-                || self.bytes().map_err(failed)? / CACHES_PER_MIGRATION <= self.cache_bytes
-            {
-                tracing::warn!("a call has filled the disk, and runs again in memory");
-                break self.decide(context, steps_max, &call)?;
-            }
-            tracing::warn!("a migration has filled the disk: add space; next try in {pause:?}");
-            self.set_in_memory(false)?;
-            std::thread::sleep(pause);
-            pause = PAUSE_MAX.min(2 * pause);
         };
-        self.must_empty_caches |= steps_max.is_none();
+        self.must_empty_caches |= budget.is_none();
         if result.is_ok() && outcome.has_written {
             let CallOutcome { digest, ticks, .. } = outcome;
             context
@@ -156,34 +182,50 @@ impl Writer {
         Ok(result)
     }
 
+    /// Runs a call exactly once and commits, in a new database that no node uses.
+    pub(crate) fn run_offline<T>(
+        &mut self,
+        budget: Option<StepBudget>,
+        call: impl FnOnce(&SqlTransaction<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<Result<T, ServiceRefusal>> {
+        let mut events = Vec::new();
+        let mut context = Context::new(Slot(0), Time(0), SessionId(0), "", &mut events)
+            .with_framework_version(FrameworkVersion::LATEST)
+            .with_date(UNIX_EPOCH.elapsed().unwrap_or_default());
+        self.begin()?;
+        let (result, _) = self.attempt(&mut context, budget, |transaction, _| call(transaction))?;
+        if self.commit(&[])? { Ok(result) } else { Err(ErrorKind::StorageFull.into()) }
+    }
+
     /// Reads the state with all calls so far.
     pub(crate) fn read<T>(
         &mut self,
         guard: CallGuard,
         read: impl FnOnce(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<Result<T, ServiceRefusal>> {
-        if self.has_uncommitted() {
-            match self.begin() {
-                Err(error) if error.kind() == ErrorKind::StorageFull => {
-                    self.move_to_memory().and_then(|()| self.begin())?;
-                }
-                begun => begun?,
-            }
-        }
-        let (connection, guard) =
-            (&self.connection, CallGuard { version: self.position.version, ..guard });
-        let (result, mut outcome) = connection.call(guard, || read(&SqlReader::new(connection)));
+        self.restore_uncommitted()?;
+        self.set_math(true)?;
+        let (result, mut outcome) = self.call_reader(guard, read);
         outcome.verdict(result)
     }
 
     /// Like [`Self::read`], for a result that must not depend on the free space.
     pub(crate) fn read_for_hook<T>(
         &mut self,
+        guard: impl Fn() -> CallGuard,
         read: impl Fn(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<Result<T, ServiceRefusal>> {
-        match self.read(CallGuard::default(), &read) {
+        self.restore_uncommitted()?;
+        // Adding the functions empties the caches, so they are added only for a hook that needs them.
+        let (result, mut outcome) = self.call_reader(guard(), &read);
+        let result = if outcome.lacks_function && !self.has_math {
+            self.read(guard(), &read)
+        } else {
+            outcome.verdict(result)
+        };
+        match result {
             Err(error) if error.kind() == ErrorKind::StorageFull => {
-                self.move_to_memory().and_then(|()| self.read(CallGuard::default(), read))
+                self.move_to_memory().and_then(|()| self.read(guard(), read))
             }
             result => result,
         }
@@ -214,10 +256,46 @@ impl Writer {
         }
         self.uncommitted.clear();
         (self.ticks, self.has_repeated, self.has_changed_schema) = (0, false, false);
+        self.has_long_call = false;
         if self.is_in_memory {
             self.set_in_memory(false)?;
         }
         Ok(true)
+    }
+
+    /// Repeats the calls that a rollback has removed, before a read.
+    fn restore_uncommitted(&mut self) -> io::Result<()> {
+        if !self.has_uncommitted() {
+            return Ok(());
+        }
+        match self.begin() {
+            Err(error) if error.kind() == ErrorKind::StorageFull => {
+                self.move_to_memory().and_then(|()| self.begin())
+            }
+            begun => begun,
+        }
+    }
+
+    fn call_reader<T>(
+        &self,
+        guard: CallGuard,
+        read: impl FnOnce(&SqlReader<'_>) -> T,
+    ) -> (T, CallOutcome) {
+        let guard = CallGuard { version: self.position.version, ..guard };
+        self.connection.call(guard, || read(&SqlReader::new(&self.connection)))
+    }
+
+    fn set_math(&mut self, has_math: bool) -> io::Result<()> {
+        if std::mem::replace(&mut self.has_math, has_math) == has_math {
+            return Ok(());
+        }
+        let change = if has_math { math::install } else { math::remove };
+        change(&self.connection.raw).and_then(|()| self.connection.empty_caches()).map_err(failed)
+    }
+
+    fn set_cache(&self, bytes: u64) -> io::Result<()> {
+        let pragma = format!("PRAGMA cache_size = -{}", bytes >> 10);
+        self.connection.raw.execute_batch(&pragma).map_err(failed)
     }
 
     fn write_commit(&mut self, mark: &[u8]) -> io::Result<()> {
@@ -248,18 +326,60 @@ impl Writer {
         self.load_schema()
     }
 
-    /// Runs a call until its result depends on no cache. Also returns the budget of that run.
+    /// Like [`Self::decide`], with a result that does not depend on the free space.
+    fn decide_with_space<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        size: CallSize,
+        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<Decision<T>> {
+        let events = context.savepoint();
+        let mut pause = PAUSE_MIN;
+        loop {
+            match self.decide(context, size, call) {
+                Err(error) if error.kind() == ErrorKind::StorageFull => context.roll_back(events),
+                decided => return decided,
+            }
+            self.move_to_memory()?;
+            if matches!(size, CallSize::Limited { schema_steps_max: 0, .. })
+                || self.bytes().map_err(failed)? / CACHES_PER_MIGRATION <= self.cache_bytes
+            {
+                tracing::warn!("a call has filled the disk, and runs again in memory");
+                return self.decide(context, size, call);
+            }
+            tracing::warn!("a migration has filled the disk: add space; next try in {pause:?}");
+            self.set_in_memory(false)?;
+            std::thread::sleep(pause);
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+    }
+
+    /// Runs a call until its result depends on no cache.
     fn decide<T>(
         &mut self,
         context: &mut Context<'_>,
-        steps_max: Option<u64>,
+        size: CallSize,
         call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
-    ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome, Option<StepBudget>)> {
+    ) -> io::Result<Decision<T>> {
         self.begin()?;
         self.refresh_caches()?;
         let schema = self.connection.schema.borrow();
-        let deciding = steps_max.map(|steps| StepBudget::deciding(steps, schema.longest_text));
-        let mut budget = deciding.map(|budget| budget.as_trial(schema.virtual_tables.len()));
+        let mut longest_text = schema.longest_text;
+        if !has_old_rules(context) {
+            longest_text = longest_text.max(VIRTUAL_TEXT_FACTOR * schema.longest_virtual_text);
+        }
+        let deciding = match size {
+            CallSize::Migration => None,
+            CallSize::Limited { steps_max, schema_steps_max } => {
+                Some(StepBudget::deciding(steps_max, longest_text).extended(schema_steps_max))
+            }
+        };
+        let mut budget = match deciding {
+            Some(budget) if !budget.is_extended() => {
+                Some(budget.as_trial(schema.virtual_tables.len()))
+            }
+            long => long,
+        };
         drop(schema);
         loop {
             let is_deciding = budget.is_some_and(|budget| !budget.is_trial());
@@ -269,7 +389,7 @@ impl Writer {
             budget = match budget.and_then(|budget| budget.with_longer_values()) {
                 Some(longer) if outcome.has_long_value => Some(longer),
                 _ if outcome.is_at_limit && budget.is_some() && !is_deciding => deciding,
-                _ => return Ok((result, outcome, budget)),
+                _ => return Ok(Decision { result, outcome, budget }),
             };
             self.begin()?;
         }
@@ -316,19 +436,41 @@ impl Writer {
         &mut self,
         context: &mut Context<'_>,
         budget: Option<StepBudget>,
-        call: &impl Fn(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+        call: impl FnOnce(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome)> {
-        self.refresh_caches()?;
-        let (connection, events) = (&self.connection, context.savepoint());
-        connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
-        let limit = budget.map_or(CallLimit::Unlimited, CallLimit::Steps);
         let guard = CallGuard {
-            limit,
+            limit: budget.map_or(CallLimit::Unlimited, CallLimit::Steps),
+            has_old_rules: has_old_rules(context),
+            reports_progress: true,
             version: self.position.version,
             date: context.date(),
             random: seed(context),
             ..CallGuard::default()
         };
+        self.must_empty_caches |= self.had_old_rules != guard.has_old_rules;
+        self.had_old_rules = guard.has_old_rules;
+        self.set_math(guard.has_additions())?;
+        self.refresh_caches()?;
+        if !guard.allows_large_schema() {
+            return self.in_savepoint(context, guard, call);
+        }
+        self.has_long_call = true;
+        let _work = LongWork::on(&self.file);
+        self.set_cache(self.cache_bytes.min(LONG_CALL_CACHE_BYTES))?;
+        let attempted = self.in_savepoint(context, guard, call);
+        let restored = self.set_cache(self.cache_bytes);
+        attempted.and_then(|attempt| restored.map(|()| attempt))
+    }
+
+    fn in_savepoint<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        guard: CallGuard,
+        call: impl FnOnce(&SqlTransaction<'_>, &mut Context<'_>) -> Result<T, ServiceRefusal>,
+    ) -> io::Result<(Result<T, ServiceRefusal>, CallOutcome)> {
+        let connection = &self.connection;
+        let events = context.savepoint();
+        connection.run_own("SAVEPOINT paxos_store").map_err(failed)?;
         let (result, mut outcome) = connection.call(guard, || {
             let result = call(&SqlTransaction::new(connection), context)?;
             complete(connection).map(|()| result)
@@ -391,6 +533,10 @@ fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
     Ok(())
 }
 
+fn has_old_rules(context: &Context<'_>) -> bool {
+    context.framework_version() < FrameworkVersion::V4
+}
+
 /// Invariant: this never changes, because old logs must give the same numbers.
 fn seed(context: &Context<'_>) -> u64 {
     let date = context.date().unwrap_or_default().as_micros() as u64;
@@ -399,87 +545,4 @@ fn seed(context: &Context<'_>) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use paxos_actors::Time;
-    use paxos_actors::service::{SessionId, Slot};
-    use tempfile::TempDir;
-
-    use super::*;
-    use crate::ffi::FULL_AT;
-
-    const CACHE_BYTES: u64 = 64 << 10;
-
-    /// 4 MB, which exceed the caches of tables and of sorts.
-    const FILL: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 1000)
-                        INSERT INTO t SELECT randomblob(4000) FROM n";
-
-    fn open(folder: &TempDir) -> Writer {
-        Writer::open(&folder.path().join("data.sqlite"), CACHE_BYTES).unwrap().0
-    }
-
-    fn with_table() -> (TempDir, Writer) {
-        let folder = tempfile::tempdir().unwrap();
-        let mut writer = open(&folder);
-        migrate(&mut writer, |it| it.execute("CREATE TABLE t (x)", &[]));
-        assert!(writer.commit(b"").unwrap());
-        (folder, writer)
-    }
-
-    fn migrate(
-        writer: &mut Writer,
-        call: impl Fn(&SqlTransaction<'_>) -> rusqlite::Result<u64> + Send + 'static,
-    ) {
-        let mut events = Vec::new();
-        let mut context = Context::new(Slot(1), Time(1), SessionId(1), "", &mut events);
-        writer.run(&mut context, None, move |it, _| Ok(call(it)?)).unwrap().unwrap();
-    }
-
-    /// It needs a temporary file.
-    fn distinct_rows(reader: &SqlReader<'_>) -> Result<u32, ServiceRefusal> {
-        Ok(reader.query_row("SELECT count(DISTINCT x) FROM t", &[], |row| row.get(0))?)
-    }
-
-    #[test]
-    fn a_migration_that_fills_the_disk_stays_in_memory_until_there_is_room() {
-        let (folder, mut writer) = with_table();
-        FULL_AT.set(1 << 20);
-        migrate(&mut writer, |it| it.execute(FILL, &[]));
-        assert!(!writer.commit(b"").unwrap());
-        assert_eq!(writer.read(CallGuard::default(), distinct_rows).unwrap().unwrap(), 1000);
-        FULL_AT.set(i64::MAX);
-        assert!(writer.commit(b"").unwrap());
-        drop(writer);
-        assert_eq!(open(&folder).read_for_hook(distinct_rows).unwrap().unwrap(), 1000);
-    }
-
-    #[test]
-    fn the_migration_of_a_large_database_waits_for_room() {
-        let (_folder, mut writer) = with_table();
-        migrate(&mut writer, |it| it.execute(FILL, &[]));
-        assert!(writer.commit(b"").unwrap());
-        let is_first = Cell::new(true);
-        migrate(&mut writer, move |it| {
-            FULL_AT.set(if is_first.take() { 1 << 20 } else { i64::MAX });
-            it.execute("INSERT INTO t SELECT hex(x) FROM t", &[])
-        });
-        assert!(FULL_AT.get() == i64::MAX && !writer.is_in_memory);
-        assert!(writer.commit(b"").unwrap());
-        assert_eq!(writer.read_for_hook(distinct_rows).unwrap().unwrap(), 2000);
-    }
-
-    #[test]
-    fn a_hook_reads_the_same_on_a_full_disk() {
-        let (_folder, mut writer) = with_table();
-        migrate(&mut writer, |it| it.execute(FILL, &[]));
-        assert!(writer.commit(b"").unwrap());
-        migrate(&mut writer, |it| it.execute("INSERT INTO t VALUES ('uncommitted')", &[]));
-        FULL_AT.set(1 << 20);
-        let error = writer.read(CallGuard::default(), distinct_rows).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::StorageFull);
-        assert_eq!(writer.read_for_hook(distinct_rows).unwrap().unwrap(), 1001);
-        FULL_AT.set(i64::MAX);
-        assert!(writer.wants_commit() && writer.commit(b"").unwrap() && !writer.is_in_memory);
-    }
-}
+mod tests;

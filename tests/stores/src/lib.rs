@@ -1,4 +1,8 @@
-//! The service `counter` on each kind of database. No product depends on this crate.
+//! The service `counter` on each kind of database, and checks of the store on SQLite. No product
+//! depends on this crate.
 
+pub mod bare_store;
 pub mod disk_counters;
+pub mod odd_sql;
 pub mod ready_counters;
+pub mod sql_replicas;

@@ -114,7 +114,8 @@ fn run_plain(plain: &Connection, text: &str) -> Outcome {
 }
 
 fn outcome(reply: Result<SqlReply, String>) -> Outcome {
-    reply.map(|reply| (reply.changes, shown(&reply.rows)))
+    let without_place = |reason: String| reason.split(" (in statement ").next().unwrap().to_owned();
+    reply.map(|reply| (reply.changes, shown(&reply.rows))).map_err(without_place)
 }
 
 /// The second store commits, restarts and imports at other times than the first.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxos_actors::database::QueryContext;
-use paxos_actors::{Context, DiskStateMachine, ServiceRefusal, Time};
+use paxos_actors::{AccessContext, Context, DiskStateMachine, ServiceRefusal, Time};
 use paxos_sqlite::{SqlConfig, SqlReader, SqlService, SqlStore, SqlTransaction, params};
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 
@@ -31,6 +31,10 @@ impl SqlService for Limited {
 
     fn steps_max(_: u32) -> u64 {
         20_000
+    }
+
+    fn schema_steps_max(caller: AccessContext) -> u64 {
+        if caller.is_admin() { 150_000 } else { 0 }
     }
 
     fn apply(
@@ -97,6 +101,18 @@ fn endless_and_growing_statements_are_refused() {
     assert!(store.events.is_empty());
     store.restart();
     assert_eq!(store.ok("SELECT count(*), (SELECT count(*) FROM numbers) FROM t"), "1 10000");
+}
+
+#[test]
+fn the_further_steps_for_a_schema_end_and_their_command_survives_a_rollback() {
+    let mut store = BareLimited::new();
+    store.identity = "admin/ada";
+    let index = |name| format!("CREATE UNIQUE INDEX {name} ON numbers (x);");
+    store.refuses(&["a", "b", "c"].map(index).concat(), "more than 150000 steps");
+    store.ok(&index("a"));
+    for _ in 0..2 {
+        store.refuses("INSERT OR ROLLBACK INTO numbers VALUES (1)", "UNIQUE");
+    }
 }
 
 #[test]
@@ -209,10 +225,7 @@ fn statements_that_explode_in_the_compiler_are_refused() {
 fn a_query_has_limits_of_time_and_memory() {
     let mut store = BareSql::new();
     store.commit();
-    let read = |store: &mut BareSql, sql: &str, time| {
-        let mut context = QueryContext::new(Time(0), time);
-        store.store().reader().unwrap().answer(&mut context, query(sql)).map_err(refusal)
-    };
+    let read = |store: &mut BareSql, sql: &str, time| store.read_within(time, query(sql));
     let count = format!("{ENDLESS} SELECT count(*) FROM n");
     assert!(
         read(&mut store, &count, Duration::from_millis(20)).unwrap_err().contains("time limit")

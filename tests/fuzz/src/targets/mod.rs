@@ -50,7 +50,7 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
@@ -64,6 +64,7 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("public_url", public_url),
     ("service_values", service_values::decode),
     ("snapshot_file", snapshot_file),
+    ("sql_text", sql_text),
     ("state", state),
 ];
 
@@ -91,6 +92,20 @@ pub fn exports(input: &[u8]) -> bool {
         assert_eq!(paxos_sqlite::recode_rows(rows).ok().as_ref(), Some(rows));
     });
     rows.is_ok() | paxos_kv::count_entries(input).is_ok()
+}
+
+/// Scripts and dumps. Each statement is one statement on its own too.
+pub fn sql_text(input: &[u8]) -> bool {
+    use paxos_sqlite::internal::{StatementSpan, statements};
+    let Ok(text) = str::from_utf8(input) else { return false };
+    let mut end = 0;
+    for StatementSpan { bytes, is_complete } in statements(text) {
+        assert!(end <= bytes.start);
+        end = bytes.end;
+        let alone = StatementSpan { bytes: 0..bytes.len(), is_complete };
+        assert_eq!(Vec::from_iter(statements(&text[bytes])), [alone]);
+    }
+    end > 0
 }
 
 /// Frames between a client and a node.

@@ -68,6 +68,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "peer_frames" => peer_frames(),
         "public_url" => ["https://example.org/a/b", "HTTP://[::1]:80/"].map(Vec::from).into(),
         "service_values" => super::service_values::seeds(),
+        "sql_text" => vec!["SELECT ';' /* ; */; CREATE TRIGGER [t] BEGIN x; END; -- é".into()],
         "snapshot_file" => {
             let with_export = [&[0xfe; 10][..], &4u64.to_le_bytes(), b"head", b"export"].concat();
             vec![snapshot_file(b"state"), snapshot_file(&with_export)]

@@ -1,15 +1,17 @@
 //! Nodes of the counter with a database. `tests/power/on-disk` uses them.
 //!
-//! The variable `STORE` chooses the database: `keys`, `sqlite`, or else redb.
+//! The variable `STORE` chooses the database: `keys`, `sqlite`, or else redb. Without it, the name
+//! of a link to the program does. The ready stores also restore the backups of `counter`.
 
 use std::env;
 use std::process::ExitCode;
 
+use counter::{Answer, CounterService, Query};
 use paxos_actors::OnDisk;
-use paxos_actors::http::Routes;
+use paxos_actors::StateMachine;
 use paxos_app::Program;
 use paxos_kv::KvStore;
-use paxos_sqlite::SqlStore;
+use paxos_sqlite::{SqlStore, params};
 use paxos_test_stores::disk_counters::{DatabaseFaults, DiskCounters};
 use paxos_test_stores::ready_counters::ReadyCounters;
 
@@ -19,11 +21,35 @@ type OnSqlite = OnDisk<SqlStore<ReadyCounters>>;
 fn main() -> ExitCode {
     let commits_apart = env::var_os("COMMITS_APART").is_some();
     let faults = DatabaseFaults { commits_apart, ..DatabaseFaults::default() };
-    let program = Program::<OnDisk<DiskCounters>>::new();
-    match env::var("STORE").as_deref() {
-        Ok("keys") => program.serve_with(|serve| serve.run::<OnKeys>(Routes::NONE)),
-        Ok("sqlite") => program.serve_with(|serve| serve.run::<OnSqlite>(Routes::NONE)),
-        _ => program.node(move |node| node.database(faults.clone())),
+    let store = env::var("STORE").ok().or(env::args().next()).unwrap_or_default();
+    match store.rsplit('/').next() {
+        Some("keys") => Program::<OnKeys>::new()
+            .convert_from(|old: CounterService, store| {
+                store.fill(counters_of(&old), |keys, (name, value)| keys.put_as(name, &value))
+            })
+            .run(),
+        Some("sqlite") => Program::<OnSqlite>::new()
+            .convert_from(|old: CounterService, store| {
+                store.fill(counters_of(&old), |database, (name, value)| {
+                    let insert = "INSERT INTO counters VALUES (?, ?)";
+                    database.execute(insert, params![name, value as i64])?;
+                    Ok(())
+                })
+            })
+            .run(),
+        _ => Program::<OnDisk<DiskCounters>>::new()
+            .node(move |node| node.database(faults.clone()))
+            .run(),
     }
-    .run()
+}
+
+fn counters_of(service: &CounterService) -> Vec<(String, u64)> {
+    let mut all: Vec<(String, u64)> = Vec::new();
+    loop {
+        let after = all.last().map(|(name, _)| name.clone());
+        match service.query(Query::List { after }) {
+            Answer::Page(page) if !page.is_empty() => all.extend(page),
+            _ => return all,
+        }
+    }
 }

@@ -1,11 +1,14 @@
 //! A store without a node, so that a test decides when it commits, crashes and imports.
+#![allow(clippy::unwrap_used, clippy::new_without_default, missing_docs, reason = "a fixture")]
 
 use std::io;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use paxos_actors::database::QueryContext;
 use paxos_actors::service::{Event, SessionId, Slot};
-use paxos_actors::{Context, DiskStateMachine, ServiceRefusal, Time};
+use paxos_actors::{AccessContext, Context, DiskStateMachine, ServiceRefusal, Time};
+use paxos_core::FrameworkVersion;
 use paxos_sqlite::SqlStore;
 use sql::{SqlCommand, SqlQuery, SqlReply, SqlText};
 use tempfile::TempDir;
@@ -20,6 +23,8 @@ pub struct BareStore<D> {
     pub folder: TempDir,
     pub slot: u64,
     pub version: u32,
+    pub framework: FrameworkVersion,
+    pub identity: &'static str,
     pub events: Vec<Event>,
     /// Shows the digest of the last call.
     pub digest: String,
@@ -35,7 +40,16 @@ impl<D: DiskStateMachine> BareStore<D> {
     pub fn empty() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = Some(D::open(&Default::default(), folder.path()).unwrap().0);
-        BareStore { store, folder, slot: 0, version: 1, events: Vec::new(), digest: String::new() }
+        BareStore {
+            store,
+            folder,
+            slot: 0,
+            version: 1,
+            framework: FrameworkVersion::LATEST,
+            identity: "client/ada",
+            events: Vec::new(),
+            digest: String::new(),
+        }
     }
 
     pub fn store(&mut self) -> &mut D {
@@ -45,8 +59,8 @@ impl<D: DiskStateMachine> BareStore<D> {
     pub fn call<T>(&mut self, call: impl FnOnce(&mut D, &mut Context<'_>) -> T) -> T {
         self.slot += 1;
         let (slot, time) = (Slot(self.slot), Time(self.slot));
-        let context = Context::new(slot, time, SessionId(1), "client/ada", &mut self.events);
-        let mut context = context.with_date(DATE);
+        let context = Context::new(slot, time, SessionId(1), self.identity, &mut self.events);
+        let mut context = context.with_date(DATE).with_framework_version(self.framework);
         context.version = self.version;
         let result = call(self.store.as_mut().unwrap(), &mut context);
         self.digest = format!("{:?}", context.savepoint()).split_once("digest").unwrap().1.into();
@@ -60,6 +74,13 @@ impl<D: DiskStateMachine> BareStore<D> {
 
     pub fn query(&mut self, query: D::Query) -> Result<D::Answer, String> {
         self.store().query(query).map_err(refusal)
+    }
+
+    /// Reads the last commit, as a thread for queries does.
+    pub fn read_within(&mut self, time: Duration, query: D::Query) -> Result<D::Answer, String> {
+        let caller = AccessContext::new(self.identity, self.version);
+        let mut context = QueryContext::new(Time(0), time).with_caller(caller);
+        self.store().reader().unwrap().answer(&mut context, query).map_err(refusal)
     }
 
     pub fn commit(&mut self) {
@@ -98,6 +119,8 @@ impl<D: DiskStateMachine> BareStore<D> {
     pub fn imported(&mut self) -> Self {
         let (export, mut copy) = (self.export(), Self::empty());
         (copy.slot, copy.version, copy.digest) = (self.slot, self.version, self.digest.clone());
+        copy.framework = self.framework;
+        copy.identity = self.identity;
         copy.store().import(self.version, &mut &export[..]).unwrap();
         copy.restart();
         assert!(copy.export() == export, "an import has another export");
@@ -115,6 +138,18 @@ impl<D: DiskStateMachine> BareStore<D> {
             }
         }
         bytes_in(self.folder.path())
+    }
+}
+
+impl BareSql {
+    /// A store whose cluster has not switched from release 0.3.0.
+    pub fn before_switch() -> Self {
+        BareStore { framework: FrameworkVersion::V3, ..Self::new() }
+    }
+
+    /// Later commands come from an administrator, after the switch.
+    pub fn into_admin(self) -> Self {
+        BareStore { identity: "admin/ada", version: 2, framework: FrameworkVersion::LATEST, ..self }
     }
 }
 
@@ -156,4 +191,14 @@ pub fn refusal(error: io::Error) -> String {
     ServiceRefusal::within(&error)
         .unwrap_or_else(|| panic!("a node would stop: {error}"))
         .to_string()
+}
+
+/// The beginning of a statement with the table `n`, whose column `i` counts from 1.
+pub fn numbers(count: usize) -> String {
+    format!("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {count})")
+}
+
+/// The items for the numbers below `count`, with commas between them.
+pub fn list(count: usize, item: impl FnMut(usize) -> String) -> String {
+    (0..count).map(item).collect::<Vec<_>>().join(",")
 }

@@ -3,10 +3,18 @@
 //! SQLite asks the whole process for the date, the time zone, memory and writes. The callbacks here
 //! look at the current thread, and behave as SQLite's own do unless it runs a service's statement.
 
+mod builtins;
+mod files;
+mod full_text;
+mod memory;
+mod meter;
+mod private;
+mod ranking;
+mod search_hit;
+
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
-use std::os::fd::BorrowedFd;
 use std::sync::OnceLock;
 use std::time::Duration;
 use std::{io, ptr};
@@ -14,29 +22,25 @@ use std::{io, ptr};
 use libsqlite3_sys as sys;
 use rusqlite::Connection;
 
+pub(crate) use self::files::{LongWork, count_file_growth, file_growth, take_failed_write};
+pub(crate) use self::full_text::{meter_full_text, replace_cursor_count};
+use self::memory::HEAP_LEFT;
+pub(crate) use self::memory::take_failed_allocation;
+use self::meter::METER;
+pub(crate) use self::meter::WorkMeter;
+#[cfg(test)]
+pub(crate) use self::{files::FULL_AT, memory::NO_MEMORY_FROM};
+use crate::catalog::MODULES;
+
 /// The default file system of SQLite, with the clock of [`ThreadSettings`].
 pub(crate) const VFS: &CStr = c"paxos";
 
 /// The Julian day of 1970-01-01, in milliseconds.
 const EPOCH_MS: i64 = 210_866_760_000_000;
 
-static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
-static WRITE: OnceLock<WriteAt> = OnceLock::new();
-
 thread_local! {
     static CLOCK: Cell<SqlClock> = const { Cell::new(SqlClock::Machine) };
-    /// By how many bytes the memory of SQLite may still grow on this thread.
-    static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
-    static HAS_FAILED_WRITE: Cell<bool> = const { Cell::new(false) };
-    /// By how many bytes this thread has enlarged files, if it counts them.
-    static FILE_GROWTH: Cell<Option<u64>> = const { Cell::new(None) };
-    /// The disk seems full if this thread writes beyond this offset of a file.
-    #[cfg(test)]
-    pub(crate) static FULL_AT: Cell<i64> = const { Cell::new(i64::MAX) };
 }
-
-/// `pwrite`, with the offsets of 64 bits that SQLite is built with.
-type WriteAt = unsafe extern "C" fn(c_int, *const c_void, usize, i64) -> isize;
 
 type Authorizer = Box<dyn Fn(&SqlAction<'_>) -> bool + Send>;
 
@@ -59,14 +63,10 @@ pub(crate) enum SqlClock {
 }
 
 /// The previous settings of this thread. A drop restores them.
-pub(crate) struct ThreadSettings(SqlClock, Option<i64>);
-
-/// SQLite's own allocator.
-struct Allocator {
-    allocate: unsafe extern "C" fn(c_int) -> *mut c_void,
-    resize: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
-    free: unsafe extern "C" fn(*mut c_void),
-    size: unsafe extern "C" fn(*mut c_void) -> c_int,
+pub(crate) struct ThreadSettings {
+    clock: SqlClock,
+    heap_left: Option<i64>,
+    meter: Option<WorkMeter>,
 }
 
 /// Prepares SQLite for the store, which calls this itself. A program that also opens databases of
@@ -76,28 +76,18 @@ struct Allocator {
 /// If SQLite is in use already.
 pub fn initialize() -> io::Result<()> {
     static IS_DONE: OnceLock<bool> = OnceLock::new();
-    let done = || {
-        replace_allocator().and_then(|()| replace_clock()).and_then(|()| watch_writes()).is_some()
+    if !private::is_known_build() {
+        return Err(io::Error::other("`paxos-sqlite` needs the SQLite that it bundles"));
+    }
+    let prepare = || {
+        memory::replace_allocator()?;
+        replace_clock()?;
+        files::watch_files()?;
+        builtins::meter_functions()
     };
-    IS_DONE.get_or_init(done).then_some(()).ok_or_else(|| {
+    IS_DONE.get_or_init(|| prepare().is_some()).then_some(()).ok_or_else(|| {
         io::Error::other("call `paxos_sqlite::initialize` before any other use of SQLite")
     })
-}
-
-/// Whether a write of this thread has failed since the last call. SQLite also reports a full disk
-/// when a sequence has no more numbers.
-pub(crate) fn take_failed_write() -> bool {
-    HAS_FAILED_WRITE.take()
-}
-
-/// Resets [`file_growth`]. Counting costs a system call for each write.
-pub(crate) fn count_file_growth(counts: bool) {
-    FILE_GROWTH.set(counts.then_some(0));
-}
-
-/// By how many bytes SQLite has enlarged files on this thread.
-pub(crate) fn file_growth() -> u64 {
-    FILE_GROWTH.get().unwrap_or(0)
 }
 
 /// Sets the function that allows an action. That of rusqlite panics at a name that is no valid
@@ -157,43 +147,32 @@ pub(crate) fn count_instructions<'a>(
 
 /// Removes the virtual tables that show pages, or that depend on the times of commits.
 pub(crate) fn drop_other_modules(connection: &Connection) {
-    let kept = [c"fts5", c"fts5vocab", c"rtree", c"rtree_i32"].map(CStr::as_ptr);
+    let kept = MODULES.map(CStr::as_ptr);
     let mut kept = [kept.as_slice(), &[ptr::null()]].concat();
     // SAFETY: the connection is open, and a null pointer ends the list.
     unsafe { sys::sqlite3_drop_modules(connection.handle(), kept.as_mut_ptr()) };
 }
 
 impl ThreadSettings {
-    /// Sets the clock of this thread, and by how many bytes SQLite's memory may grow on it.
-    pub(crate) fn enter(clock: SqlClock, heap_bytes: Option<i64>) -> Self {
-        ThreadSettings(CLOCK.replace(clock), HEAP_LEFT.replace(heap_bytes))
+    /// Sets the clock and the meter of this thread, and by how many bytes SQLite's memory may grow.
+    pub(crate) fn enter(
+        clock: SqlClock,
+        heap_bytes: Option<i64>,
+        meter: Option<WorkMeter>,
+    ) -> Self {
+        ThreadSettings {
+            clock: CLOCK.replace(clock),
+            heap_left: HEAP_LEFT.replace(heap_bytes),
+            meter: METER.replace(meter),
+        }
     }
 }
 
 impl Drop for ThreadSettings {
     fn drop(&mut self) {
-        CLOCK.set(self.0);
-        HEAP_LEFT.set(self.1);
-    }
-}
-
-fn replace_allocator() -> Option<()> {
-    // SAFETY: all fields of the structure are pointers, for which null is valid.
-    let mut methods: sys::sqlite3_mem_methods = unsafe { std::mem::zeroed() };
-    // SAFETY: this option takes such a pointer. It fails if SQLite has been initialized.
-    checked(unsafe { sys::sqlite3_config(sys::SQLITE_CONFIG_GETMALLOC, &raw mut methods) })?;
-    let own = Allocator {
-        allocate: methods.xMalloc.replace(allocate)?,
-        resize: methods.xRealloc.replace(resize)?,
-        free: methods.xFree.replace(free)?,
-        size: methods.xSize?,
-    };
-    ALLOCATOR.set(own).ok()?;
-    // SAFETY: the options take these arguments, and SQLite copies the structure. The statistics
-    // would need a lock that all threads share.
-    unsafe {
-        checked(sys::sqlite3_config(sys::SQLITE_CONFIG_MALLOC, &raw const methods))?;
-        checked(sys::sqlite3_config(sys::SQLITE_CONFIG_MEMSTATUS, 0 as c_int))
+        CLOCK.set(self.clock);
+        HEAP_LEFT.set(self.heap_left);
+        METER.set(self.meter.take());
     }
 }
 
@@ -211,75 +190,8 @@ fn replace_clock() -> Option<()> {
     })
 }
 
-fn watch_writes() -> Option<()> {
-    // SAFETY: the default file system lives as long as the process, and this is the type that it
-    // gives the function of this name. No connection is open yet.
-    unsafe {
-        let vfs = sys::sqlite3_vfs_find(ptr::null());
-        let (get, set) = (vfs.as_ref()?.xGetSystemCall?, vfs.as_ref()?.xSetSystemCall?);
-        let (name, own) = [c"pwrite", c"pwrite64"]
-            .into_iter()
-            .find_map(|name| Some((name, get(vfs, name.as_ptr())?)))?;
-        WRITE.set(std::mem::transmute::<unsafe extern "C" fn(), WriteAt>(own)).ok()?;
-        let watched = std::mem::transmute::<WriteAt, unsafe extern "C" fn()>(write_at);
-        checked(set(vfs, name.as_ptr(), Some(watched)))
-    }
-}
-
 fn checked(code: c_int) -> Option<()> {
     (code == sys::SQLITE_OK).then_some(())
-}
-
-/// Whether the memory may grow by this many bytes.
-fn may_grow(bytes: c_int) -> bool {
-    let Some(left) = HEAP_LEFT.get().map(|left| left - i64::from(bytes)) else { return true };
-    if left >= 0 {
-        HEAP_LEFT.set(Some(left));
-    }
-    left >= 0
-}
-
-unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
-    match ALLOCATOR.get().filter(|_| may_grow(bytes)) {
-        // SAFETY: SQLite passes what its allocator expects.
-        Some(own) => unsafe { (own.allocate)(bytes) },
-        None => ptr::null_mut(),
-    }
-}
-
-unsafe extern "C" fn resize(memory: *mut c_void, bytes: c_int) -> *mut c_void {
-    let Some(own) = ALLOCATOR.get() else { return ptr::null_mut() };
-    // SAFETY: SQLite passes a live allocation of that allocator.
-    unsafe {
-        match may_grow(bytes - (own.size)(memory)) {
-            true => (own.resize)(memory, bytes),
-            false => ptr::null_mut(),
-        }
-    }
-}
-
-unsafe extern "C" fn free(memory: *mut c_void) {
-    let Some(own) = ALLOCATOR.get() else { return };
-    // SAFETY: SQLite passes a live allocation of that allocator.
-    unsafe {
-        may_grow(-(own.size)(memory));
-        (own.free)(memory);
-    }
-}
-
-unsafe extern "C" fn write_at(file: c_int, bytes: *const c_void, count: usize, at: i64) -> isize {
-    #[cfg(test)]
-    let count = if at < FULL_AT.get() { count } else { 0 };
-    if let Some(growth) = FILE_GROWTH.get() {
-        // SAFETY: SQLite passes an open file.
-        let status = rustix::fs::fstat(unsafe { BorrowedFd::borrow_raw(file) });
-        let size = status.map_or(at, |it| it.st_size);
-        FILE_GROWTH.set(Some(growth + (at + count as i64 - size).max(0) as u64));
-    }
-    // SAFETY: SQLite passes what its own function expects.
-    let written = WRITE.get().map_or(-1, |own| unsafe { own(file, bytes, count, at) });
-    HAS_FAILED_WRITE.set(HAS_FAILED_WRITE.get() || written <= 0);
-    written
 }
 
 unsafe extern "C" fn authorize(

@@ -1,0 +1,144 @@
+//! Moves a database of another program into a new store, and a store into a plain file.
+
+mod checks;
+mod dump;
+mod problems;
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, OpenFlags, Result};
+
+use self::problems::FileProblems;
+pub(crate) use self::problems::invalid;
+use crate::connection::STACK_BYTES;
+use crate::errors::failed;
+use crate::ffi::LongWork;
+use crate::loader::RowLoader;
+use crate::math;
+use crate::schema::all;
+use crate::values::values_of;
+use crate::writer::Writer;
+
+const MAGIC: &[u8] = b"SQLite format 3\0";
+
+/// A table, an index, a view or a trigger of the source.
+struct SourceObject {
+    kind: String,
+    name: String,
+    /// The table of an index or a trigger.
+    table: String,
+    sql: String,
+}
+
+/// Copies a SQLite file or a dump into the new store of `writer`, whose database is `store`.
+pub(crate) fn read(file: &Path, writer: &mut Writer, store: &Path) -> io::Result<()> {
+    let _work = LongWork::on(store);
+    let mut problems = FileProblems::default();
+    let mut start = Vec::new();
+    File::open(file)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    let folder = tempfile::tempdir_in(store.with_file_name(""))?;
+    stacker::grow(STACK_BYTES, || {
+        let mut path = std::path::absolute(file)?;
+        if start != MAGIC {
+            path = folder.path().join("dump.sqlite");
+            let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
+            dump::run(file, &open(&path, flags).map_err(failed)?, &mut problems)?;
+        }
+        let source = open(&path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(failed)?;
+        // Another program may still write to the file. All reads see one of its commits.
+        source.execute_batch("BEGIN").map_err(failed)?;
+        let objects = objects_of(&source).map_err(failed)?;
+        let created = create_schema(&objects, writer, &mut problems)?;
+        checks::check_use(&source, &created, writer, &mut problems)?;
+        checks::check_rows(&source, &objects, &mut problems);
+        problems.into_result()?;
+        copy_rows(&source, store)
+    })?;
+    writer.load_schema()
+}
+
+/// Turns the closed database of a store into a plain file with another name.
+pub(crate) fn write(store: &Path, file: &Path) -> io::Result<()> {
+    let connection = open(store, OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(failed)?;
+    let plain = "DROP TABLE paxos_store; DROP TABLE paxos_store_mark; PRAGMA journal_mode = DELETE";
+    connection.execute_batch(plain).map_err(failed)?;
+    connection.close().map_err(|(_, error)| failed(error))?;
+    fs::rename(store, file)
+}
+
+/// A connection without the rules of the store. It can reach no other file.
+fn open(file: &Path, flags: OpenFlags) -> Result<Connection> {
+    let connection = Connection::open_with_flags(file, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+    math::install(&connection)?;
+    connection.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA cache_size = -65536")?;
+    Ok(connection)
+}
+
+/// In the order of their creation, without those that SQLite creates by itself.
+fn objects_of(source: &Connection) -> Result<Vec<SourceObject>> {
+    // SQLite also calls the external content of `notes` a shadow, if its name is `notes_content`.
+    let objects = r"
+        SELECT type, name, tbl_name, sql FROM sqlite_master AS object
+        WHERE name NOT LIKE 'sqlite\_%' ESCAPE '\' AND (
+            type != 'table'
+            OR name NOT IN (SELECT name FROM pragma_table_list WHERE type = 'shadow')
+            OR EXISTS (SELECT 1 FROM sqlite_master AS owner
+                WHERE owner.name || '_content' = object.name AND instr(owner.sql, object.name)))
+        ORDER BY rowid";
+    all(source, objects, |row| {
+        let (kind, name, table, sql) = row.try_into()?;
+        Ok(SourceObject { kind, name, table, sql })
+    })
+}
+
+/// Returns the objects that the rules of the store allow.
+fn create_schema<'a>(
+    objects: &'a [SourceObject],
+    writer: &mut Writer,
+    problems: &mut FileProblems,
+) -> io::Result<Vec<&'a SourceObject>> {
+    let mut create = |objects: &[SourceObject]| {
+        writer.run_offline(None, |database| {
+            for object in objects {
+                database.execute(&object.sql, &[])?;
+            }
+            Ok(())
+        })
+    };
+    // Each call reads the whole schema again, so one for all objects is much faster.
+    if create(objects)?.is_ok() {
+        return Ok(objects.iter().collect());
+    }
+    let mut created: Vec<&SourceObject> = Vec::new();
+    for object in objects {
+        let has_table = matches!(object.kind.as_str(), "table" | "view")
+            || created.iter().any(|other| other.name.eq_ignore_ascii_case(&object.table));
+        match create(std::slice::from_ref(object))? {
+            Ok(()) => created.push(object),
+            Err(reason) if has_table || problems.is_empty() => problems.add(object, reason),
+            Err(_) => {}
+        }
+    }
+    Ok(created)
+}
+
+fn copy_rows(source: &Connection, store: &Path) -> io::Result<()> {
+    RowLoader::open(store)?.load(|table, insert| {
+        let mut select = source.prepare(&table.select_all()).map_err(failed)?;
+        let mut rows = select.query([]).map_err(failed)?;
+        while let Some(row) = rows.next().map_err(failed)? {
+            insert(&Vec::from_iter(values_of(row)))?;
+        }
+        Ok(())
+    })
+}
+
+impl std::fmt::Display for SourceObject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)
+    }
+}

@@ -1,0 +1,76 @@
+"""The rules for SQL change with the switch, and what stopped release 0.3.0 stops no new node."""
+
+from pathlib import Path
+
+from answers import ask, ask_restored, require_same
+from contents import statement
+from deployment import ADMIN, PATIENT, Deployment, require, until
+from followers import FOLDER, Follower, add_base, copy_folder
+from rolling import NODES, await_health, await_new_framework
+
+# Each has another result after the switch.
+CHANGED = (
+    "INSERT INTO t VALUES (sqrt(4))",
+    "BEGIN; INSERT INTO t VALUES ('wrapped'); COMMIT",
+    "INSERT INTO t VALUES ('zero') \0",
+    "SELECT 1; SELECT wrong",
+    "ALTER TABLE t ALTER x SET NOT NULL",
+)
+NOT_IMPORTED = "CREATE TABLE slip (price, total AS (price + total) STORED)"
+STOPS = f"CREATE VIRTUAL TABLE wide USING fts5({','.join(f'c{n}' for n in range(750))})"
+ROWS = [statement("query", "SELECT * FROM t")]
+
+
+def execute(cluster: Deployment, sql: str) -> str:
+    """The reply or the refusal."""
+    result = cluster.attempt(f"{statement('command', sql)} {PATIENT}")
+    require(result.returncode in (0, 1), f"{sql}: {result.stderr}")
+    return result.stdout + result.stderr
+
+
+def start_old(cluster: Deployment) -> None:
+    cluster.run("init --nodes ADDRESS,ADDRESS,ADDRESS")
+    cluster.start(*NODES)
+    execute(cluster, "CREATE TABLE t (x); INSERT INTO t VALUES ('first')")
+
+
+def change_rules(old: Path, new: Path, folder: Path) -> None:
+    with Deployment(old, folder / "cluster") as cluster:
+        start_old(cluster)
+        follower = Follower(cluster)
+        for node in NODES:
+            before = [execute(cluster, sql) for sql in CHANGED]
+            # Old and new nodes compare their replies and their exports.
+            cluster.run(f"snapshot now {ADMIN}")
+            await_health(cluster, new)
+            cluster.stop(node)
+            cluster.start(node, program=new)
+        await_new_framework(cluster, new)
+        for base in ("old-base", "new-base"):
+            for sql, earlier in zip(CHANGED, before, strict=True):
+                require(execute(cluster, sql) != earlier, f"the old rules apply to {sql}")
+            execute(cluster, f"SELECT '{base}'")
+            follower.await_command(base)
+            follower.stop()
+            copy = copy_folder(cluster, folder / base)
+            require_same(ask(cluster, ROWS), ask_restored(new, copy, folder / f"of-{base}", ROWS))
+            add_base(cluster)
+            follower = Follower(cluster)
+        cluster.run(f"backup --verify {FOLDER}", new)
+        print("  what the old `backup --follow` stores after the switch replays by the new rules")
+
+
+def revive(old: Path, new: Path, folder: Path) -> None:
+    with Deployment(old, folder / "cluster") as cluster:
+        start_old(cluster)
+        cluster.run(f"{statement('command', NOT_IMPORTED)} {PATIENT}")
+        expected = ask(cluster, ROWS)
+        cluster.run(f"backup ../backup {ADMIN}")
+        require_same(expected, ask_restored(new, folder / "backup", folder / "restored", ROWS))
+        cluster.attempt(statement("command", STOPS))
+        until("a node stops", lambda: any(node.poll() for node in cluster.nodes.values()))
+        cluster.kill_all()
+        cluster.start(*NODES, program=new)
+        await_health(cluster, new)
+        require_same(expected, ask(cluster, ROWS))
+        cluster.run(f"{statement('query', 'SELECT * FROM wide')} {PATIENT}")
