@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::value::SqlValue;
 
-/// Enough for an index on about 100 million rows.
+/// Enough for an index on about 60 million rows.
 const ADMIN_STEPS: u64 = 1_000_000_000;
 
 #[non_exhaustive]

@@ -16,6 +16,7 @@ pub(crate) struct StatementKind {
     pub(crate) changes_schema: bool,
     pub(crate) altered_table: Option<String>,
     pub(crate) dropped_table: Option<String>,
+    pub(crate) indexed_table: Option<String>,
     creates_table: bool,
     selects: bool,
 }
@@ -34,6 +35,9 @@ impl StatementKind {
                 self.altered_table = action.second.as_deref().map(str::to_owned);
             }
             sys::SQLITE_CREATE_TABLE => self.creates_table = true,
+            sys::SQLITE_CREATE_INDEX if !self.creates_table && self.altered_table.is_none() => {
+                self.indexed_table = action.second.as_deref().map(str::to_owned);
+            }
             sys::SQLITE_SELECT => self.selects = true,
             sys::SQLITE_DROP_TABLE => self.dropped_table = Some(table.to_ascii_lowercase()),
             // All other changes of the schema do this. An update is no sign of one: a virtual

@@ -1,6 +1,7 @@
 //! A connection that runs the statements of a service within the rules of the store.
 
 mod drops;
+mod programs;
 mod schema_changes;
 
 use std::cell::RefCell;
@@ -14,7 +15,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement, StatementStatus};
+use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement};
 
 use crate::authorizer::{self, StatementKind};
 use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX, VALUE_MIN};
@@ -48,9 +49,6 @@ const CACHED_MAX: usize = 256;
 
 /// What each statement counts besides its instructions.
 const STATEMENT_STEPS: u64 = 10;
-
-/// Less than the memory of one instruction.
-const INSTRUCTION_BYTES: u64 = 16;
 
 /// Receives the result of a statement.
 pub(crate) trait ResultSink {
@@ -259,6 +257,10 @@ impl GuardedConnection {
             else {
                 return Ok(());
             };
+            // One statement has limits of its own.
+            if script.ended > 0 && !kind.is_schema_work() {
+                self.charge_compilation(&statement)?;
+            }
             self.run_statement(&mut statement, &kind, script, sink)?;
             script.ended += 1;
         }
@@ -300,10 +302,19 @@ impl GuardedConnection {
         let writes = !statement.readonly();
         self.admit(statement, kind, script).map_err(|reason| self.refuse(reason))?;
         self.check()?;
-        self.check_program(statement, script)?;
+        if kind.dropped_table.is_some() && !self.guard.lock().has_old_rules {
+            self.without(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, || {
+                self.check_program(statement, script)
+            })?;
+        } else {
+            self.check_program(statement, script)?;
+        }
         let parameters = script.take_parameters(statement).map_err(|reason| self.refuse(reason))?;
         if let Some(table) = &kind.altered_table {
             self.prepare_to_alter(table)?;
+        }
+        if let Some(table) = &kind.indexed_table {
+            self.check_index_size(statement, table)?;
         }
         // Otherwise SQLite would delete the rows that refer to a table which is only being rebuilt.
         if let Some(table) = &kind.dropped_table {
@@ -317,6 +328,7 @@ impl GuardedConnection {
         } else {
             sink.begin(&mut statement.column_names());
         }
+        let outer_search = std::mem::take(&mut self.guard.lock().search);
         let ran = self.in_phase(CallPhase::Running, kind.changes_schema, || {
             let mut rows = statement.query(&*parameters)?;
             while let Some(row) = rows.next()? {
@@ -328,6 +340,7 @@ impl GuardedConnection {
             }
             Ok(())
         });
+        self.guard.lock().search = outer_search;
         if kind.dropped_table.is_some() {
             self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
         }
@@ -371,29 +384,6 @@ impl GuardedConnection {
         guard.outcome.has_written |= !statement.readonly();
         guard.outcome.has_changed_schema |= kind.changes_schema;
         Ok(())
-    }
-
-    /// Refuses a program that is too large for the length of its values.
-    fn check_program(&self, statement: &Statement<'_>, script: &mut SqlScript<'_>) -> Result<()> {
-        let Some(budget) = self.guard.lock().budget().copied() else { return Ok(()) };
-        let Some(max) = budget.program_max() else { return Ok(()) };
-        // The memory may differ between nodes. It only saves counting a last program that must fit.
-        let bytes = statement.get_status(StatementStatus::MemUsed) as u64;
-        if bytes / INSTRUCTION_BYTES <= max && !script.uncounted.contains(';') {
-            return Ok(());
-        }
-        let count = || ffi::count_instructions(&self.raw, script.uncounted);
-        let (instructions, rest) =
-            stacker::grow(STACK_BYTES, || self.in_phase(CallPhase::Store, false, count))?;
-        script.uncounted = rest;
-        if instructions > max {
-            self.guard.lock().refuse_at_limit(format!(
-                "a statement has more than {max} instructions, the limit with rows of up to {} \
-                 bytes: split it",
-                budget.length_max()
-            ));
-        }
-        self.check()
     }
 
     /// SQLite limits the rows that it stores, but not those that it returns.
@@ -457,7 +447,9 @@ impl GuardedConnection {
         drop(guard);
         let done = work().map_err(|error| self.classify(error, changes_schema));
         let mut guard = self.guard.lock();
-        guard.phase = outer;
+        if let CallPhase::Compiling(ticks) = std::mem::replace(&mut guard.phase, outer) {
+            guard.compile_ticks = ticks;
+        }
         self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, guard.length_max())?;
         done
     }

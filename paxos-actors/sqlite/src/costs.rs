@@ -21,6 +21,10 @@ const COPIED_BYTES: u64 = 16;
 
 /// `NEAR` compares all of its phrases again for each occurrence of one of them.
 const NEAR_PHRASES_MAX: usize = 64;
+const USUAL_NEAR_PHRASES: usize = 4;
+
+/// FTS5 reads about this many occurrences from its pages within one tick of SQLite.
+const OCCURRENCES_PER_TICK: u64 = 80_000;
 
 /// What one call needs besides its step.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub(crate) struct Charge {
     pub(crate) work: u64,
     /// Further work that only a query counts. The steps of a command pay for it already.
     pub(crate) query_work: u64,
+    /// The work that can follow from each further tick of the statement.
+    pub(crate) work_per_tick: u64,
     /// The size of a result in progress, which SQLite does not limit.
     pub(crate) buffer_bytes: u64,
     /// Why the call may not run at all.
@@ -93,8 +99,12 @@ pub(crate) fn of_search<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Charge {
         if special.is_some_and(|word| word.eq_ignore_ascii_case(b"reads")) {
             charge.refusal =
                 Some("the search '*reads' is not allowed: it could differ between nodes");
-        } else if longest_near_group(text) > NEAR_PHRASES_MAX {
+        }
+        let near = longest_near_group(text);
+        if near > NEAR_PHRASES_MAX {
             charge.refusal = Some("NEAR may have at most 64 phrases");
+        } else if near > USUAL_NEAR_PHRASES {
+            charge.work_per_tick += 4 * OCCURRENCES_PER_TICK * near as u64;
         }
     }
     charge.work = bytes.saturating_mul(ITEM_WORK + bytes / 2);

@@ -34,6 +34,9 @@ pub(crate) struct CallGuard {
     pub(crate) has_old_rules: bool,
     /// Whether its steps show that the node is alive. A hook that only reads must end soon.
     pub(crate) reports_progress: bool,
+    /// Of the statement that was compiled last.
+    pub(crate) compile_ticks: u64,
+    pub(crate) search: SearchWork,
     pub(crate) purpose: StepPurpose,
     /// The views whose columns have no certain names, in lower case.
     pub(crate) unlisted_views: BTreeSet<String>,
@@ -48,6 +51,14 @@ pub(crate) struct CallGuard {
     /// The row ids that the present statement has written, by table.
     pub(crate) changed: BTreeMap<String, BTreeSet<i64>>,
     pub(crate) outcome: CallOutcome,
+}
+
+/// A costly search first reads the occurrences of its phrases, and then compares them in one step.
+#[derive(Default)]
+pub(crate) struct SearchWork {
+    per_tick: u64,
+    /// For all that the present statement has read.
+    total: u64,
 }
 
 #[derive(Default)]
@@ -183,7 +194,7 @@ impl CallGuard {
             }
             CallPhase::Running => {
                 self.outcome.ticks += 1;
-                self.spend(STEPS_PER_TICK)
+                self.spend(STEPS_PER_TICK) && self.pay_for_search()
             }
         }
     }
@@ -239,6 +250,12 @@ impl CallGuard {
             self.refuse_long_value();
             return false;
         }
+        if charge.work_per_tick > 0 && self.budget().is_some_and(StepBudget::is_trial) {
+            // One tick more or less now exceeds the margin of a trial.
+            self.refuse_at_limit(TOO_COMPLEX.to_owned());
+            return false;
+        }
+        self.search.per_tick = self.search.per_tick.max(charge.work_per_tick);
         let query_work = if self.is_query() { charge.query_work } else { 0 };
         self.spend_pairs(charge.work.saturating_add(query_work))
     }
@@ -266,5 +283,13 @@ impl CallGuard {
 
     pub(crate) fn add_to_digest(&mut self, hash: u64) {
         self.outcome.digest = self.outcome.digest.wrapping_add(hash);
+    }
+
+    /// A query must have the time for all of it, because none of it may be done yet.
+    fn pay_for_search(&mut self) -> bool {
+        let per_tick = self.search.per_tick;
+        self.search.total = self.search.total.saturating_add(per_tick);
+        per_tick == 0
+            || self.spend_pairs(if self.is_query() { self.search.total } else { per_tick })
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rusqlite::{Connection, Result, Row};
+use rusqlite::{Connection, Error, Result, Row};
 
 use crate::authorizer::{RESERVED, may_list_columns};
+use crate::tokens::tokens;
 use crate::values::hash_value;
 
 /// The kinds of columns, as `table_xinfo` reports them. The last two are generated.
@@ -210,6 +211,17 @@ impl StoredTable {
         }
         Ok(self)
     }
+}
+
+/// The names of the tables that SQLite creates for the virtual table with this name and definition.
+/// They depend on its options, so a user's table `notes_content` need not belong to `notes`.
+pub(crate) fn inner_tables(name: &str, definition: &str) -> Result<Vec<String>> {
+    let using = tokens(definition).find(|token| token.is("USING")).ok_or(Error::InvalidQuery)?;
+    let scratch = Connection::open_in_memory()?;
+    scratch
+        .execute(&format!("CREATE VIRTUAL TABLE {RESERVED} {}", &definition[using.start..]), [])?;
+    let tables = "SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage > 0";
+    all(&scratch, tables, |row| Ok(row.get::<_, String>(0)?.replacen(RESERVED, name, 1)))
 }
 
 pub(crate) fn all<T>(

@@ -1,6 +1,9 @@
 //! The temporary triggers of the connection that runs commands.
+//!
+//! Invariant: between two calls, their names and their order follow from the schema alone, because
+//! a command can read `sqlite_temp_master`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::{Connection, Result};
 use twox_hash::XxHash3_128;
@@ -12,23 +15,34 @@ use crate::schema::{Schema, TableKey, all, quoted};
 /// A function takes at most this many columns at once.
 const ARGUMENTS_MAX: usize = 100;
 
-/// What follows the name in the definition of each trigger, by that name.
-type Definitions = BTreeMap<String, String>;
+/// The name of each trigger, and what follows it in its definition.
+type Definitions = Vec<(String, String)>;
 
-/// Drops and creates triggers until they fit the schema.
+/// Creates all triggers anew.
+pub(crate) fn rebuild(connection: &Connection, schema: &Schema) -> Result<()> {
+    remove(connection, None)?;
+    for (name, definition) in [for_digest(schema), against_raw_copies(schema)].concat() {
+        create(connection, &name, &definition)?;
+    }
+    Ok(())
+}
+
+/// Changes as few triggers as possible. The call must end with [`rebuild`].
 pub(crate) fn update(connection: &Connection, schema: &Schema) -> Result<()> {
-    let mut missing = for_digest(schema);
-    missing.append(&mut against_raw_copies(schema));
+    let wanted = for_digest(schema).into_iter().chain(against_raw_copies(schema));
+    let mut missing: BTreeSet<_> = wanted.map(|(_, definition)| definition).collect();
     let present = "SELECT name, sql FROM sqlite_temp_master WHERE type = 'trigger'";
     for (name, sql) in all(connection, present, |row| <(String, String)>::try_from(row))? {
-        if missing.get(&name).is_some_and(|definition| sql.ends_with(definition)) {
-            missing.remove(&name);
-        } else {
+        if !sql
+            .split_once(&name)
+            .is_some_and(|(_, definition)| missing.remove(definition.trim_start()))
+        {
             drop_one(connection, &name)?;
         }
     }
-    for (name, definition) in missing {
-        connection.execute_batch(&format!("CREATE TEMP TRIGGER {name} {definition}"))?;
+    for definition in missing {
+        let name = format!("{RESERVED}_{:032x}", XxHash3_128::oneshot(definition.as_bytes()));
+        create(connection, &name, &definition)?;
     }
     Ok(())
 }
@@ -42,6 +56,10 @@ pub(crate) fn remove(connection: &Connection, only: Option<&str>) -> Result<()> 
         }
     }
     Ok(())
+}
+
+fn create(connection: &Connection, name: &str, definition: &str) -> Result<()> {
+    connection.execute_batch(&format!("CREATE TEMP TRIGGER {name} {definition}"))
 }
 
 fn drop_one(connection: &Connection, name: &str) -> Result<()> {
@@ -69,7 +87,7 @@ fn for_digest(schema: &Schema) -> Definitions {
                 calls += &format!("SELECT {ADD_TO_DIGEST}({number}, '{event}', {keys}, {values});");
             }
             let definition = format!("AFTER {event} ON main.{} BEGIN {calls} END", table.name);
-            definitions.insert(format!("{RESERVED}_{event}_{number}"), definition);
+            definitions.push((format!("{RESERVED}_{event}_{number}"), definition));
         }
     }
     definitions
@@ -78,16 +96,18 @@ fn for_digest(schema: &Schema) -> Definitions {
 /// Between tables of one shape, `INSERT INTO a SELECT * FROM b` copies rows without a check of
 /// their length. SQLite does not do that if the target has a trigger.
 fn against_raw_copies(schema: &Schema) -> Definitions {
-    let mut by_shape: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    for (name, table) in &schema.tables {
-        if table.key != TableKey::WithoutRowId {
-            by_shape.entry(&table.shape).or_default().push(name);
+    let tables = || schema.tables.iter().filter(|(_, table)| table.key != TableKey::WithoutRowId);
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    for (_, table) in tables() {
+        *counts.entry(&table.shape).or_default() += 1;
+    }
+    let mut definitions = Definitions::new();
+    for (number, (name, table)) in tables().enumerate() {
+        if counts[&table.shape] > 1 && !schema.is_inner(name) {
+            let definition =
+                format!("AFTER INSERT ON main.{} WHEN 0 BEGIN SELECT 0; END", table.name);
+            definitions.push((format!("{RESERVED}_copy_{number}"), definition));
         }
     }
-    let targets = by_shape.into_values().filter(|names| names.len() > 1).flatten();
-    let trigger = |table: &str| {
-        let name = format!("{RESERVED}_copy_{:032x}", XxHash3_128::oneshot(table.as_bytes()));
-        (name, format!("AFTER INSERT ON main.{} WHEN 0 BEGIN SELECT 0; END", quoted(table)))
-    };
-    targets.filter(|table| !schema.is_inner(table)).map(trigger).collect()
+    definitions
 }

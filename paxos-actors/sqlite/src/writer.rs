@@ -134,7 +134,7 @@ impl Writer {
         let connection = &self.connection;
         (self.must_empty_caches, self.has_changed_schema) = (true, true);
         connection.empty_caches().map_err(failed)?;
-        triggers::update(&connection.raw, &connection.schema.borrow()).map_err(failed)
+        triggers::rebuild(&connection.raw, &connection.schema.borrow()).map_err(failed)
     }
 
     /// Runs a call as a whole or not at all.
@@ -514,6 +514,7 @@ fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
             "FOREIGN KEY constraint failed: rows refer to a dropped table; delete them first",
         ));
     }
+    connection.order_triggers()?;
     if ffi::violates_deferred_key(&connection.raw) {
         return Err(ServiceRefusal::new("FOREIGN KEY constraint failed"));
     }

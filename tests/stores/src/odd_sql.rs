@@ -89,6 +89,8 @@ pub struct OddSql {
     tables: [String; 3],
     /// The table that `$S` means in the present statement.
     same: usize,
+    /// The further columns of a wide table. Most seeds have few, because many take long.
+    columns: usize,
     earlier: Vec<String>,
 }
 
@@ -98,7 +100,10 @@ impl OddSql {
         let mut random = Random::new(seed);
         let length = [1, 1, 1, 900, 2100, 4090, 17_000][random.below(7) as usize];
         let tables = ["t".to_owned(), "u".to_owned(), "w".repeat(length)];
-        OddSql { random, tables, same: 0, earlier: Vec::new() }
+        let columns = [120, 120, 600, 780, 780, 1990]
+            .get(random.below(30) as usize)
+            .map_or(2, |count| *count);
+        OddSql { random, columns, tables, same: 0, earlier: Vec::new() }
     }
 
     /// The next command. The first ones create tables, and some repeat an earlier one.
@@ -151,7 +156,7 @@ impl OddSql {
             "T" => return self.tables[self.random.below(3) as usize].clone(),
             "L" => return "l".repeat(self.pick(&[300, 1200, 4000, 4100, 20_000, 70_000])),
             "M" => {
-                return list(self.pick(&[1, 1, 120, 600, 780, 1990]), |index| format!("m{index}"));
+                return list(self.columns, |index| format!("m{index}"));
             }
             "R" => return numbers(self.pick(&[3, 3, 40, 400])),
             "P" => return self.pick(&PRAGMAS).to_owned(),

@@ -1,5 +1,7 @@
-//! Runs odd SQL on three stores: one stays warm, one restarts after each command, and one is
-//! imported anew. All must stay alive and equal, and their schema must remain droppable.
+//! Runs odd SQL on three stores: one stays warm, one restarts after each command, and one
+//! imports each new state. All must stay alive and equal, and their schema must remain droppable.
+
+use std::collections::BTreeSet;
 
 use paxos_core::FrameworkVersion;
 
@@ -31,10 +33,14 @@ pub fn check_seed(seed: u64, mut before: impl FnMut(&str)) -> usize {
     };
     let old_commands = if seed % 2 == 1 { COMMANDS / 2 } else { 0 };
     let mut succeeded = 0;
+    let mut states = BTreeSet::new();
+    let mut is_new = |export: Vec<u8>| states.insert(export);
     let mut warm = BareSql::before_switch();
     for _ in 0..old_commands {
         succeeded += usize::from(warm.exec(&next_text()).is_ok());
-        drop_schema(warm.imported());
+        if is_new(warm.export()) {
+            drop_schema(warm.imported());
+        }
     }
     warm.framework = FrameworkVersion::LATEST;
     if seed.is_multiple_of(3) {
@@ -52,9 +58,12 @@ pub fn check_seed(seed: u64, mut before: impl FnMut(&str)) -> usize {
             assert!(other.export() == export, "the {name} store has another state");
         }
         succeeded += usize::from(reply.is_ok());
-        restarted.restart();
-        let imported = importing.imported();
-        drop_schema(std::mem::replace(&mut importing, imported));
+        // The export has committed.
+        restarted.crash();
+        if is_new(export) {
+            let imported = importing.imported();
+            drop_schema(std::mem::replace(&mut importing, imported));
+        }
     }
     drop_schema(warm);
     succeeded

@@ -95,6 +95,7 @@ fn a_call_that_could_take_too_long_is_refused_before_it_runs() {
         format!("x || x || x LIKE '%{}' FROM t", "_".repeat(990)),
         "snippet(f, 0, '[', ']', '', 8) FROM f('ok')".to_owned(),
         "highlight(f, 0, '[', ']') FROM f('ok')".to_owned(),
+        format!("1 FROM f('NEAR({})')", "ok ".repeat(64)),
         format!("1 FROM f('{}')", "no ".repeat(50_000)),
     ] {
         let sql = format!("SELECT {select}");
@@ -108,6 +109,7 @@ fn a_call_that_could_take_too_long_is_refused_before_it_runs() {
     store.refuses(&format!("SELECT 1 FROM f('NEAR({})')", "\")\" a ".repeat(33)), "64 phrases");
     assert_eq!(store.ok(r#"SELECT json_patch(x, '{"k7":1}') ->> 'k7' FROM t"#), "1");
     store.ok("INSERT INTO f VALUES ('a red hen')");
+    assert_eq!(store.ok("SELECT count(*) FROM f('NEAR(a red hen red hen)')"), "1");
     assert_eq!(store.ok("SELECT snippet(f, 0, '[', ']', '', 8) FROM f('red')"), "a [red] hen");
 }
 

@@ -178,3 +178,16 @@ fn the_file_of_a_service_names_its_version_and_gets_the_later_migrations() {
     store.store().read_plain_file(&source, Some(1)).unwrap();
     assert_eq!(store.imported().query("loud".into()).unwrap(), ["A"]);
 }
+
+#[test]
+fn a_table_with_the_name_of_an_inner_one_is_not_left_out() {
+    let clash =
+        "CREATE TABLE notes_content (x); CREATE VIRTUAL TABLE notes USING fts5(x, content='')";
+    assert!(of_dump(clash).err().unwrap().contains("table notes_content: a virtual table"));
+    let mut store = of_dump(
+        "CREATE VIRTUAL TABLE post USING fts5(post_content); INSERT INTO post VALUES ('red');
+         CREATE VIEW v AS WITH a AS (SELECT 1), changes(y) AS (SELECT 2) SELECT y FROM changes;",
+    )
+    .unwrap();
+    assert_eq!(store.ok("SELECT * FROM post('red'), v"), "red 2");
+}

@@ -34,7 +34,7 @@ impl SqlService for Limited {
     }
 
     fn schema_steps_max(caller: AccessContext) -> u64 {
-        if caller.is_admin() { 150_000 } else { 0 }
+        if caller.is_admin() { 200_000 } else { 0 }
     }
 
     fn apply(
@@ -108,11 +108,23 @@ fn the_further_steps_for_a_schema_end_and_their_command_survives_a_rollback() {
     let mut store = BareLimited::new();
     store.identity = "admin/ada";
     let index = |name| format!("CREATE UNIQUE INDEX {name} ON numbers (x);");
-    store.refuses(&["a", "b", "c"].map(index).concat(), "more than 150000 steps");
+    store.refuses(&["a", "b", "c"].map(index).concat(), "more than 200000 steps");
+    store.refuses("CREATE INDEX i ON numbers (x DESC, zeroblob(x * 9)) WHERE x > 0", "4 times");
     store.ok(&index("a"));
     for _ in 0..2 {
         store.refuses("INSERT OR ROLLBACK INTO numbers VALUES (1)", "UNIQUE");
     }
+}
+
+#[test]
+fn a_script_pays_for_large_programs_that_it_hardly_runs() {
+    let mut store = BareLimited::new();
+    store.ok("CREATE TABLE v0 (a)");
+    for level in 0..10 {
+        store.ok(&format!("CREATE VIEW v{} AS SELECT a + a AS a FROM v{level}", level + 1));
+    }
+    store.ok(&"SELECT a FROM v1;".repeat(200));
+    store.refuses(&"SELECT a FROM v10;".repeat(200), "more than 20000 steps");
 }
 
 #[test]

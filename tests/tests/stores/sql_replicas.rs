@@ -122,3 +122,12 @@ fn a_table_that_sqlite_cannot_use_can_be_dropped() {
         "d"
     );
 }
+
+#[test]
+fn the_triggers_of_the_store_show_no_history() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE d (x); CREATE TABLE c (x); CREATE TABLE b (x); CREATE TABLE a (x)");
+    store.ok("DROP TABLE c");
+    let select = "SELECT rowid, * FROM sqlite_temp_master";
+    assert_eq!(store.imported().ok(select), store.ok(select));
+}

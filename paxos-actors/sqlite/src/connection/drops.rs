@@ -6,9 +6,9 @@ use rusqlite::config::DbConfig;
 use super::GuardedConnection;
 use crate::authorizer::StatementKind;
 use crate::guard::CallPhase;
-use crate::schema::quoted;
+use crate::schema::{inner_tables, quoted};
 use crate::script::SqlScript;
-use crate::tokens::{contains, tokens};
+use crate::tokens::tokens;
 
 impl GuardedConnection {
     /// Compiles the next statement of a script.
@@ -46,19 +46,9 @@ impl GuardedConnection {
             "SELECT rowid, name, sql FROM sqlite_master WHERE type = 'table' AND lower(name) = ?";
         let (id, name, sql): (i64, String, String) =
             self.raw.query_row(find, [table], |row| row.try_into())?;
-        let mut inner: Vec<String> = self.schema.borrow().tables.keys().cloned().collect();
-        // A table with external content names it, and does not own it.
-        inner.retain(|inner| {
-            let owner = inner.rsplit_once('_').map_or("", |(owner, _)| owner);
-            let is_protected = || {
-                let error = self.raw.prepare(&format!("DROP TABLE main.{}", quoted(inner))).err();
-                error.is_some_and(|error| error.to_string().contains("may not be dropped"))
-            };
-            owner.eq_ignore_ascii_case(table) && !contains(&sql, inner) && is_protected()
-        });
         self.without(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, || {
-            for inner in inner {
-                self.raw.execute(&format!("DROP TABLE main.{}", quoted(&inner)), [])?;
+            for inner in inner_tables(&name, &sql)? {
+                self.raw.execute(&format!("DROP TABLE IF EXISTS main.{}", quoted(&inner)), [])?;
             }
             let sql = format!("CREATE VIRTUAL TABLE {} USING fts5vocab(t, row)", quoted(&name));
             self.raw.execute_batch("PRAGMA writable_schema = ON")?;
@@ -68,7 +58,11 @@ impl GuardedConnection {
         })
     }
 
-    fn without<T>(&self, option: DbConfig, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(super) fn without<T>(
+        &self,
+        option: DbConfig,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         self.raw.set_db_config(option, false)?;
         let result = work();
         self.raw.set_db_config(option, true).and(result)

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use rusqlite::Result;
+use rusqlite::{Result, Row, Statement};
 
 use super::GuardedConnection;
 use crate::authorizer::{StatementKind, check_column_name};
-use crate::budget::STEPS_PER_TICK;
+use crate::budget::{STEPS_PER_TICK, StepBudget};
 use crate::guard::{CHANGED_ROWS_MAX, CallPhase};
 use crate::schema::{IndexKey, Schema, quoted};
+use crate::tokens::tokens;
 use crate::values::{hash_value, size_in_sql};
 use crate::{schema_rules, triggers};
+
+/// A new index may have this many times the bytes of its table, and a fixed amount more.
+const INDEX_FACTOR: f64 = 4.0;
+const SMALL_INDEX_BYTES: f64 = 40e6;
 
 impl GuardedConnection {
     /// Whether a row has lost its parent, because this call has dropped a table.
@@ -29,6 +34,49 @@ impl GuardedConnection {
             }
         }
         Ok(false)
+    }
+
+    /// Call it at the end of each call that has succeeded.
+    pub(crate) fn order_triggers(&self) -> Result<()> {
+        let guard = self.guard.lock();
+        let is_due = guard.outcome.has_changed_schema && guard.has_additions();
+        drop(guard);
+        if !is_due {
+            return Ok(());
+        }
+        self.check()?;
+        self.in_phase(CallPhase::Store, true, || {
+            triggers::rebuild(&self.raw, &self.schema.borrow())
+        })
+    }
+
+    /// With an extended budget, only the table bounds the size of a new index. An expression can be
+    /// far longer than its row, so this adds up the keys before SQLite writes them.
+    pub(super) fn check_index_size(&self, statement: &Statement<'_>, table: &str) -> Result<()> {
+        if !self.guard.lock().budget().is_some_and(StepBudget::is_extended) {
+            return Ok(());
+        }
+        let Some(table) = self.schema.borrow().tables.get(table).cloned() else { return Ok(()) };
+        let sql = self.text_of(statement)?;
+        let (keys, condition) = index_keys(&sql);
+        let total = |values: &[&str], condition: &str, phase| -> Result<f64> {
+            let totals: Vec<_> =
+                values.iter().map(|value| format!("total(8 + octet_length({value}))")).collect();
+            let select =
+                format!("SELECT {} FROM main.{} {condition}", totals.join(","), table.name);
+            let mut select =
+                self.in_phase(CallPhase::Compiling(0), false, || self.raw.prepare(&select))?;
+            let sum = |row: &Row<'_>| (0..values.len()).map(|index| row.get::<_, f64>(index)).sum();
+            self.in_phase(phase, false, || select.query_row([], sum))
+        };
+        let excess = total(&keys, condition, CallPhase::Running)? - SMALL_INDEX_BYTES;
+        let columns: Vec<_> = table.stored.iter().map(String::as_str).collect();
+        if excess > 0.0 && excess > INDEX_FACTOR * total(&columns, "", CallPhase::Store)? {
+            let reason =
+                format!("an index may have at most {INDEX_FACTOR} times the size of its table");
+            return Err(self.refuse(reason));
+        }
+        Ok(())
     }
 
     pub(super) fn prepare_to_alter(&self, table: &str) -> Result<()> {
@@ -53,6 +101,9 @@ impl GuardedConnection {
             let compiled = self.in_phase(CallPhase::Compiling(0), false, || self.raw.prepare(&sql));
             if let Some(reason) = &mut self.guard.lock().outcome.violation {
                 *reason = format!("the view {view} cannot be used, so drop it first: {reason}");
+            }
+            if let Ok(select) = &compiled {
+                self.charge_compilation(select)?;
             }
             self.check()?;
             let is_certain = |name: &str| check_column_name(name).is_ok();
@@ -119,11 +170,9 @@ impl GuardedConnection {
                 self.note_rows_of_new_tables(&schema, &earlier)?;
                 self.count_new_indexes(&schema, &earlier)?;
             }
-            // This expires the statements of virtual tables, which changes their count of steps.
-            if has_old_count {
-                triggers::remove(&self.raw, None)?;
-            }
-            triggers::update(&self.raw, &schema).map(|()| problem)
+            // A rebuild expires the statements of virtual tables, which changes their count of steps.
+            let adapt = if has_old_count { triggers::rebuild } else { triggers::update };
+            adapt(&self.raw, &schema).map(|()| problem)
         });
         self.forget_statements();
         problem
@@ -139,4 +188,26 @@ impl GuardedConnection {
         self.in_phase(CallPhase::Running, false, || statement.exists([]).map(drop))
             .map_err(|error| self.refuse(error.to_string()))
     }
+}
+
+/// The keys of a valid `CREATE INDEX` without their order, and the text after them.
+fn index_keys(sql: &str) -> (Vec<&str>, &str) {
+    let mut keys = Vec::new();
+    let mut key = 0..0;
+    let mut depth = 0;
+    for token in tokens(sql) {
+        if depth == 1 && token.is_any(&[",", ")"]) {
+            keys.push(&sql[key]);
+            key = token.end()..token.end();
+            if token.is(")") {
+                return (keys, &sql[token.end()..]);
+            }
+        } else if depth == 0 {
+            key = token.end()..token.end();
+        } else if key.is_empty() || !token.is_any(&["ASC", "DESC"]) {
+            key.end = token.end();
+        }
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+    }
+    (keys, "")
 }

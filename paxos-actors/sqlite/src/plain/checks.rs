@@ -11,7 +11,7 @@ use crate::budget::{StepBudget, VALUE_MAX};
 use crate::catalog::FunctionClass;
 use crate::errors::message;
 use crate::schema::{PLAIN, all, quoted};
-use crate::tokens::tokens;
+use crate::tokens::{SqlToken, tokens};
 use crate::writer::Writer;
 
 const DATE_FUNCTIONS: [&str; 6] =
@@ -38,7 +38,9 @@ pub(super) fn check_use(
                 || reason.contains("collation");
             let is_listed_elsewhere =
                 reason.contains("local time") || lacks_objects && reason.contains("no such table");
-            if has_worked && !is_listed_elsewhere {
+            if has_worked && reason == format!("table {} may not be modified", object.name) {
+                problems.add(object, "a virtual table reserves this name: rename one of them");
+            } else if has_worked && !is_listed_elsewhere {
                 problems.add(format_args!("{object}, or one of its triggers"), reason);
             }
         }
@@ -76,7 +78,7 @@ fn is_about_unknown_name(reason: &str) -> bool {
 fn uses_of(source: &Connection, object: &SourceObject) -> Vec<String> {
     let name = quoted(&object.name);
     // A full-text table compiles the read of its content at the first row. A view may never end.
-    let limit = u8::from(object.sql.starts_with("CREATE VIRTUAL"));
+    let limit = u8::from(object.is_virtual_table());
     let mut uses =
         vec![format!("SELECT 1 FROM {name} LIMIT {limit}"), format!("DELETE FROM {name} WHERE 0")];
     let columns = all(source, &format!("PRAGMA table_xinfo({name})"), |row| {
@@ -103,11 +105,9 @@ fn check_calls(object: &SourceObject, problems: &mut FileProblems) {
         } else if token.is(")") {
             callers.pop();
         }
-        let names_object =
-            before.is_any(&["TABLE", "VIEW", "INTO", "ON", "REFERENCES", "WITH", "."]);
         if next.is("(")
-            && !names_object
             && FunctionClass::of(token.text) == Some(FunctionClass::Refused)
+            && !names_table(before, &object.sql[next.start..])
         {
             let name = token.text;
             problems.add(object, format!("{name}() is not allowed: it could differ between nodes"));
@@ -120,6 +120,13 @@ fn check_calls(object: &SourceObject, problems: &mut FileProblems) {
             problems.add(object, format!("{} is not allowed: time zones differ", token.text));
         }
     }
+}
+
+/// Whether a name between this token and this text, which begins with a parenthesis, is no call.
+fn names_table(before: SqlToken<'_>, rest: &str) -> bool {
+    let after: Vec<_> = tokens(rest).skip_while(|token| !token.is(")")).skip(1).take(2).collect();
+    let is_in_with = matches!(after[..], [first, second] if first.is("AS") && second.is_any(&["(", "NOT", "MATERIALIZED"]));
+    is_in_with || before.is_any(&["TABLE", "VIEW", "INTO", "ON", "REFERENCES", "."])
 }
 
 /// Damaged pages, and rows that violate a type or a constraint of their own.

@@ -18,7 +18,8 @@ use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::loader::RowLoader;
 use crate::math;
-use crate::schema::all;
+use crate::schema::{all, inner_tables};
+use crate::tokens::tokens;
 use crate::values::values_of;
 use crate::writer::Writer;
 
@@ -80,19 +81,21 @@ fn open(file: &Path, flags: OpenFlags) -> Result<Connection> {
 
 /// In the order of their creation, without those that SQLite creates by itself.
 fn objects_of(source: &Connection) -> Result<Vec<SourceObject>> {
-    // SQLite also calls the external content of `notes` a shadow, if its name is `notes_content`.
-    let objects = r"
-        SELECT type, name, tbl_name, sql FROM sqlite_master AS object
-        WHERE name NOT LIKE 'sqlite\_%' ESCAPE '\' AND (
-            type != 'table'
-            OR name NOT IN (SELECT name FROM pragma_table_list WHERE type = 'shadow')
-            OR EXISTS (SELECT 1 FROM sqlite_master AS owner
-                WHERE owner.name || '_content' = object.name AND instr(owner.sql, object.name)))
-        ORDER BY rowid";
-    all(source, objects, |row| {
+    let select = r"SELECT type, name, tbl_name, sql FROM sqlite_master
+                   WHERE name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY rowid";
+    let mut objects = all(source, select, |row| {
         let (kind, name, table, sql) = row.try_into()?;
         Ok(SourceObject { kind, name, table, sql })
-    })
+    })?;
+    // A virtual table that cannot be created is reported later.
+    let inner: Vec<_> = objects
+        .iter()
+        .filter(|object| object.is_virtual_table())
+        .flat_map(|object| inner_tables(&object.name, &object.sql).unwrap_or_default())
+        .collect();
+    let is_inner = |name: &str| inner.iter().any(|inner| inner.eq_ignore_ascii_case(name));
+    objects.retain(|object| object.kind != "table" || !is_inner(&object.name));
+    Ok(objects)
 }
 
 /// Returns the objects that the rules of the store allow.
@@ -135,6 +138,12 @@ fn copy_rows(source: &Connection, store: &Path) -> io::Result<()> {
         }
         Ok(())
     })
+}
+
+impl SourceObject {
+    fn is_virtual_table(&self) -> bool {
+        tokens(&self.sql).nth(1).is_some_and(|token| token.is("VIRTUAL"))
+    }
 }
 
 impl std::fmt::Display for SourceObject {
