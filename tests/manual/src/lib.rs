@@ -98,6 +98,8 @@ mod pages {
     mod services {}
     #[doc = include_str!("../../../docs/build/testkit.md")]
     mod testkit {}
+    #[doc = include_str!("../../../docs/operate/moving-data.md")]
+    mod moving_data {}
     #[doc = include_str!("../../../docs/reference/elections.md")]
     mod elections {}
     #[doc = include_str!("../../../docs/reference/first-release.md")]
