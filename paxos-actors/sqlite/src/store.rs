@@ -20,6 +20,7 @@ use crate::ffi::LongWork;
 use crate::guard::CallGuard;
 use crate::plain::{self, invalid};
 use crate::readers::Readers;
+use crate::schema::Schema;
 use crate::service::SqlService;
 use crate::sql::{SqlReader, SqlTransaction};
 use crate::writer::{CallSize, Writer};
@@ -87,21 +88,29 @@ impl<S: SqlService> SqlStore<S> {
         items: impl IntoIterator<Item = T>,
         mut write: impl FnMut(&SqlTransaction<'_>, T) -> Result<(), ServiceRefusal>,
     ) -> io::Result<()> {
-        self.migrate_offline()?;
+        self.migrate_offline(S::VERSION)?;
         Ok(self.writer.get_mut().run_offline(None, |transaction| {
             items.into_iter().try_for_each(|item| write(transaction, item))
         })??)
     }
 
-    fn migrate_offline(&mut self) -> io::Result<()> {
+    fn migrate_offline(&mut self, last: u32) -> io::Result<()> {
         let writer = self.writer.get_mut();
-        for to in writer.position.version + 1..=S::VERSION {
+        for to in writer.position.version + 1..=last {
             writer.run_offline(None, |transaction| S::migrate(transaction, to))?.map_err(
                 |refusal| invalid(format_args!("the migration to version {to} fails: {refusal}")),
             )?;
             writer.position.version = to;
         }
         Ok(())
+    }
+
+    /// Runs the migrations up to a version in another, empty database.
+    fn schema_of(&self, version: u32) -> io::Result<Schema> {
+        let folder = tempfile::tempdir_in(self.readers.file.with_file_name(""))?;
+        let (mut store, _) = Self::open(&SqlConfig::default(), folder.path())?;
+        store.migrate_offline(version)?;
+        Ok(store.writer.get_mut().connection.schema.take())
     }
 
     fn version(&self) -> u32 {
@@ -308,10 +317,11 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
                  {newest}"
             ))
         })?;
+        let expected = self.schema_of(version)?;
         let writer = self.writer.get_mut();
-        plain::read(file, writer, &self.readers.file)?;
+        plain::read(file, &expected, writer, &self.readers.file)?;
         writer.position.version = version;
-        self.migrate_offline()
+        self.migrate_offline(S::VERSION)
     }
 
     fn write_plain_file(self, file: &Path) -> io::Result<()> {

@@ -158,6 +158,7 @@ fn a_dump_moves_in_whole_or_not_at_all() {
         (format!("{start}CREATE TABLE t (x COLLATE own);COMMIT;"), "line 3: no such collation"),
         (format!("{tables}ATTACH '{}' AS o", other.display()), "attached"),
         (format!("{tables}\nDELETE FROM c \0 WHERE 0;"), "line 2 has other bytes"),
+        ("PRAGMA foreign_keys=OFF;".to_owned(), "a complete dump"),
         ("name,age\nAda,36\n".to_owned(), "neither a backup"),
     ] {
         let error = of_dump(text).err().unwrap();
@@ -175,6 +176,8 @@ fn the_file_of_a_service_names_its_version_and_gets_the_later_migrations() {
         let error = store.store().read_plain_file(&source, version).unwrap_err();
         assert!(error.to_string().contains("--schema-version, from 1 to 2"), "{error}");
     }
+    let error = BareStore::<SqlStore<Notes<2>>>::empty().store().read_plain_file(&source, Some(2));
+    assert!(error.unwrap_err().to_string().contains("that version has \"loud\""));
     store.store().read_plain_file(&source, Some(1)).unwrap();
     assert_eq!(store.imported().query("loud".into()).unwrap(), ["A"]);
 }
@@ -190,4 +193,14 @@ fn a_table_with_the_name_of_an_inner_one_is_not_left_out() {
     )
     .unwrap();
     assert_eq!(store.ok("SELECT * FROM post('red'), v"), "red 2");
+}
+
+#[test]
+fn a_file_without_its_end_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    let bytes = fs::read(file_with(home.path(), "CREATE TABLE t AS SELECT 1000351")).unwrap();
+    for length in [16, 4096, bytes.len() - 1] {
+        let error = of_dump(&bytes[..length]).err().unwrap();
+        assert!(error.contains("incomplete"), "{error}");
+    }
 }

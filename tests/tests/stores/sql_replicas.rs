@@ -116,6 +116,8 @@ fn a_table_that_sqlite_cannot_use_can_be_dropped() {
     store.refuses("DROP TABLE rank; SELECT wrong", "no such column");
     assert!(store.export() == before);
     store.ok("DROP TABLE main.[Rank]");
+    store.ok("CREATE TABLE f_content (x); CREATE VIRTUAL TABLE f USING fts5(x, content = '')");
+    store.ok("DROP TABLE f; DROP TABLE f_content");
     store.ok("DROP TABLE p; DROP TABLE c");
     assert_eq!(
         store.imported().ok("SELECT name FROM sqlite_master WHERE name NOT LIKE 'pax%'"),

@@ -28,6 +28,9 @@ impl GuardedConnection {
             if is_virtual {
                 self.guard.lock().outcome.has_changed_schema = true;
                 self.in_phase(CallPhase::Store, true, || self.replace_virtual_table(&table))?;
+            } else if self.guard.lock().outcome.has_changed_schema {
+                // SQLite may still protect the table for a virtual one that this call has dropped.
+                self.in_phase(CallPhase::Store, true, || self.empty_caches())?;
             }
             self.compile(prepare)
         };

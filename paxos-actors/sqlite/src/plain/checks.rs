@@ -10,7 +10,7 @@ use super::problems::FileProblems;
 use crate::budget::{StepBudget, VALUE_MAX};
 use crate::catalog::FunctionClass;
 use crate::errors::message;
-use crate::schema::{PLAIN, all, quoted};
+use crate::schema::{PLAIN, Schema, all, quoted};
 use crate::tokens::{SqlToken, tokens};
 use crate::writer::Writer;
 
@@ -69,6 +69,26 @@ pub(super) fn check_rows(
             }
         }
     }
+}
+
+/// Finds the tables and columns that the migrations create, and that the source lacks.
+pub(super) fn check_version(source: &Connection, expected: &Schema, problems: &mut FileProblems) {
+    for (name, table) in expected.tables.iter().filter(|(name, _)| !expected.is_inner(name)) {
+        let present = columns_of(source, &table.name).unwrap_or_default();
+        let mut missing = table.stored.clone();
+        missing
+            .retain(|column| !present.iter().any(|name| quoted(name).eq_ignore_ascii_case(column)));
+        if !missing.is_empty() {
+            let what =
+                if present.is_empty() { "this table".to_owned() } else { missing.join(", ") };
+            let reason = format!("the schema of that version has {what}: check --schema-version");
+            problems.add(format_args!("table {name}"), reason);
+        }
+    }
+}
+
+fn columns_of(source: &Connection, table: &str) -> Result<Vec<String>> {
+    all(source, &format!("PRAGMA table_xinfo({table})"), |row| row.get("name"))
 }
 
 fn is_about_unknown_name(reason: &str) -> bool {
@@ -131,9 +151,11 @@ fn names_table(before: SqlToken<'_>, rest: &str) -> bool {
 
 /// Damaged pages, and rows that violate a type or a constraint of their own.
 fn broken_rows(source: &Connection, table: &str) -> Result<Vec<String>> {
-    let mut found = all(source, &format!("PRAGMA quick_check({table})"), |row| row.get(0))?;
-    found.retain(|line| line != "ok");
-    Ok(found)
+    let found: Vec<String> =
+        all(source, &format!("PRAGMA quick_check({table})"), |row| row.get(0))?;
+    let damage = "its pages are damaged; see PRAGMA integrity_check";
+    let shortened = |line: String| if line.starts_with("***") { damage.to_owned() } else { line };
+    Ok(found.into_iter().filter(|line| line != "ok").map(shortened).collect())
 }
 
 fn orphans(source: &Connection, table: &str) -> Result<Vec<String>> {
@@ -150,8 +172,7 @@ fn orphans(source: &Connection, table: &str) -> Result<Vec<String>> {
 
 fn last_row_id(source: &Connection, table: &str) -> Result<Vec<String>> {
     let last = i64::MAX;
-    let columns: Vec<String> =
-        all(source, &format!("PRAGMA table_xinfo({table})"), |row| row.get("name"))?;
+    let columns = columns_of(source, table)?;
     let is_free = |alias: &&str| !columns.iter().any(|name| name.eq_ignore_ascii_case(alias));
     // The statement does not compile for a table without row ids.
     if let Some(alias) = ["rowid", "_rowid_", "oid"].into_iter().find(is_free)

@@ -60,9 +60,7 @@ pub(super) fn run(
         }
     }
     if !run.has_statement {
-        return Err(invalid(
-            "it is neither a backup, nor a SQLite file, nor a text with valid SQL",
-        ));
+        return Err(invalid("it is neither a backup, nor a SQLite file, nor a complete dump"));
     }
     if !connection.is_autocommit() {
         run.problems.add(format_args!("line {line}"), "the dump is incomplete: it has no COMMIT");
@@ -81,7 +79,7 @@ impl DumpRun<'_> {
         let reason = match run_to_end(self.connection, sql) {
             Ok(()) if is("ROLLBACK") => "sqlite3 ends a dump so if it has met errors".to_owned(),
             Ok(()) => {
-                self.has_statement = true;
+                self.has_statement |= !is("PRAGMA");
                 return Ok(());
             }
             Err(error) => match error.sqlite_error_code() {

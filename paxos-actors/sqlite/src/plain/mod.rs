@@ -8,8 +8,9 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use paxos_core::encoding::marks::printable;
 use rusqlite::limits::Limit;
-use rusqlite::{Connection, OpenFlags, Result};
+use rusqlite::{Connection, ErrorCode, OpenFlags, Result};
 
 use self::problems::FileProblems;
 pub(crate) use self::problems::invalid;
@@ -18,12 +19,13 @@ use crate::errors::failed;
 use crate::ffi::LongWork;
 use crate::loader::RowLoader;
 use crate::math;
-use crate::schema::{all, inner_tables};
+use crate::schema::{Schema, all, inner_tables};
 use crate::tokens::tokens;
 use crate::values::values_of;
 use crate::writer::Writer;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
+const HEADER_BYTES: u64 = 100;
 
 /// A table, an index, a view or a trigger of the source.
 struct SourceObject {
@@ -34,27 +36,36 @@ struct SourceObject {
     sql: String,
 }
 
-/// Copies a SQLite file or a dump into the new store of `writer`, whose database is `store`.
-pub(crate) fn read(file: &Path, writer: &mut Writer, store: &Path) -> io::Result<()> {
+/// Copies a SQLite file or a dump into the new store of `writer`, whose database is `store`. It
+/// must have the tables and columns of `expected`.
+pub(crate) fn read(
+    file: &Path,
+    expected: &Schema,
+    writer: &mut Writer,
+    store: &Path,
+) -> io::Result<()> {
     let _work = LongWork::on(store);
     let mut problems = FileProblems::default();
     let mut start = Vec::new();
-    File::open(file)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    File::open(file)?.take(HEADER_BYTES).read_to_end(&mut start)?;
     let folder = tempfile::tempdir_in(store.with_file_name(""))?;
     stacker::grow(STACK_BYTES, || {
         let mut path = std::path::absolute(file)?;
-        if start != MAGIC {
+        if start.starts_with(MAGIC) {
+            check_length(&start, file.metadata()?.len())?;
+        } else {
             path = folder.path().join("dump.sqlite");
             let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
             dump::run(file, &open(&path, flags).map_err(failed)?, &mut problems)?;
         }
-        let source = open(&path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(failed)?;
+        let source = open(&path, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(unreadable)?;
         // Another program may still write to the file. All reads see one of its commits.
         source.execute_batch("BEGIN").map_err(failed)?;
-        let objects = objects_of(&source).map_err(failed)?;
+        let objects = objects_of(&source).map_err(unreadable)?;
         let created = create_schema(&objects, writer, &mut problems)?;
         checks::check_use(&source, &created, writer, &mut problems)?;
         checks::check_rows(&source, &objects, &mut problems);
+        checks::check_version(&source, expected, &mut problems);
         problems.into_result()?;
         copy_rows(&source, store)
     })?;
@@ -68,6 +79,28 @@ pub(crate) fn write(store: &Path, file: &Path) -> io::Result<()> {
     connection.execute_batch(plain).map_err(failed)?;
     connection.close().map_err(|(_, error)| failed(error))?;
     fs::rename(store, file)
+}
+
+/// SQLite reads the missing end of a last page as zeros, and reports nothing.
+fn check_length(header: &[u8], length: u64) -> io::Result<()> {
+    let page_bytes = match header[MAGIC.len()..] {
+        [0, 1, ..] => 1 << 16,
+        [high, low, ..] => u16::from_be_bytes([high, low]).into(),
+        _ => 0,
+    };
+    if !length.is_multiple_of(page_bytes) {
+        return Err(invalid("the file is incomplete: it ends within a page"));
+    }
+    Ok(())
+}
+
+fn unreadable(error: rusqlite::Error) -> io::Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
+            invalid(format_args!("the file is damaged or incomplete: {}", printable(error)))
+        }
+        _ => failed(error),
+    }
 }
 
 /// A connection without the rules of the store. It can reach no other file.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use paxos_actors::internal::write_plain_file;
 use paxos_core::StateMachine;
+use paxos_core::service::replica::service_of_snapshot;
 use serde::Serialize;
 use tempfile::TempPath;
 
@@ -45,6 +46,7 @@ pub(crate) struct ExportCommand {
 struct WrittenFile {
     slot: u64,
     bytes: u64,
+    schema_version: u32,
 }
 
 impl ExportCommand {
@@ -56,6 +58,12 @@ impl ExportCommand {
             Some(backup) => read_state::<S>(backup, self.until, scratch, output)?,
             None => self.download::<S>(scratch, output)?,
         };
+        if content.export_offset.is_none() {
+            let text =
+                "the backup has a state in memory: restore it first, and export that cluster";
+            return Err(Fault::usage(text).into());
+        }
+        let (_, schema_version) = service_of_snapshot(&content.state)?;
         let name = self.file.display();
         let progress = Progress::start(output, format!("writing {name}"), None);
         let unfinished = scratch.join("plain");
@@ -65,8 +73,10 @@ impl ExportCommand {
             .map_err(|error| Fault::new(Exit::Disk, format!("cannot write {name}: {error}")))?;
         drop(progress);
         let slot = manifest.slot;
-        let text = format!("{name}: everything up to slot {slot}, {bytes} bytes");
-        output.result(text, &WrittenFile { slot, bytes })?;
+        let text = format!(
+            "{name}: everything up to slot {slot}, {bytes} bytes, schema version {schema_version}"
+        );
+        output.result(text, &WrittenFile { slot, bytes, schema_version })?;
         Ok(Exit::Done)
     }
 

@@ -9,13 +9,21 @@ use paxos_core::{ClusterId, StateMachine};
 
 use super::files::{COMPRESSED, CheckedBackup, STATE};
 use crate::cli::exit::{Exit, Fault};
+use crate::cli::output::Output;
 
 /// Where a header of tar has its checksum, as octal digits. A zero or a space ends them.
 const TAR_CHECKSUM: std::ops::Range<usize> = 148..156;
 
+/// In the header of SQLite, this follows the size of a page.
+const WAL_MODE: u8 = 2;
+
 /// The plain file that an argument of `restore` means; `None` if it means a backup. The content of
 /// stdin is copied into the folder `scratch`.
-pub(super) fn find(argument: &Path, scratch: &Path) -> Result<Option<PathBuf>, Fault> {
+pub(super) fn find(
+    argument: &Path,
+    scratch: &Path,
+    output: &Output,
+) -> Result<Option<PathBuf>, Fault> {
     let find = || -> io::Result<_> {
         if argument.as_os_str() != "-" {
             let is_snapshot = argument.extension().is_some_and(|extension| extension == "snap");
@@ -27,6 +35,12 @@ pub(super) fn find(argument: &Path, scratch: &Path) -> Result<Option<PathBuf>, F
         let mut stdin = io::stdin().lock();
         if stdin.is_terminal() || is_archive(stdin.fill_buf()?) {
             return Ok(None);
+        }
+        if let Some([_, _, WAL_MODE, ..]) = stdin.fill_buf()?.strip_prefix(b"SQLite format 3\0") {
+            output.message(
+                "warning: if this database has a file that ends with -wal, its newest rows are \
+                 missing: name the database instead of -",
+            );
         }
         let copy = scratch.join("stdin");
         io::copy(&mut stdin, &mut File::create(&copy)?)?;

@@ -116,7 +116,7 @@ impl RestoreCommand {
     ) -> anyhow::Result<(CheckedBackup, String)> {
         if S::HAS_PLAIN_FILES
             && self.until.is_none()
-            && let Some(file) = plain_file::find(&self.backup, scratch)?
+            && let Some(file) = plain_file::find(&self.backup, scratch, output)?
         {
             let _progress = Progress::start(output, "reading the database".to_owned(), None);
             let backup = plain_file::read::<S>(&file, self.schema_version, scratch)?;
