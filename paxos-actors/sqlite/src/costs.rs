@@ -23,6 +23,9 @@ const COPIED_BYTES: u64 = 16;
 const NEAR_PHRASES_MAX: usize = 64;
 const USUAL_NEAR_PHRASES: usize = 4;
 
+/// A longer phrase can read the occurrences of one term many times.
+const USUAL_PHRASE_BYTES: usize = 64;
+
 /// FTS5 reads about this many occurrences from its pages within one tick of SQLite.
 const OCCURRENCES_PER_TICK: u64 = 80_000;
 
@@ -105,6 +108,8 @@ pub(crate) fn of_search<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Charge {
             charge.refusal = Some("NEAR may have at most 64 phrases");
         } else if near > USUAL_NEAR_PHRASES {
             charge.work_per_tick += 4 * OCCURRENCES_PER_TICK * near as u64;
+        } else if has_long_phrase(text) {
+            charge.work_per_tick += 4 * OCCURRENCES_PER_TICK;
         }
     }
     charge.work = bytes.saturating_mul(ITEM_WORK + bytes / 2);
@@ -169,6 +174,19 @@ fn work_of_patch(target: FunctionArgument<'_>, patch: FunctionArgument<'_>) -> u
     let comparisons = if has_escapes { 2 * bytes } else { bytes / COPIED_BYTES };
     let keys = patch.keys();
     keys.saturating_mul(VISIT_WORK * (target.keys() + keys / 2) + comparisons)
+}
+
+/// A phrase ends at a space outside of quotes, unless `+` continues it.
+fn has_long_phrase(search: &[u8]) -> bool {
+    if search.contains(&b'+') {
+        return search.len() > USUAL_PHRASE_BYTES;
+    }
+    let mut is_quoted = false;
+    let mut phrases = search.split(|byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted && byte.is_ascii_whitespace()
+    });
+    phrases.any(|phrase| phrase.len() > USUAL_PHRASE_BYTES)
 }
 
 /// The most words and quoted texts between a `NEAR` and the next closing parenthesis.
