@@ -100,9 +100,8 @@ impl ChunkSender {
         if end.is_none() && self.router.load.snapshot_damage.needs_repair() {
             response = Response::Refused(Refused::Busy);
         } else if let Some(snapshot) = found.cloned() {
-            let bytes = snapshot.bytes.saturating_sub(offset).min(CHUNK_BYTES);
             let read =
-                snapshots.read_for_backup(&snapshot, offset, bytes, caller.replies.version());
+                snapshots.read_for_backup(&snapshot, offset, CHUNK_BYTES, caller.replies.version());
             if let Some((snapshot, chunk)) = read? {
                 response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };
             }

@@ -32,6 +32,7 @@ impl Snapshots {
         reader: FrameworkVersion,
     ) -> Result<Option<(Manifest, Vec<u8>)>, SnapshotError> {
         if reader == FrameworkVersion::LATEST || !self.stored.contains(snapshot) {
+            let bytes = bytes.min(snapshot.bytes.saturating_sub(offset));
             let chunk = self.read_chunk(snapshot, offset, bytes)?;
             return Ok(chunk.map(|chunk| (snapshot.clone(), chunk)));
         }
