@@ -1,8 +1,8 @@
 //! Fills the empty tables of a new database with rows that another database has stored.
 //!
 //! SQLite can hold a table for which no `INSERT` compiles, and rows that it would not insert. So
-//! each table gets as few rules as possible while it is filled. Its indexes are built afterwards, by
-//! sorting, which also keeps the time in proportion to the size.
+//! each table gets as few rules as possible while it is filled. Its indexes are built afterwards,
+//! by sorting, which also keeps the time in proportion to the size.
 
 use std::io;
 use std::path::Path;
@@ -93,7 +93,8 @@ impl RowLoader {
             let bare = bare_definition(raw, table)?;
             // An index without a definition belongs to a constraint of its table.
             let hide = "DELETE FROM sqlite_master \
-                        WHERE type = 'index' AND tbl_name = ? COLLATE NOCASE AND (? OR sql NOTNULL)";
+                        WHERE type = 'index' AND tbl_name = ? COLLATE NOCASE \
+                        AND (? OR sql NOTNULL)";
             raw.execute(hide, (&name, bare.is_some()))?;
             let sql = bare.unwrap_or(sql);
             raw.execute("UPDATE sqlite_master SET sql = ? WHERE rowid = ?", (sql, id))?;

@@ -216,7 +216,7 @@ impl Writer {
         read: impl Fn(&SqlReader<'_>) -> Result<T, ServiceRefusal>,
     ) -> io::Result<Result<T, ServiceRefusal>> {
         self.restore_uncommitted()?;
-        // Adding the functions empties the caches, so they are added only for a hook that needs them.
+        // Adding the functions empties the caches, so only a hook that needs them gets them.
         let (result, mut outcome) = self.call_reader(guard(), &read);
         let result = if outcome.lacks_function && !self.has_math {
             self.read(guard(), &read)

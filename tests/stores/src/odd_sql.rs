@@ -191,8 +191,8 @@ impl OddSql {
             "Q" => "'red';'red';'r* OR fox';'NEAR(red fox)';'*id';'*reads';$V",
             // Values and expressions.
             "V" => {
-                "0;1;2;40;-1.5;1.0;9e999;9223372036854775807;NULL;CAST(NULL AS INT);'';'1';'A ';'a';\
-                 'red hen';'%a%';'now';'$$.a';'{\"a\":[1,{}]}';x'00ff';'$L';zeroblob(5000);\
+                "0;1;2;40;-1.5;1.0;9e999;9223372036854775807;NULL;CAST(NULL AS INT);'';'1';'A ';\
+                 'a';'red hen';'%a%';'now';'$$.a';'{\"a\":[1,{}]}';x'00ff';'$L';zeroblob(5000);\
                  CAST(x'ff00' AS TEXT);json('[1]');'bm25(2)'"
             }
             "E" => {

@@ -17,7 +17,8 @@ use crate::bare_store::{BareSql, BareStore, shown};
 use crate::sql_services::Notes;
 
 const LIBRARY: &str = "
-    CREATE TABLE books (id INTEGER PRIMARY KEY AUTOINCREMENT, shelf REFERENCES shelves, title UNIQUE);
+    CREATE TABLE books (id INTEGER PRIMARY KEY AUTOINCREMENT, shelf REFERENCES shelves,
+        title UNIQUE);
     CREATE TABLE shelves (name TEXT COLLATE NOCASE PRIMARY KEY, size AS (length(name)) STORED)
         WITHOUT ROWID;
     CREATE TABLE log (what REAL); CREATE INDEX late ON log (what + 1) WHERE what > 1;
@@ -25,7 +26,8 @@ const LIBRARY: &str = "
     CREATE VIRTUAL TABLE boxes USING rtree(id, low, high); INSERT INTO boxes VALUES (1, 2, 3);
     CREATE VIEW titles AS SELECT title FROM books;
     CREATE TRIGGER added AFTER INSERT ON books BEGIN
-        INSERT INTO words (rowid, title) VALUES (new.id, new.title); INSERT INTO log VALUES (new.id);
+        INSERT INTO words (rowid, title) VALUES (new.id, new.title);
+        INSERT INTO log VALUES (new.id);
     END;
     INSERT INTO shelves VALUES ('top');
     INSERT INTO books (shelf, title) VALUES ('top', 'red fox'), ('TOP', x'00ff'), (NULL, 'gone');

@@ -170,7 +170,7 @@ impl GuardedConnection {
                 self.note_rows_of_new_tables(&schema, &earlier)?;
                 self.count_new_indexes(&schema, &earlier)?;
             }
-            // A rebuild expires the statements of virtual tables, which changes their count of steps.
+            // A rebuild expires the statements of virtual tables, which changes their steps.
             let adapt = if has_old_count { triggers::rebuild } else { triggers::update };
             adapt(&self.raw, &schema).map(|()| problem)
         });

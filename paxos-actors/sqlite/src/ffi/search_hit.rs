@@ -17,7 +17,7 @@ pub(super) struct SearchHit<'a> {
 macro_rules! call {
     ($hit:ident.$method:ident($($argument:expr),*)) => {{
         let method = $hit.api.$method.expect("SQLite has all methods of its API");
-        // SAFETY: the cursor is valid, and each pointer is to a variable of the type for its result.
+        // SAFETY: the cursor is valid, and each pointer is to a variable of the right type.
         unsafe { method($hit.cursor, $($argument),*) }
     }};
 }

@@ -145,7 +145,10 @@ fn check_calls(object: &SourceObject, problems: &mut FileProblems) {
 /// Whether a name between this token and this text, which begins with a parenthesis, is no call.
 fn names_table(before: SqlToken<'_>, rest: &str) -> bool {
     let after: Vec<_> = tokens(rest).skip_while(|token| !token.is(")")).skip(1).take(2).collect();
-    let is_in_with = matches!(after[..], [first, second] if first.is("AS") && second.is_any(&["(", "NOT", "MATERIALIZED"]));
+    let is_in_with = match after[..] {
+        [first, second] => first.is("AS") && second.is_any(&["(", "NOT", "MATERIALIZED"]),
+        _ => false,
+    };
     is_in_with || before.is_any(&["TABLE", "VIEW", "INTO", "ON", "REFERENCES", "."])
 }
 

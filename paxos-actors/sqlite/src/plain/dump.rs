@@ -1,4 +1,4 @@
-//! Runs a text as `sqlite3 .dump` writes it, in a temporary database without the rules of the store.
+//! Runs the output of `sqlite3 .dump` in a temporary database without the rules of the store.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -156,7 +156,8 @@ fn cases_of_table(name: &str, size: usize) -> Vec<Case> {
         "rtree" | "rtree_i32" => {
             let rows = numbers(size / 100);
             let setup = format!(
-                "CREATE VIRTUAL TABLE r USING {name}(id, a, b); {rows} INSERT INTO r SELECT i, i % 2, i % 2 FROM n"
+                "CREATE VIRTUAL TABLE r USING {name}(id, a, b); \
+                 {rows} INSERT INTO r SELECT i, i % 2, i % 2 FROM n"
             );
             vec![scan(setup, "count(*) FROM r WHERE a > 0.5 + 0 * i AND b < 0.5", String::new())]
         }
