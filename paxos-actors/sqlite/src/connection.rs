@@ -125,6 +125,12 @@ impl GuardedConnection {
         self.raw.prepare_cached(sql)?.execute([]).map(drop)
     }
 
+    /// A savepoint makes each full-text table write its index.
+    pub(crate) fn flush_full_text(&self) -> Result<()> {
+        self.run_own("SAVEPOINT paxos_store_flush")?;
+        self.run_own("RELEASE paxos_store_flush")
+    }
+
     pub(crate) fn forget_statements(&self) {
         self.cached.borrow_mut().clear();
         self.raw.flush_prepared_statement_cache();

@@ -525,11 +525,7 @@ fn complete(connection: &GuardedConnection) -> Result<(), ServiceRefusal> {
         reset.map_err(|error| connection.classify(error, false))?;
     }
     if !connection.schema.borrow().virtual_tables.is_empty() && !connection.raw.is_autocommit() {
-        // A savepoint makes a full-text table write its index.
-        connection
-            .run_own("SAVEPOINT paxos_store_flush")
-            .and_then(|()| connection.run_own("RELEASE paxos_store_flush"))
-            .map_err(|error| connection.classify(error, false))?;
+        connection.flush_full_text().map_err(|error| connection.classify(error, false))?;
     }
     Ok(())
 }

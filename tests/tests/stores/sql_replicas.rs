@@ -117,7 +117,11 @@ fn a_table_that_sqlite_cannot_use_can_be_dropped() {
     assert!(store.export() == before);
     store.ok("DROP TABLE main.[Rank]");
     store.ok("CREATE TABLE f_content (x); CREATE VIRTUAL TABLE f USING fts5(x, content = '')");
-    store.ok("DROP TABLE f; DROP TABLE f_content");
+    let around = "CREATE VIRTUAL TABLE g USING fts5(x); INSERT INTO g VALUES ('red');
+                  DROP TABLE f; DROP TABLE f_content; INSERT INTO g VALUES ('red hen');
+                  SELECT count(*) FROM g('red')";
+    assert_eq!(store.ok(around), "2");
+    store.ok("INSERT INTO g (g) VALUES ('integrity-check'); DROP TABLE g");
     store.ok("DROP TABLE p; DROP TABLE c");
     assert_eq!(
         store.imported().ok("SELECT name FROM sqlite_master WHERE name NOT LIKE 'pax%'"),

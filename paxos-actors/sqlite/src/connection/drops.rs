@@ -28,9 +28,6 @@ impl GuardedConnection {
             if is_virtual {
                 self.guard.lock().outcome.has_changed_schema = true;
                 self.in_phase(CallPhase::Store, true, || self.replace_virtual_table(&table))?;
-            } else if self.guard.lock().outcome.has_changed_schema {
-                // SQLite may still protect the table for a virtual one that this call has dropped.
-                self.in_phase(CallPhase::Store, true, || self.empty_caches())?;
             }
             self.compile(prepare)
         };
@@ -45,6 +42,7 @@ impl GuardedConnection {
     /// SQLite must open a virtual table to drop it. This drops the inner tables of one that does
     /// not open, and gives it a definition that always does.
     fn replace_virtual_table(&self, table: &str) -> Result<()> {
+        self.flush_full_text()?;
         let find =
             "SELECT rowid, name, sql FROM sqlite_master WHERE type = 'table' AND lower(name) = ?";
         let (id, name, sql): (i64, String, String) =

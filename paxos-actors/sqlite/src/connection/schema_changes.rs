@@ -159,10 +159,17 @@ impl GuardedConnection {
         guard.add_to_digest(hash_value(0, sql.into()));
         // The work below grows with the schema.
         guard.spend(STEPS_PER_TICK * (1 + self.schema.borrow().tables.len() as u64));
+        let has_old_rules = guard.has_old_rules;
         let has_old_count = !guard.has_additions();
         drop(guard);
         let problem = self.in_phase(CallPhase::Store, true, || {
             let earlier = self.reload_schema()?;
+            // SQLite would still protect a table whose name the dropped one has reserved.
+            let virtual_tables = self.schema.borrow().virtual_tables.len();
+            if !has_old_rules && virtual_tables < earlier.virtual_tables.len() {
+                self.flush_full_text()?;
+                self.empty_caches()?;
+            }
             let schema = self.schema.borrow();
             let altered = kind.altered_table.is_some().then_some(&earlier);
             let problem = schema_rules::problem(&self.raw, &schema, altered)?;
