@@ -38,7 +38,7 @@ pub(crate) struct CallGuard {
     pub(crate) compile_ticks: u64,
     pub(crate) search: SearchWork,
     pub(crate) purpose: StepPurpose,
-    /// The views whose columns have no certain names, in lower case.
+    /// The views that are invalid or have random column names, in lower case.
     pub(crate) unlisted_views: BTreeSet<String>,
     /// The last migration that has ended.
     pub(crate) version: u32,

@@ -33,7 +33,7 @@ pub trait SqlService: 'static {
     const VERSION: u32 = 1;
     /// How commands, replies, queries, answers and events are encoded.
     const ENCODING: Encoding = Encoding::SelfDescribing;
-    /// The version whose schema `restore` assumes for a SQLite file. Default: `None`, so that the
+    /// The schema version that `restore` assumes for a SQLite file. Default: `None`, so that the
     /// user must name it.
     const FILE_VERSION: Option<u32> = None;
 

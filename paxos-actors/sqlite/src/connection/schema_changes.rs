@@ -164,7 +164,7 @@ impl GuardedConnection {
         drop(guard);
         let problem = self.in_phase(CallPhase::Store, true, || {
             let earlier = self.reload_schema()?;
-            // SQLite would still protect a table whose name the dropped one has reserved.
+            // SQLite still reserves the names of the inner tables after the drop.
             let virtual_tables = self.schema.borrow().virtual_tables.len();
             if !has_old_rules && virtual_tables < earlier.virtual_tables.len() {
                 self.flush_full_text()?;

@@ -51,7 +51,7 @@ pub(super) fn find(
     })
 }
 
-/// `version` is that of the service whose schema the file has.
+/// `version` is the schema version of the file.
 pub(super) fn read<S: StateMachine>(
     file: &Path,
     version: Option<u32>,
