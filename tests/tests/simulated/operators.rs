@@ -54,6 +54,25 @@ fn a_forced_change_is_made_although_it_stops_the_cluster() {
     });
 }
 
+/// The leader learns the probe before its follower can report it.
+#[test]
+fn a_working_voter_of_two_is_not_replaced_by_one_that_has_yet_to_start() {
+    for seed in 0..4 {
+        in_virtual_time(async {
+            let mut cluster = Cluster::new(2, seed, MS, Trace::new(Printed::Nothing)).unwrap();
+            [1, 2].into_iter().for_each(|node| cluster.start(NodeId(node)).unwrap());
+            cluster.settle(MS).await.unwrap();
+            let follower = NodeId(3 - cluster.leader().unwrap().node.0);
+            let admin = cluster.admin().unwrap();
+            let known = admin.members().await.unwrap();
+            let rest = known.membership.without(follower).unwrap();
+            let next = rest.added(MemberRole::Voter, "192.0.2.3:7400".to_owned()).unwrap();
+            let refusal = admin.reconfigure(known.from, next).await.unwrap_err();
+            assert!(refusal.to_string().contains("has yet to start"), "{refusal}");
+        });
+    }
+}
+
 /// Returns the answers of the leaders.
 fn sweep(seeds: Range<u64>) -> Vec<Result<(), String>> {
     seeds.flat_map(|seed| in_virtual_time(OperatedCluster::run(seed))).collect()

@@ -170,7 +170,7 @@ impl RequestTable {
         };
         let pace = probe.pace(evidence);
         let patience = match verdict {
-            Ok(()) if readiness.relies_on_learner(next) => {
+            Ok(()) if readiness.relies_on_learner(next) || readiness.relies_on_failure(next) => {
                 STALL_NOTICE + STALL_REPORT_MIN.max(took + evidence.report_time)
             }
             Ok(()) => Duration::ZERO,

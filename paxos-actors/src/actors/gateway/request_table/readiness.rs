@@ -74,6 +74,16 @@ impl<'a> Readiness<'a> {
         stalled.shortfall(next).is_some()
     }
 
+    /// Whether `next` passes only because an acceptor that leaves seems not to work. Its report may
+    /// still be on its way.
+    pub(super) fn relies_on_failure(&self, next: &Membership) -> bool {
+        let mut reported = self.clone();
+        for node in self.present.quorums.acceptors().filter(|node| !next.quorums.contains(*node)) {
+            reported.evidence.set_condition(node, NodeCondition::Ready);
+        }
+        reported.shortfall(next).is_some()
+    }
+
     fn with_conditions(&self, change: impl Fn(MemberRole, NodeCondition) -> NodeCondition) -> Self {
         let mut changed = self.clone();
         for (node, member) in &self.present.members {
