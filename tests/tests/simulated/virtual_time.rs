@@ -80,15 +80,6 @@ fn a_slower_machine_prints_the_same_trace() {
     }
 }
 
-/// A suspended node forwards a command after its client has given up and finished.
-#[test]
-#[ignore = "slow: .ci/run 'long sweeps'"]
-fn a_command_that_runs_during_the_final_comparison_is_no_disagreement() {
-    let report = run(4974, Printed::Nothing);
-    assert_eq!(report.violation, None);
-    assert_eq!(report.late_changes, 1, "replace the seed: it has no late command");
-}
-
 #[test]
 fn a_range_of_seeds_prints_its_result() {
     let mut command = assert_cmd::Command::cargo_bin("virtual").unwrap();

@@ -244,3 +244,31 @@ async fn find_other_answer(
     }
     Ok(None)
 }
+
+#[cfg(test)]
+mod tests {
+    use paxos_simulator::simulation::Sum;
+
+    use super::*;
+
+    /// In a run, a suspended node can forward a command after its client has finished.
+    #[test]
+    fn a_command_that_runs_during_the_final_comparison_is_no_disagreement() {
+        crate::in_virtual_time(async {
+            let latency = Duration::from_millis(1);
+            let mut cluster = Cluster::new(3, 1, latency, Trace::new(Printed::Nothing)).unwrap();
+            cluster.nodes().into_iter().for_each(|node| cluster.start(node).unwrap());
+            cluster.settle(latency).await.unwrap();
+            let client = cluster.admin().unwrap();
+            client.execute_as::<Sum>(&1).await.unwrap();
+            let write = async {
+                for _ in 0..20 {
+                    client.execute_as::<Sum>(&1).await.unwrap();
+                }
+            };
+            let mut report = Report::default();
+            let (agreed, ()) = tokio::join!(check_agreement(&mut cluster, &mut report), write);
+            assert!(agreed.is_ok() && report.late_changes > 0, "{agreed:?}");
+        });
+    }
+}
