@@ -118,6 +118,11 @@ impl StepBudget {
         self.is_trial
     }
 
+    /// Whether it comes from [`StepBudget::without_end`].
+    pub(crate) fn is_repeat(&self) -> bool {
+        self.steps_max == u64::MAX
+    }
+
     /// The most bytes of a value.
     pub(crate) fn length_max(&self) -> usize {
         self.length_max

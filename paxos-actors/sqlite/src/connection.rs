@@ -1,5 +1,6 @@
 //! A connection that runs the statements of a service within the rules of the store.
 
+mod compiler;
 mod drops;
 mod programs;
 mod schema_changes;
@@ -18,7 +19,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Batch, Connection, Error, OpenFlags, Result, Row, Statement};
 
 use crate::authorizer::{self, StatementKind};
-use crate::budget::{STEPS_PER_TICK, StepBudget, StepPurpose, VALUE_MAX, VALUE_MIN};
+use crate::budget::{STEPS_PER_TICK, StepPurpose, VALUE_MAX, VALUE_MIN};
 use crate::errors::{self, failed, violation};
 use crate::ffi::WorkMeter;
 use crate::guard::{CallGuard, CallLimit, CallOutcome, CallPhase, SharedGuard};
@@ -40,9 +41,8 @@ pub(crate) const LIMITS: [(Limit, i32); 6] = [
 /// Enough for the deepest recursion within [`LIMITS`]. Only the used part takes memory.
 pub(crate) const STACK_BYTES: usize = 256 << 20;
 
-/// The memory for compiling a statement, and for running one of a query. Nested subqueries can
-/// multiply an expression without end. One that needs this much exceeds the size of a program too.
-const HEAP_BYTES: i64 = 256 << 20;
+/// The memory for running a statement of a query.
+const QUERY_BYTES: i64 = 256 << 20;
 
 /// Compiled statements are dropped when there are more.
 const CACHED_MAX: usize = 256;
@@ -157,6 +157,7 @@ impl GuardedConnection {
     }
 
     fn configure(&mut self) -> Result<()> {
+        ffi::disable_lookaside(&self.raw)?;
         self.raw.busy_timeout(Duration::from_secs(60))?;
         self.raw.set_prepared_statement_cache_capacity(usize::MAX);
         self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
@@ -220,8 +221,12 @@ impl GuardedConnection {
     }
 
     fn run_cached(&self, script: &mut SqlScript<'_>, sink: &mut dyn ResultSink) -> Result<()> {
+        let rehearse = || {
+            let is_compiled = self.cached.borrow().contains(script.sql);
+            if is_compiled { Ok(()) } else { self.raw.prepare(script.sql).map(drop) }
+        };
         let (mut statement, kind) =
-            self.compile_next(script, || self.raw.prepare_cached(script.sql))?;
+            self.compile_next(script, rehearse, || self.raw.prepare_cached(script.sql))?;
         let ran = self.run_statement(&mut statement, &kind, script, sink);
         // The authorizer must see such a statement each time.
         if kind.changes_schema {
@@ -254,12 +259,15 @@ impl GuardedConnection {
                 error => Err(error),
             });
         }
+        let mut rehearsals = Batch::new(&self.raw, script.sql);
         let mut statements = Batch::new(&self.raw, script.sql);
         loop {
             if checks_views && may_list_view() {
                 self.check_views()?;
             }
-            let (Some(mut statement), kind) = self.compile_next(script, || statements.next())?
+            let rehearse = || rehearsals.next().map(drop);
+            let (Some(mut statement), kind) =
+                self.compile_next(script, rehearse, || statements.next())?
             else {
                 return Ok(());
             };
@@ -270,12 +278,6 @@ impl GuardedConnection {
             self.run_statement(&mut statement, &kind, script, sink)?;
             script.ended += 1;
         }
-    }
-
-    fn compile<T>(&self, prepare: impl FnOnce() -> Result<T>) -> Result<(T, StatementKind)> {
-        self.guard.lock().kind = StatementKind::default();
-        let compiled = self.in_phase(CallPhase::Compiling(0), false, prepare)?;
-        Ok((compiled, self.guard.lock().kind.clone()))
     }
 
     fn run_statement(
@@ -437,15 +439,7 @@ impl GuardedConnection {
     ) -> Result<T> {
         let mut guard = self.guard.lock();
         let outer = std::mem::replace(&mut guard.phase, phase);
-        let heap_bytes = match phase {
-            // Caches save memory, so only a run without them may come near the limit.
-            CallPhase::Compiling(_) if guard.budget().is_some_and(StepBudget::is_trial) => {
-                Some(HEAP_BYTES / 2)
-            }
-            CallPhase::Compiling(_) => Some(HEAP_BYTES),
-            CallPhase::Running if guard.is_query() => Some(HEAP_BYTES),
-            CallPhase::Running | CallPhase::Store => None,
-        };
+        let heap_bytes = (phase == CallPhase::Running && guard.is_query()).then_some(QUERY_BYTES);
         let meter =
             (phase == CallPhase::Running && !guard.has_old_rules).then(|| self.meter.clone());
         let _thread = ffi::ThreadSettings::enter(guard.clock(), heap_bytes, meter);

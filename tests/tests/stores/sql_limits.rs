@@ -234,6 +234,20 @@ fn statements_that_explode_in_the_compiler_are_refused() {
 }
 
 #[test]
+fn a_trigger_that_explodes_in_a_rename_is_refused() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE t (a)");
+    // Each use of an alias copies its expression.
+    let multiplied = (0..4).fold(format!("'{}'", "x".repeat(100_000)), |inner, _| {
+        format!("(SELECT {inner} AS b WHERE max(b, b, b, b, b, b, b, b, b))")
+    });
+    store.ok(&format!("CREATE TRIGGER big AFTER INSERT ON t BEGIN SELECT {multiplied}; END"));
+    store.refuses("ALTER TABLE t RENAME TO u", "too complex");
+    store.refuses("ALTER TABLE t RENAME a TO c", "too complex");
+    store.ok("DROP TRIGGER big; ALTER TABLE t RENAME TO u");
+}
+
+#[test]
 fn a_query_has_limits_of_time_and_memory() {
     let mut store = BareSql::new();
     store.commit();

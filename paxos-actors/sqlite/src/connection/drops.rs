@@ -15,9 +15,10 @@ impl GuardedConnection {
     pub(super) fn compile_next<T>(
         &self,
         script: &SqlScript<'_>,
+        mut rehearse: impl FnMut() -> Result<()>,
         mut prepare: impl FnMut() -> Result<T>,
     ) -> Result<(T, StatementKind)> {
-        let compiled = self.compile(&mut prepare);
+        let compiled = self.compile(&mut rehearse, &mut prepare);
         if compiled.is_ok() || !script.may_write || self.guard.lock().has_old_rules {
             return compiled;
         }
@@ -29,7 +30,7 @@ impl GuardedConnection {
                 self.guard.lock().outcome.has_changed_schema = true;
                 self.in_phase(CallPhase::Store, true, || self.replace_virtual_table(&table))?;
             }
-            self.compile(prepare)
+            self.compile(rehearse, prepare)
         };
         // SQLite compiles the actions of foreign keys, although the store never runs them here.
         match self.without(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, repeat) {

@@ -64,8 +64,7 @@ impl GuardedConnection {
                 values.iter().map(|value| format!("total(8 + octet_length({value}))")).collect();
             let select =
                 format!("SELECT {} FROM main.{} {condition}", totals.join(","), table.name);
-            let mut select =
-                self.in_phase(CallPhase::Compiling(0), false, || self.raw.prepare(&select))?;
+            let mut select = self.compile_text(&select)?;
             let sum = |row: &Row<'_>| (0..values.len()).map(|index| row.get::<_, f64>(index)).sum();
             self.in_phase(phase, false, || select.query_row([], sum))
         };
@@ -98,7 +97,7 @@ impl GuardedConnection {
             self.guard.lock().spend(STEPS_PER_TICK);
             self.check()?;
             let sql = format!("SELECT * FROM main.{}", quoted(view));
-            let compiled = self.in_phase(CallPhase::Compiling(0), false, || self.raw.prepare(&sql));
+            let compiled = self.compile_text(&sql);
             if let Some(reason) = &mut self.guard.lock().outcome.violation {
                 *reason = format!("the view {view} cannot be used, so drop it first: {reason}");
             }
@@ -191,7 +190,8 @@ impl GuardedConnection {
         let Some(table) = table.filter(|table| !table.generated.is_empty()) else { return Ok(()) };
         let counts: Vec<_> = table.generated.iter().map(|it| format!("count({it})")).collect();
         let sql = format!("SELECT {} FROM main.{}", counts.join(","), table.name);
-        let (mut statement, _) = self.compile(|| self.raw.prepare(&sql))?;
+        let prepare = || self.raw.prepare(&sql);
+        let (mut statement, _) = self.compile(|| prepare().map(drop), prepare)?;
         self.in_phase(CallPhase::Running, false, || statement.exists([]).map(drop))
             .map_err(|error| self.refuse(error.to_string()))
     }

@@ -9,12 +9,19 @@ use libsqlite3_sys as sys;
 
 use super::checked;
 
+/// The most bytes of the trees and the program that SQLite's compiler builds for one statement.
+pub(crate) const TREE_BYTES_MAX: i64 = 256 << 20;
+
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();
 
 thread_local! {
     /// By how many bytes the memory of SQLite may still grow on this thread.
     pub(super) static HEAP_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
     static HAS_FAILED_ALLOCATION: Cell<bool> = const { Cell::new(false) };
+    pub(super) static HAS_REACHED_LIMIT: Cell<bool> = const { Cell::new(false) };
+    /// The lowest value of [`HEAP_LEFT`].
+    #[cfg(test)]
+    pub(crate) static LEAST_LEFT: Cell<i64> = const { Cell::new(i64::MAX) };
     /// The machine seems to have no block of this size for this thread.
     #[cfg(test)]
     pub(crate) static NO_MEMORY_FROM: Cell<c_int> = const { Cell::new(c_int::MAX) };
@@ -32,6 +39,24 @@ struct Allocator {
 /// lack of memory at several limits, which every node reaches alike.
 pub(crate) fn take_failed_allocation() -> bool {
     HAS_FAILED_ALLOCATION.take()
+}
+
+/// During the work, SQLite may request this many more bytes than it returns.
+pub(crate) fn with_memory_limit<T>(bytes: i64, work: impl FnOnce() -> T) -> T {
+    let outer = HEAP_LEFT.replace(Some(bytes));
+    let result = work();
+    HEAP_LEFT.set(outer);
+    result
+}
+
+/// Lookaside memory would hide some requests, depending on what the connection has done before.
+pub(crate) fn disable_lookaside(connection: &rusqlite::Connection) -> rusqlite::Result<()> {
+    let option = sys::SQLITE_DBCONFIG_LOOKASIDE;
+    let buffer = ptr::null_mut::<c_void>();
+    let zero: c_int = 0;
+    // SAFETY: the connection is open, and the option takes these arguments.
+    let code = unsafe { sys::sqlite3_db_config(connection.handle(), option, buffer, zero, zero) };
+    checked(code).ok_or_else(|| rusqlite::Error::SqliteFailure(sys::Error::new(code), None))
 }
 
 pub(super) fn replace_allocator() -> Option<()> {
@@ -66,7 +91,11 @@ fn may_grow(bytes: c_int) -> bool {
     let Some(left) = HEAP_LEFT.get().map(|left| left - i64::from(bytes)) else { return true };
     if left >= 0 {
         HEAP_LEFT.set(Some(left));
+    } else {
+        HAS_REACHED_LIMIT.set(true);
     }
+    #[cfg(test)]
+    LEAST_LEFT.set(LEAST_LEFT.get().min(left));
     left >= 0
 }
 
@@ -86,9 +115,10 @@ unsafe extern "C" fn resize(memory: *mut c_void, bytes: c_int) -> *mut c_void {
     let Some(own) = ALLOCATOR.get() else { return ptr::null_mut() };
     // SAFETY: SQLite passes a live allocation of that allocator.
     unsafe {
-        match may_grow(bytes - (own.size)(memory)) {
-            true => noted((own.resize)(memory, bytes)),
-            false => ptr::null_mut(),
+        if may_grow(bytes - (own.size)(memory)) {
+            noted((own.resize)(memory, bytes))
+        } else {
+            ptr::null_mut()
         }
     }
 }

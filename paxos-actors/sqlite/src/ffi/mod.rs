@@ -10,6 +10,7 @@ mod memory;
 mod meter;
 mod private;
 mod ranking;
+mod renames;
 mod search_hit;
 
 use std::borrow::Cow;
@@ -25,11 +26,16 @@ use rusqlite::Connection;
 pub(crate) use self::files::{LongWork, count_file_growth, file_growth, take_failed_write};
 pub(crate) use self::full_text::{meter_full_text, replace_cursor_count};
 use self::memory::HEAP_LEFT;
-pub(crate) use self::memory::take_failed_allocation;
+pub(crate) use self::memory::{
+    TREE_BYTES_MAX, disable_lookaside, take_failed_allocation, with_memory_limit,
+};
 use self::meter::METER;
 pub(crate) use self::meter::WorkMeter;
 #[cfg(test)]
-pub(crate) use self::{files::FULL_AT, memory::NO_MEMORY_FROM};
+pub(crate) use self::{
+    files::FULL_AT,
+    memory::{LEAST_LEFT, NO_MEMORY_FROM},
+};
 use crate::catalog::MODULES;
 
 /// The default file system of SQLite, with the clock of [`ThreadSettings`].
@@ -83,6 +89,7 @@ pub fn initialize() -> io::Result<()> {
         memory::replace_allocator()?;
         replace_clock()?;
         files::watch_files()?;
+        renames::limit_renames()?;
         builtins::meter_functions()
     };
     IS_DONE.get_or_init(|| prepare().is_some()).then_some(()).ok_or_else(|| {

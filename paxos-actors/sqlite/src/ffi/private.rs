@@ -40,6 +40,8 @@ pub(super) struct FunctionDefinition {
     _flags: u32,
     _links: [*mut c_void; 2],
     pub(super) call: BuiltinCall,
+    _other_calls: [*mut c_void; 3],
+    name: *const c_char,
 }
 
 /// `sqlite3_context`
@@ -130,6 +132,22 @@ pub(super) fn function_in(connection: &Connection, sql: &str) -> Option<*mut Fun
         AGGREGATE => Some(instruction.operand.cast()),
         // SAFETY: an operand of this kind has this type.
         SCALAR_CALL => Some(unsafe { (*instruction.operand.cast::<FunctionContext>()).function }),
+        _ => None,
+    })
+}
+
+/// The scalar function with this name, if a statement calls it.
+pub(super) fn named_function_in(
+    connection: &Connection,
+    sql: &str,
+    name: &CStr,
+) -> Option<*mut FunctionDefinition> {
+    find_operand(connection, sql, |instruction| match instruction.kind {
+        // SAFETY: an operand of this kind has this type, and each function has a name.
+        SCALAR_CALL => unsafe {
+            let function = (*instruction.operand.cast::<FunctionContext>()).function;
+            (CStr::from_ptr((*function).name) == name).then_some(function)
+        },
         _ => None,
     })
 }

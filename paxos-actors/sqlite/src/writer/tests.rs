@@ -5,7 +5,7 @@ use std::cell::Cell;
 use tempfile::TempDir;
 
 use super::*;
-use crate::ffi::{FULL_AT, NO_MEMORY_FROM};
+use crate::ffi::{FULL_AT, LEAST_LEFT, NO_MEMORY_FROM};
 
 const CACHE_BYTES: u64 = 64 << 10;
 
@@ -96,4 +96,30 @@ fn a_real_lack_of_memory_is_a_fault_in_the_compiler_and_in_a_run() {
         assert_eq!(run().unwrap_err().kind(), ErrorKind::OutOfMemory);
         NO_MEMORY_FROM.set(i32::MAX);
     }
+}
+
+#[test]
+fn the_size_of_a_statement_does_not_depend_on_the_history_of_the_connection() {
+    let search = "SELECT * FROM words('a'), boxes, json_each('[]'), pragma_table_info('t'), ones";
+    let least_left = |writer: &mut Writer| {
+        writer.connection.empty_caches().unwrap();
+        let limit = CallLimit::Steps(StepBudget::deciding(1_000_000, 0));
+        let guard = CallGuard { limit, ..CallGuard::default() };
+        let count = format!("SELECT count(*) FROM ({search})");
+        LEAST_LEFT.set(i64::MAX);
+        let rows =
+            writer.read(guard, |reader| Ok(reader.query_row(&count, &[], |row| row.get(0))?));
+        assert_eq!(rows.unwrap().ok(), Some(0));
+        LEAST_LEFT.get()
+    };
+    let (folder, mut writer) = with_table();
+    let schema = "CREATE VIRTUAL TABLE words USING fts5(text); CREATE VIEW ones AS SELECT 1;
+                  CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)";
+    migrate(&mut writer, |transaction| transaction.execute(schema, &[]));
+    assert!(writer.commit(b"").unwrap());
+    let first = least_left(&mut writer);
+    assert!(first < crate::ffi::TREE_BYTES_MAX);
+    assert_eq!(least_left(&mut writer), first);
+    drop(writer);
+    assert_eq!(least_left(&mut open(&folder)), first);
 }
