@@ -26,6 +26,9 @@ const FIRST_LEVEL_TABLES: u8 = 12;
 
 const TABLE_BYTES: u64 = 64 << 20;
 
+/// About what a table needs for an entry, besides its key and its value.
+const ENTRY_BYTES: u64 = 16;
+
 /// A usual compaction writes less than this, and less than the size of the tree.
 const COMPACTION_BYTES_MAX: u64 = 4 << 30;
 
@@ -128,10 +131,19 @@ impl TreeFiles {
         Ok(self.has_room(shape.bytes.min(COMPACTION_BYTES_MAX), true) && self.write(compact)?)
     }
 
-    /// Merges all tables, which frees the space of all deleted and replaced values.
-    pub(crate) fn rewrite(&self, shape: &TreeShape, oldest_read: SeqNo) -> io::Result<bool> {
+    /// Merges all tables, which frees the space of all deleted and replaced values. At most about
+    /// `deleted` bytes are such values.
+    pub(crate) fn rewrite(
+        &self,
+        shape: &TreeShape,
+        deleted: u64,
+        oldest_read: SeqNo,
+    ) -> io::Result<bool> {
         let rewrite = || Ok(self.keyspace.tree.major_compact(TABLE_BYTES, oldest_read)?);
-        Ok(self.can_rewrite(shape, 0) && self.write(rewrite)?)
+        let fits = self.can_rewrite(shape, 0)
+            || self.has_room(shape.bytes.saturating_sub(deleted), true)
+                && self.has_room_for_values()?;
+        Ok(fits && self.write(rewrite)?)
     }
 
     /// Ends the running compaction or rewrite at its next value, and all later ones.
@@ -184,6 +196,19 @@ impl TreeFiles {
             }
         }
         ingestion.finish()
+    }
+
+    /// Reads the whole tree, because compactions may have freed the deleted bytes already.
+    fn has_room_for_values(&self) -> io::Result<bool> {
+        let mut bytes = 0;
+        for entry in self.keyspace.iter() {
+            if self.interruption.is_requested() {
+                return Ok(false);
+            }
+            let (key, value) = entry.into_inner().map_err(failed)?;
+            bytes += ENTRY_BYTES + (key.len() + value.len()) as u64;
+        }
+        Ok(self.has_room(bytes, true))
     }
 
     fn has_room(&self, bytes: u64, keeps_reserve: bool) -> bool {

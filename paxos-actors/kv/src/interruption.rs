@@ -26,7 +26,7 @@ impl Interruption {
         self.is_requested() && error.kind() == ErrorKind::Interrupted
     }
 
-    fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fjall::Slice;
+use parking_lot::Mutex;
 use paxos_actors::database::{DatabaseReader, QueryContext, QueryLimits, SyncCallback};
 use paxos_actors::internal::limit_of_rule;
 use paxos_actors::service::{SessionId, Slot};
@@ -41,6 +42,8 @@ pub struct KvStore<S> {
     bytes: usize,
     deletions: u64,
     first_deletion: Option<Instant>,
+    /// The time of the first change of which the tree has had no preview.
+    first_unseen: Mutex<Option<Instant>>,
     /// The mark of the last commit, unless the tree has been given it.
     mark: Option<Slice>,
     /// Whether a rewrite of the tree could free space.
@@ -150,6 +153,7 @@ impl<S: KvService> KvStore<S> {
         };
         self.bytes = self.bytes + size(value) - replaced.as_ref().map_or(0, size);
         self.has_garbage = true;
+        self.first_unseen.get_mut().get_or_insert_with(Instant::now);
         if value.is_none() {
             self.deletions += 1;
             self.first_deletion.get_or_insert_with(Instant::now);
@@ -161,7 +165,9 @@ impl<S: KvService> KvStore<S> {
         if self.mark.is_none() && self.changes.is_empty() {
             return Ok(());
         }
-        (self.deletions, self.first_deletion) = (0, None);
+        self.deletions = 0;
+        self.first_deletion = None;
+        *self.first_unseen.get_mut() = None;
         let (changes, bytes) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.bytes));
         let mark = self.mark.take();
         self.tree.add(ChangeBatch {
@@ -169,6 +175,15 @@ impl<S: KvService> KvStore<S> {
             bytes: bytes + mark.as_ref().map_or(0, |it| it.len()),
             mark,
         })
+    }
+
+    /// Whether the changes have waited long enough with deletions, or with much shorter values.
+    fn would_free_space(&self) -> bool {
+        if self.first_unseen.lock().take_if(|at| at.elapsed() >= DELETION_DELAY).is_some() {
+            self.tree.preview(self.changes.clone());
+        }
+        self.first_deletion.is_some_and(|at| at.elapsed() >= DELETION_DELAY)
+            || self.tree.wants_batch()
     }
 
     /// Bounds the memory while a new store is filled.
@@ -211,6 +226,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
             bytes: 0,
             deletions: 0,
             first_deletion: None,
+            first_unseen: Mutex::default(),
             mark: None,
             has_garbage: true,
             queries: config.queries,
@@ -283,8 +299,7 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         // The commit reports the fault of a thread, also on an idle node.
         self.bytes >= BATCH_BYTES
             || self.tree.check().is_err()
-            || self.first_deletion.is_some_and(|at| at.elapsed() >= DELETION_DELAY)
-                && self.tree.takes_deletions(self.deletions)
+            || self.would_free_space() && self.tree.takes_deletions(self.deletions)
     }
 
     fn lasting_files(&self) -> &'static [&'static str] {

@@ -11,8 +11,9 @@ use fjall::{Readable, SeqNo};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use paxos_actors::database::SyncCallback;
 
+use crate::deleted_bytes::{DeletedBytes, NOTABLE_BYTES, deleted_by};
 use crate::files::{ChangeBatch, TreeFiles, TreeShape};
-use crate::layers::{Layers, failed};
+use crate::layers::{Changes, Layers, failed};
 use crate::stored_keys::MARK;
 use crate::system;
 
@@ -27,9 +28,6 @@ const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// With this many runs, new tables wait for a compaction. The format of the tree allows 255.
 const RUNS_MAX: usize = 200;
-
-/// Up to this size, the tree is rewritten once a quarter of its entries are deletions.
-const SMALL_TREE_BYTES: u64 = 1 << 30;
 
 /// After a rewrite of the tree, the next one waits this many times as long as it took.
 const REWRITE_PAUSE: u32 = 4;
@@ -48,6 +46,8 @@ struct SharedTree {
     work: Mutex<TreeWork>,
     changed: Condvar,
     files: TreeFiles,
+    /// Only the two threads take this lock, because it covers the write of a file.
+    deleted: Mutex<DeletedBytes>,
 }
 
 struct TreeWork {
@@ -63,6 +63,9 @@ struct TreeWork {
     cannot_compact: bool,
     has_new_table: bool,
     wants_rewrite: bool,
+    /// Changes that are no batch yet, and whether the last such ones would free space.
+    preview: Option<Changes>,
+    wants_batch: bool,
     fault: Option<Arc<io::Error>>,
     is_closing: bool,
 }
@@ -82,10 +85,13 @@ impl Tree {
             cannot_compact: false,
             has_new_table: true,
             wants_rewrite: false,
+            preview: None,
+            wants_batch: false,
             fault: None,
             is_closing: false,
         };
-        let shared = SharedTree { work: work.into(), changed: Condvar::new(), files };
+        let deleted = Mutex::new(DeletedBytes::open(folder));
+        let shared = SharedTree { work: work.into(), changed: Condvar::new(), files, deleted };
         let mut tree = Tree { shared: Arc::new(shared), threads: Vec::new() };
         tree.spawn("tables", SharedTree::write_batches)?;
         tree.spawn("compactions", SharedTree::run_compactions)?;
@@ -100,6 +106,8 @@ impl Tree {
     /// Adds a batch. It waits only if the disk cannot keep up.
     pub(crate) fn add(&self, batch: ChangeBatch) -> io::Result<()> {
         let mut work = self.shared.wait_for_batches(FROZEN_MAX - 1)?;
+        work.preview = None;
+        work.wants_batch = false;
         work.batches.push_back((batch, Vec::new()));
         self.shared.publish(&mut work);
         Ok(())
@@ -142,6 +150,17 @@ impl Tree {
             (work.shape, work.batches.is_empty())
         };
         is_idle && (shape.runs < USUAL_RUNS || self.shared.files.can_rewrite(&shape, count))
+    }
+
+    /// Finds out in the background whether a batch of these changes would free space.
+    pub(crate) fn preview(&self, changes: Changes) {
+        self.shared.work.lock().preview = Some(changes);
+        self.shared.changed.notify_all();
+    }
+
+    /// The result of the last [`Tree::preview`].
+    pub(crate) fn wants_batch(&self) -> bool {
+        self.shared.work.lock().wants_batch
     }
 
     /// Asks for a rewrite of the tree, which frees the space of deleted and replaced values.
@@ -216,7 +235,13 @@ impl SharedTree {
         let mut work = self.work.lock();
         while !work.is_closing && work.fault.is_none() {
             let Some((batch, _)) = work.batches.front() else {
-                self.changed.wait(&mut work);
+                if let Some(changes) = work.preview.take() {
+                    let deleted =
+                        MutexGuard::unlocked(&mut work, move || self.deleted_by(&changes))?;
+                    work.wants_batch = deleted >= NOTABLE_BYTES && work.batches.is_empty();
+                } else {
+                    self.changed.wait(&mut work);
+                }
                 continue;
             };
             let (batch, runs) = (batch.clone(), work.shape.runs);
@@ -226,7 +251,7 @@ impl SharedTree {
                 |it| !it.is_closing && !it.cannot_compact,
                 delay,
             );
-            let write = || io::Result::Ok(runs < RUNS_MAX && self.files.ingest(&batch)?);
+            let write = || io::Result::Ok(runs < RUNS_MAX && self.ingest(&batch)?);
             work.lacks_space = !MutexGuard::unlocked(&mut work, write)?;
             if work.lacks_space {
                 self.changed.notify_all();
@@ -245,22 +270,41 @@ impl SharedTree {
         Ok(())
     }
 
+    fn ingest(&self, batch: &ChangeBatch) -> io::Result<bool> {
+        let deleted = self.deleted_by(&batch.changes)?;
+        let is_written = self.files.ingest(batch)?;
+        if is_written {
+            self.deleted.lock().on_table(batch.bytes, deleted);
+        }
+        Ok(is_written)
+    }
+
+    fn deleted_by(&self, changes: &Changes) -> io::Result<u64> {
+        let layers = self.work.lock().layers.clone();
+        deleted_by(changes, &layers)
+    }
+
     fn run_compactions(&self) -> io::Result<()> {
         let (files, mut rewrite_at) = (&self.files, Instant::now());
         let mut work = self.work.lock();
         while !work.is_closing {
-            let (oldest_read, shape, before) = (work.oldest_read(), work.shape, files.sequence());
-            let has_many_deletions =
-                4 * shape.deletions > shape.entries && shape.bytes <= SMALL_TREE_BYTES;
+            let shape = work.shape;
+            let (is_due, deleted) = MutexGuard::unlocked(&mut work, || {
+                let deleted = self.deleted.lock();
+                (deleted.is_rewrite_due(&shape), deleted.bytes())
+            });
+            let oldest_read = work.oldest_read();
+            let before = files.sequence();
             // An earlier reader would keep the old tables beside the new ones.
             let is_quiet = work.batches.is_empty() && work.earlier.is_empty();
-            if (work.wants_rewrite || has_many_deletions)
-                && is_quiet
-                && Instant::now() >= rewrite_at
-            {
+            if (work.wants_rewrite || is_due) && is_quiet && Instant::now() >= rewrite_at {
                 let (began, is_wanted) = (Instant::now(), std::mem::take(&mut work.wants_rewrite));
-                let is_done =
-                    MutexGuard::unlocked(&mut work, || files.rewrite(&shape, oldest_read))?;
+                let is_done = MutexGuard::unlocked(&mut work, || {
+                    files.rewrite(&shape, deleted, oldest_read)
+                })?;
+                if is_done {
+                    MutexGuard::unlocked(&mut work, || self.deleted.lock().on_rewrite(deleted));
+                }
                 work.wants_rewrite |= is_wanted && !is_done;
                 rewrite_at = Instant::now() + RETRY.max(began.elapsed() * REWRITE_PAUSE);
             } else if std::mem::take(&mut work.has_new_table) || work.cannot_compact {

@@ -129,6 +129,18 @@ impl Checkpointer {
         }
     }
 
+    /// Like [`Self::truncate`], but leaves a long copy to the thread. Returns whether it is done.
+    pub(crate) fn truncate_if_quick(&self) -> bool {
+        let copied = self.shared.copied.load(Ordering::Relaxed);
+        let is_quick = self.pages.load(Ordering::Relaxed) <= copied + self.usual / COPIES;
+        if is_quick && !self.shared.is_copying.load(Ordering::Relaxed) {
+            self.truncate();
+        } else {
+            self.copy_later();
+        }
+        self.pages.load(Ordering::Relaxed) == 0
+    }
+
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.shared.sync()
     }

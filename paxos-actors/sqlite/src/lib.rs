@@ -67,6 +67,7 @@ mod sql;
 mod store;
 mod tokens;
 mod triggers;
+mod unused_space;
 mod values;
 mod writer;
 

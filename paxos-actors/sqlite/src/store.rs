@@ -23,6 +23,7 @@ use crate::readers::Readers;
 use crate::schema::Schema;
 use crate::service::SqlService;
 use crate::sql::{SqlReader, SqlTransaction};
+use crate::unused_space::UnusedSpace;
 use crate::writer::{CallSize, Writer};
 
 const FILE: &str = "data.sqlite";
@@ -32,6 +33,7 @@ const WAL_FILE: &str = "data.sqlite-wal";
 pub struct SqlStore<S> {
     readers: Arc<Readers>,
     checkpointer: Checkpointer,
+    unused: UnusedSpace,
     /// It closes last, and then copies the write-ahead log. A read may have to repeat calls.
     writer: RefCell<Writer>,
     /// Each open view has a clone.
@@ -178,6 +180,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         let store = SqlStore {
             readers: Arc::new(Readers::new(file, config.temporary_bytes, crowded_commits)),
             checkpointer,
+            unused: UnusedSpace::new(),
             committed_version: writer.position.version,
             writer: RefCell::new(writer),
             views: Arc::default(),
@@ -260,11 +263,17 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         let writer = self.writer.get_mut();
         let _work = writer.has_long_call.then(|| LongWork::on(&self.readers.file));
         writer.position.next = next;
+        let should_shrink = self.unused.take_notable();
         if !writer.commit(mark)? {
             return Ok(false);
         }
         self.committed_version = writer.position.version;
-        self.checkpointer.on_commit(Arc::strong_count(&self.views) > 1).map(|()| true)
+        let has_export = Arc::strong_count(&self.views) > 1;
+        self.checkpointer.on_commit(has_export)?;
+        if should_shrink && !has_export && self.checkpointer.truncate_if_quick() {
+            self.unused.on_shrunk();
+        }
+        Ok(true)
     }
 
     fn sync(&mut self, done: SyncCallback) {
@@ -273,7 +282,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
 
     fn wants_commit(&self) -> bool {
         // The commit reports the fault of the thread, also on an idle node.
-        self.writer.borrow().wants_commit() || self.checkpointer.has_failed()
+        let writer = self.writer.borrow();
+        writer.wants_commit()
+            || self.checkpointer.has_failed()
+            || self.unused.is_notable(&writer.connection.raw, &self.readers.file)
     }
 
     fn lasting_files(&self) -> &'static [&'static str] {

@@ -157,6 +157,30 @@ fn deletions_give_their_space_back() {
 }
 
 #[test]
+fn a_few_large_values_among_many_keys_give_their_space_back_even_after_a_crash() {
+    for replacement in [None, Some(vec![1])] {
+        let mut store = BareStore::<KvStore<Writes>>::new();
+        let small = (0..2000u32).map(|key| (key.to_be_bytes().into(), Some(vec![7])));
+        store.apply((small.collect(), false)).unwrap();
+        (0..100).for_each(|key| store.apply(put([key], vec![key; 100_000])).unwrap());
+        store.sync();
+        let before = store.bytes();
+        // A reader delays the rewrite.
+        let view = store.store().view().unwrap();
+        store
+            .apply(((0..15).map(|key| (vec![key], replacement.clone())).collect(), false))
+            .unwrap();
+        if replacement.is_some() {
+            until("the store asks for a commit", || store.store().wants_commit().then_some(()));
+        }
+        store.sync();
+        drop(view);
+        store.crash();
+        until("the files have shrunk", || (store.bytes() < before - 1_400_000).then_some(()));
+    }
+}
+
+#[test]
 fn a_shutdown_ends_a_compaction_early_and_loses_nothing() {
     let mut store = BareStore::<KvStore<Writes>>::new();
     let writes = (0..20_000u32).map(|key| (key.to_be_bytes().into(), Some(vec![7; 20])));

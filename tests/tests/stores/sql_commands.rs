@@ -346,6 +346,21 @@ fn deletions_give_their_space_back() {
 }
 
 #[test]
+fn a_quiet_store_asks_for_the_commit_that_frees_deleted_rows() {
+    let mut store = BareSql::new();
+    store.ok("CREATE TABLE t (x)");
+    (0..40).for_each(|_| drop(store.ok("INSERT INTO t VALUES (zeroblob(100000))")));
+    store.sync();
+    store.ok("UPDATE t SET x = 1 WHERE rowid > 10");
+    paxos_tests::processes::until("the files have shrunk", || {
+        if store.store().wants_commit() {
+            store.commit();
+        }
+        (store.bytes() < 1_500_000).then_some(())
+    });
+}
+
+#[test]
 fn the_write_ahead_log_stays_small_under_load() {
     let mut store = BareSql::new();
     store.ok("CREATE TABLE t (x); INSERT INTO t VALUES (0)");
