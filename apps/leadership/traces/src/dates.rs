@@ -1,5 +1,7 @@
 //! Dates and times of day, in the forms of RFC 3339 and of the common locales.
 
+use std::ops::Range;
+
 use jiff::Timestamp;
 use jiff::civil::Date;
 
@@ -7,6 +9,10 @@ use crate::fields::{self, TIME_MAX, split_digits};
 
 pub(crate) const MINUTE: i64 = 60_000_000;
 const DAY: i64 = 24 * 60 * MINUTE;
+
+/// The years 2000 to 2099, and the day 1970-01-01, as a spreadsheet counts days.
+const SERIAL_DATES: Range<f64> = 36_526.0..73_051.0;
+const SERIAL_EPOCH: f64 = 25_569.0;
 
 const MONTHS: [&str; 12] =
     ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
@@ -31,6 +37,7 @@ impl Moment {
     pub(crate) fn parse(text: &str, order: DateOrder) -> Option<Moment> {
         if let Some(number) = fields::number(text) {
             return fields::unix_time(number)
+                .or_else(|| serial_date(text))
                 .or_else(|| without_colons(text))
                 .map(Moment::SinceEpoch);
         }
@@ -136,6 +143,18 @@ pub(crate) fn midnight(text: &str, order: DateOrder) -> Option<i64> {
     let year = if year < 100 { 2000 + year } else { year };
     let date = Date::new(year, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(date.duration_since(Date::constant(1970, 1, 1)).as_secs() * 1_000_000)
+}
+
+/// Reads a date as a spreadsheet stores it, such as `46146.395833`: in days since 1899-12-30.
+pub(crate) fn serial_date(text: &str) -> Option<i64> {
+    let days = fields::number(text).filter(|days| SERIAL_DATES.contains(days))?;
+    let micros = (days - SERIAL_EPOCH) * DAY as f64;
+    // The digits are rounded, so take the roundest time that they allow.
+    let decimals = text.split_once(['.', ',']).map_or(0, |(_, digits)| digits.len().min(10));
+    let error_max = 0.51 * DAY as f64 / 10f64.powi(decimals as i32);
+    let rounded = [1e6, 1e5, 1e4, 1e3].map(|step| (micros / step).round() * step);
+    let time = rounded.into_iter().find(|time| (time - micros).abs() <= error_max);
+    Some(time.unwrap_or(micros) as i64)
 }
 
 /// Reads a time such as `20260504093000` or `2026-05-04_09-30-00`.

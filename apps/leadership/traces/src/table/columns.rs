@@ -183,11 +183,8 @@ impl Columns {
             found = take_first(rest, |it| match it.sample.form {
                 Form::DateTime | Form::Clock => it.sample.varies,
                 Form::UnixTime => it.sample.is_monotonic(),
-                Form::Number => {
-                    it.title.purpose == Purpose::Unknown
-                        && it.title.unit.is_some()
-                        && it.sample.is_monotonic()
-                }
+                Form::Number if it.title.unit.is_none() => it.sample.has_serial_dates(),
+                Form::Number => it.title.purpose == Purpose::Unknown && it.sample.is_monotonic(),
                 _ => false,
             });
             let note =

@@ -1,5 +1,6 @@
 //! Finds the header of a CSV file among its first lines.
 
+use super::extra_rows::are_units;
 use super::sample::Form;
 use super::splitter::{Splitter, is_comment};
 use super::title::Title;
@@ -14,6 +15,8 @@ pub(crate) struct TableHeader {
     pub(super) line: usize,
     pub(super) delimiter: u8,
     pub(super) titles: Vec<String>,
+    /// The cells of a row of units directly under it; empty if there is none.
+    pub(super) units: Vec<String>,
     /// Whether a title can name round trips or arrivals.
     pub(crate) is_known: bool,
     /// Whether lines with content precede it.
@@ -40,6 +43,11 @@ impl HeaderSearch {
             return false;
         }
         self.lines += 1;
+        if let Some(best) = self.best.as_mut().filter(|best| best.line + 1 == line.number)
+            && best.take_units(line.text)
+        {
+            return false;
+        }
         let header = TableHeader {
             follows_title: self.lines > 1,
             ..TableHeader::of(line.number, line.text)
@@ -72,12 +80,33 @@ impl TableHeader {
         let split = |delimiter: u8| {
             let titles = cells(text, delimiter);
             let is_known = titles.iter().any(|title| Title::of(title).is_measure());
-            TableHeader { line, delimiter, titles, is_known, follows_title: false }
+            TableHeader {
+                line,
+                delimiter,
+                titles,
+                units: Vec::new(),
+                is_known,
+                follows_title: false,
+            }
         };
         let used =
             || b";\t,|".iter().filter(|it| text.as_bytes().contains(it)).map(|it| split(*it));
         let known = used().find(|header| header.is_known && header.titles.len() > 1);
         known.or_else(|| used().next()).unwrap_or_else(|| split(b','))
+    }
+
+    /// Returns whether a line has the units of these columns. It may instead be the header itself,
+    /// as `time,ms` is under a title.
+    fn take_units(&mut self, line: &str) -> bool {
+        let cells = cells(line, self.delimiter);
+        let named = self.rank().1;
+        let has_titles = cells.iter().filter(|cell| !cell.is_empty()).count() <= named
+            && (self.is_known || named > 1);
+        if has_titles && are_units(cells.iter().map(String::as_str)) {
+            self.units = cells;
+            self.is_known = true;
+        }
+        !self.units.is_empty()
     }
 
     fn rank(&self) -> (bool, usize) {

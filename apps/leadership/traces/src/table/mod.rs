@@ -4,6 +4,7 @@
 //! how the file writes dates and losses. The last pass reads the heartbeats.
 
 mod columns;
+mod extra_rows;
 mod header;
 mod link_rows;
 mod records;
@@ -24,7 +25,7 @@ use self::row::RowReader;
 use self::sample::Sample;
 use self::survey::{LinkSurvey, RowSurvey};
 use crate::beat::{Beat, Beats};
-use crate::error::{TraceError, incomplete};
+use crate::error::TraceError;
 use crate::limits::COLUMNS_MAX;
 use crate::packed::PackedTrace;
 use crate::text::Text;
@@ -42,8 +43,10 @@ pub(crate) fn parse(
         samples.iter_mut().enumerate().for_each(|(place, sample)| sample.add(record.cell(place)));
         Ok(())
     });
+    let titles = extra_rows::with_units(&header.titles, &header.units)
+        .map_err(|what| TraceError::at(header.line + 1, what))?;
     let choose = |infers_time| {
-        let columns = Columns::of(&header.titles, &samples, infers_time);
+        let columns = Columns::of(&titles, &samples, infers_time);
         columns.map_err(|what| TraceError::at(header.line, what))
     };
     // The error in the header comes first, because the file may be no table at all.
@@ -120,7 +123,7 @@ impl<'a> Table<'a> {
         let mut places = vec![0; spans.len()];
         let mut reader = RowReader::new(columns, &survey.statuses, survey.order());
         let (mut key, mut previous) = (String::new(), None::<&LinkSurvey>);
-        let cut = records::for_each(text, header, usize::MAX, |record| {
+        let left_out = records::for_each(text, header, usize::MAX, |record| {
             if let Some(text) = columns.ambiguous_time(record).filter(|_| header.delimiter == b',')
             {
                 return Err(format!(
@@ -145,7 +148,7 @@ impl<'a> Table<'a> {
             }
             Ok(())
         })?;
-        notes.extend(cut.map(incomplete).into_iter().chain(reader.notes()));
+        notes.extend(left_out.into_iter().chain(reader.notes()));
         Ok((Beats { all, spans: Vec::new() }, spans))
     }
 

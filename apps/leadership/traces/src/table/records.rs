@@ -1,9 +1,11 @@
 //! A pass over the rows of a CSV file.
 
+use super::extra_rows::is_summary;
 use super::header::TableHeader;
 use super::splitter::{Splitter, is_comment};
 use super::status::{Fate, fate_of};
-use crate::error::TraceError;
+use super::title::Title;
+use crate::error::{TraceError, incomplete};
 use crate::text::Text;
 
 pub(super) struct Cells<'a> {
@@ -21,15 +23,17 @@ impl Cells<'_> {
     }
 }
 
-/// Passes up to `most` rows to `visit`. Returns the number of an incomplete last line.
+/// Passes up to `most` rows to `visit`. Returns notes about the lines that it has left out.
 pub(super) fn for_each(
     text: &mut Text<'_>,
     header: &TableHeader,
     most: usize,
     mut visit: impl FnMut(&Cells<'_>) -> Result<(), String>,
-) -> Result<Option<usize>, TraceError> {
+) -> Result<Vec<String>, TraceError> {
     let mut splitter = Splitter::new(header.delimiter);
     let (width, mut rows, mut part, mut empty_lines) = (header.titles.len(), 0, 0, 0);
+    let titles: Vec<_> = header.titles.iter().map(|title| Title::of(title)).collect();
+    let mut notes = Vec::new();
     text.rewind()?;
     while let Some(line) = text.next_line()?.filter(|_| rows < most) {
         if line.number <= header.line || is_comment(line.text) {
@@ -44,8 +48,17 @@ pub(super) fn for_each(
             empty_lines += 1;
         } else if splitter.cells().eq(header.titles.iter().map(String::as_str)) {
             (part, empty_lines) = (part + 1, 0);
+        } else if splitter.cells().eq(header.units.iter().map(String::as_str)) {
+            continue;
+        } else if is_summary(&splitter, &titles) {
+            if notes.is_empty() {
+                notes.push(format!(
+                    "Totals and averages, as in line {}, are left out.",
+                    line.number
+                ));
+            }
         } else if count < width && !line.is_complete {
-            return Ok(Some(line.number));
+            notes.push(incomplete(line.number));
         } else if is_short || splitter.cells().skip(width).any(|cell| !cell.is_empty()) {
             let what = format!("{count} fields, but the header has {width}");
             return Err(TraceError::at(line.number, what));
@@ -55,5 +68,5 @@ pub(super) fn for_each(
             (rows, empty_lines) = (rows + 1, 0);
         }
     }
-    Ok(None)
+    Ok(notes)
 }

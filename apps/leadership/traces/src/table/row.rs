@@ -130,6 +130,9 @@ impl<'a> RowReader<'a> {
     }
 
     fn time(&mut self, text: &str, column: Column, calendar: usize) -> Result<i64, String> {
+        if text.is_empty() {
+            return Err("this row has no time: if it is a sum, begin it with Total".to_owned());
+        }
         if let Some(unit) = column.unit {
             return fields::time(text, unit);
         }

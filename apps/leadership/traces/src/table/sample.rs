@@ -55,6 +55,14 @@ impl Sample {
         more >= 3 && fewer <= more / 20
     }
 
+    /// Whether the values are dates of a spreadsheet. A counter would rise by a day in each row.
+    pub(super) fn has_serial_dates(&self) -> bool {
+        let first = self.first.as_deref().filter(|text| dates::serial_date(text).is_some());
+        let days = first.and_then(fields::number).zip(self.last).map(|(first, last)| last - first);
+        self.is_monotonic()
+            && days.is_some_and(|days| days.abs() < (self.rises + self.falls) as f64 / 100.0)
+    }
+
     /// Whether the values are words, or numbers that are no clock.
     pub(super) fn is_count_or_flag(&self) -> bool {
         self.first.is_none() || (self.form == Form::Number && !self.is_monotonic())

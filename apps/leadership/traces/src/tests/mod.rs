@@ -3,6 +3,7 @@
 mod limits;
 mod monitors;
 mod pings;
+mod spreadsheets;
 
 use std::fmt::Write;
 use std::time::Duration;
