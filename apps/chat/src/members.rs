@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::AccessContext;
+use paxos_core::{AccessContext, ClusterId};
+use paxos_net::Identity;
 
 /// Maximum number of members of a room.
 pub const MEMBERS_MAX: usize = 500;
@@ -50,6 +51,23 @@ pub fn parse_member(name: &str) -> Result<String, String> {
              {MEMBER_NAME_MAX} bytes and no control characters"
         )
     })
+}
+
+/// Checks that some caller can have an identity from [`parse_member`]. A removal needs no such
+/// check, because release 0.3.0 has stored other names too.
+///
+/// # Errors
+/// A message that says what is valid.
+pub fn check_invited(identity: &str) -> Result<(), String> {
+    match identity.split_once('/') {
+        Some(("client" | "admin", name)) => Identity::client(ClusterId(0), name)
+            .map(drop)
+            .map_err(|error| format!("no certificate can have that name: {error}")),
+        Some(("peer", node)) if node.starts_with(['0', '+']) || node.parse::<u64>().is_err() => {
+            Err("the name of a peer is the number of a node".to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn is_identity(text: &str) -> bool {

@@ -16,7 +16,7 @@ use chat::client::{digest, history, members, rooms};
 use chat::cursor::{Cursor, RoomUpdate};
 use chat::follower::{read_page, watch};
 use chat::machine::{ChatError, ChatEvent, check_name};
-use chat::members::parse_member;
+use chat::members::{check_invited, parse_member};
 use chat::message::Line;
 use chat::room::{PAGE_MESSAGES_MAX, Span};
 use chat::{ChatCommand, ChatService};
@@ -177,6 +177,7 @@ async fn invite(
     body: Arguments<NamedMember>,
 ) -> Result<HttpResponse, HttpError> {
     let member = parse_member(&body.member).map_err(HttpError::invalid)?;
+    check_invited(&member).map_err(HttpError::invalid)?;
     change_member(&caller, RoomMember { room: &room, member: &member, is_member: true }).await
 }
 

@@ -2,7 +2,7 @@
 
 use chat::client::members;
 use chat::machine::{PRIVATE_ROOMS_MAX, ROOMS_PER_CREATOR_MAX};
-use chat::members::{MEMBERS_MAX, parse_member};
+use chat::members::{MEMBERS_MAX, check_invited, parse_member};
 use chat::{ChatCommand, ChatError, ChatService};
 use clap::Args;
 use paxos_app::exit::{Exit, Fault};
@@ -86,6 +86,9 @@ impl ChangeRoomMember {
     /// # Errors
     /// Client errors, or an error if a limit is reached.
     pub fn run(&self, is_member: bool, output: &Output) -> anyhow::Result<Exit> {
+        if is_member {
+            check_invited(&self.member).map_err(Fault::usage)?;
+        }
         let change = RoomMember { room: &self.room, member: &self.member, is_member };
         let command = change.command();
         let (is_unknown, reply) = self.common.with_client(async |client| {

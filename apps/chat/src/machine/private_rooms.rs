@@ -1,13 +1,13 @@
 //! Private rooms: the access rule, and the commands that change their members.
 
-use paxos_core::{Access, AccessContext, Context, TopicFilter};
+use paxos_core::{Access, AccessContext, Context, FrameworkVersion, TopicFilter};
 
 use super::{
     Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
     ROOMS_PER_CREATOR_MAX, TOPIC_PREFIX, check_name, private_topic_prefix,
 };
 use crate::compat::member_lists::listed_room;
-use crate::members::{MEMBERS_MAX, MemberList, is_identity};
+use crate::members::{MEMBERS_MAX, MemberList, check_invited, is_identity};
 use crate::room::Room;
 
 impl Chat {
@@ -59,7 +59,8 @@ impl Chat {
         member: String,
     ) -> Result<MessageIds, ChatError> {
         check_name(room)?;
-        if !is_identity(&member) {
+        let is_strict = context.framework_version() >= FrameworkVersion::V4;
+        if !is_identity(&member) || (is_strict && check_invited(&member).is_err()) {
             return Err(ChatError::AuthorName);
         }
         if !self.members.contains_key(room) && !self.may_create(context.identity) {

@@ -196,3 +196,18 @@ fn random_changes_of_members_survive_snapshots() {
         .seeds(0..20)
         .run();
 }
+
+#[test]
+fn a_name_that_no_caller_can_have_is_not_invited() {
+    let mut chat = Local::<ChatService>::new();
+    assert!(chat.execute(invite("plans", "client/one,two")).is_ok(), "the rule of old slots");
+    chat.driver().switch_framework();
+    let long = format!("client/{}", "x".repeat(65));
+    for name in ["client/one,two", "client/ada ", "admin/zoë", "peer/x", "peer/01", &long] {
+        assert_eq!(chat.execute(invite("plans", name)), Err(ChatError::AuthorName), "{name}");
+        assert!(parse_member(name).is_ok(), "{name} can still be removed");
+    }
+    for name in ["user/one,two", "peer/1", "admin/a-b_c.d"] {
+        assert!(chat.execute(invite("plans", name)).is_ok(), "{name}");
+    }
+}
