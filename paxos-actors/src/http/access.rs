@@ -29,6 +29,7 @@ use paxos_net::https::{HttpsCertificate, HttpsClient};
 use super::HttpError;
 use super::login::{Authenticate, HttpUser};
 use super::proxy::Proxy;
+use super::response_headers::AcceptedSchemes;
 use super::token::{TokenFile, is_equal};
 use crate::config::settings::NodeSettings;
 
@@ -120,6 +121,7 @@ impl HttpAccess {
 
     /// Checks the credentials of a request, and stores its user in it.
     fn identify(&self, request: &ServiceRequest) -> Result<(), HttpError> {
+        self.token.schemes().note(request.request());
         let sender = self.sender(request)?;
         if let Some(authenticate) = &self.authenticate
             && let Some(user) = HttpUser::of(authenticate, request.request(), sender.as_deref())?
@@ -129,7 +131,11 @@ impl HttpAccess {
             return if is_probe(request) { Err(HttpError::unauthorized()) } else { Ok(()) };
         }
         match (sender, &self.authenticate) {
-            (Some(_), _) => Ok(()),
+            (Some(_), _) => {
+                // A 401 can now come only from a route that checks credentials of its own.
+                AcceptedSchemes::ALL.note(request.request());
+                Ok(())
+            }
             (None, Some(_)) => Err(HttpError::unknown_user()),
             (None, None) => Err(HttpError::unauthorized()),
         }

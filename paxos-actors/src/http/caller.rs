@@ -52,7 +52,7 @@ pub(super) const LAST_EVENT_ID: &str = "Last-Event-ID";
 /// }
 /// ```
 pub struct HttpCaller {
-    server: web::Data<ServerState>,
+    pub(super) server: web::Data<ServerState>,
     client: Client,
     /// `None` for a caller without a name.
     identity: Option<String>,
@@ -179,7 +179,7 @@ impl HttpCaller {
         Ok(IdempotencyKey::new(&key, &[head.as_bytes(), &body::of(&self.request)].concat()))
     }
 
-    fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
+    pub(super) fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
         let mut values = self.request.headers().get_all(name);
         let first = values.next();
         if values.any(|value| Some(value) != first) {

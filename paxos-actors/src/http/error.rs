@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use actix_web::http::StatusCode;
-use actix_web::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use actix_web::http::header::RETRY_AFTER;
 use actix_web::{HttpResponse, ResponseError};
 use paxos_net::ClientError;
 use serde::Serialize;
@@ -142,15 +142,8 @@ impl ResponseError for HttpError {
 
     fn error_response(&self) -> HttpResponse {
         let mut response = HttpResponse::build(self.status);
-        match self.status {
-            StatusCode::TOO_MANY_REQUESTS => {
-                response.insert_header((RETRY_AFTER, "1"));
-            }
-            StatusCode::UNAUTHORIZED => {
-                // A browser asks for a password only if this scheme is offered.
-                response.insert_header((WWW_AUTHENTICATE, "Basic realm=\"paxos\""));
-            }
-            _ => {}
+        if self.status == StatusCode::TOO_MANY_REQUESTS {
+            response.insert_header((RETRY_AFTER, "1"));
         }
         response.json(Versioned::of(self))
     }

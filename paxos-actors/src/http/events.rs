@@ -1,19 +1,17 @@
 //! Streams of server-sent events.
 
-use std::fmt::{self, Display};
+use std::cell::Cell;
 use std::future::Future;
-use std::num::ParseIntError;
 use std::rc::Rc;
-use std::str::FromStr;
 use std::time::Duration;
 
 use actix_web::dev::ServiceResponse;
-use actix_web::http::header::CACHE_CONTROL;
+use actix_web::http::StatusCode;
 use actix_web::{HttpMessage, HttpResponse};
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{LocalBoxStream, iter, try_unfold, unfold};
-use paxos_core::{Position, Slot, TopicFilter};
+use paxos_core::{Position, TopicFilter};
 use paxos_net::{Client, ClientError, Read, Watched, Watcher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +19,9 @@ use tokio::time::sleep;
 
 use super::access::CertifiedClient;
 use super::connections::HttpConnection;
+use super::event_id::EventId;
 use super::login::HttpUser;
+use super::response_headers::CLUSTER_ID;
 use super::result_memory::{ResultChunks, SMALL_MAX};
 use super::{HttpCaller, HttpError, ServerEvent, Versioned};
 
@@ -75,8 +75,8 @@ impl HttpCaller {
 
     /// Streams a value of the state: as `current` reads it, and after every event on `topic`, as
     /// `changed` derives it from the event. A client that reconnects to any node receives each
-    /// later change once. If the node no longer stores the missed events, the stream continues with
-    /// the current value, and adds `"lagged":true` to it.
+    /// later change once. If the node no longer stores the missed events, or the id is from another
+    /// history, the stream continues with the current value, and adds `"lagged":true` to it.
     ///
     /// # Errors
     /// If too many streams are open, or if the `Last-Event-ID` header is invalid.
@@ -89,10 +89,17 @@ impl HttpCaller {
         let client = self.client().clone();
         let after = self.last_event_id::<EventId>()?;
         self.request.extensions_mut().insert(UncheckedWatch(client.clone(), vec![topic.clone()]));
-        let watcher = after.map(|id| client.watch(vec![topic.clone()], id.0));
+        let watcher = after.map(|id| client.watch(vec![topic.clone()], id.position));
+        let unchecked = Cell::new(after);
+        let server = self.server.clone();
         let memory = self.server().results.clone();
         let next = Rc::new(async move |watcher: &mut Option<Watcher>| {
-            if let Some(watcher) = watcher {
+            let id = |position| EventId::new(&server, position);
+            let can_continue = match unchecked.take() {
+                Some(after) => after.is_in_log(&server).await?,
+                None => true,
+            };
+            if can_continue && let Some(watcher) = watcher {
                 let encoded = loop {
                     let before = watcher.after();
                     match watcher.next().await? {
@@ -108,16 +115,16 @@ impl HttpCaller {
                 let watched = match encoded.decode() {
                     // No node can deliver this event, so a client must be able to pass it.
                     Err(fault @ ClientError::ServiceFault(_)) => {
-                        return Ok(ServerEvent::error_at(EventId(watcher.after()), &fault.into()));
+                        return Ok(ServerEvent::error_at(id(watcher.after()), &fault.into()));
                     }
                     watched => watched?,
                 };
                 match watched {
                     Watched::Event { position, event, .. } => {
-                        return Ok(ServerEvent::new(EventId(position), &changed(event)));
+                        return Ok(ServerEvent::new(id(position), &changed(event)));
                     }
                     Watched::Idle { .. } => {
-                        return Ok(ServerEvent::progress(EventId(watcher.after())));
+                        return Ok(ServerEvent::progress(id(watcher.after())));
                     }
                     Watched::Lagged { .. } => {}
                 }
@@ -126,7 +133,7 @@ impl HttpCaller {
             let position = Position::start_of(source.next);
             let lagged = watcher.replace(client.watch(vec![topic.clone()], position)).is_some();
             let content = Versioned::of(answer).to_json_with(&Gap { lagged });
-            Ok(ServerEvent::of_json(EventId(position), content))
+            Ok(ServerEvent::of_json(id(position), content))
         });
         self.stream(watcher, move |mut watcher| {
             let next = next.clone();
@@ -140,6 +147,11 @@ impl HttpCaller {
         events: LocalBoxStream<'static, Result<ServerEvent, HttpError>>,
         if_cut_off: IfCutOff,
     ) -> Result<HttpResponse, HttpError> {
+        let cluster = self.server().cluster.to_string();
+        if self.header(CLUSTER_ID)?.is_some_and(|expected| expected != cluster) {
+            let message = "the stream has begun on another cluster: read the state again";
+            return Err(HttpError::new(StatusCode::CONFLICT, message));
+        }
         let user = self.request.extensions().get::<HttpUser>().map(|user| user.identity.clone());
         let permit = self.server().streams.acquire(user);
         let permit = permit.ok_or_else(|| HttpError::busy("too many event streams are open"))?;
@@ -169,7 +181,7 @@ impl HttpCaller {
         });
         Ok(HttpResponse::Ok()
             .content_type("text/event-stream")
-            .insert_header((CACHE_CONTROL, "no-store"))
+            .insert_header((CLUSTER_ID, cluster))
             // Without this, nginx holds events back until its buffer is full.
             .insert_header(("X-Accel-Buffering", "no"))
             .streaming(events.flat_map(iter).map(Ok::<_, HttpError>)))
@@ -229,22 +241,4 @@ struct Gap {
     /// Whether the client may have missed changes before it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lagged: bool,
-}
-
-/// A position as the id of an event: slot and index.
-struct EventId(Position);
-
-impl Display for EventId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0.slot.0, self.0.index)
-    }
-}
-
-impl FromStr for EventId {
-    type Err = ParseIntError;
-
-    fn from_str(id: &str) -> Result<Self, ParseIntError> {
-        let (slot, index) = id.split_once('.').unwrap_or((id, ""));
-        Ok(EventId(Position { slot: Slot(slot.parse()?), index: index.parse()? }))
-    }
 }

@@ -8,6 +8,7 @@ use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 
 use super::HttpError;
+use super::response_headers::AcceptedSchemes;
 
 /// Maximum length of the name of a user in bytes.
 pub const USER_NAME_MAX: usize = 128;
@@ -20,6 +21,8 @@ pub struct HttpLogin<'a> {
     request: &'a HttpRequest,
     sender: Option<&'a str>,
     refusal: Cell<Option<HttpError>>,
+    /// What the program has looked for.
+    schemes: Cell<AcceptedSchemes>,
 }
 
 /// The authenticated caller of a request.
@@ -36,20 +39,18 @@ pub(super) struct NoUser;
 impl<'a> HttpLogin<'a> {
     /// The token in `Authorization: Bearer TOKEN`.
     pub fn bearer_token(&self) -> Option<&'a str> {
-        let (scheme, token) = self.header("authorization")?.split_once(' ')?;
+        self.schemes.update(|schemes| AcceptedSchemes { bearer: true, ..schemes });
+        let (scheme, token) = self.value_of("authorization")?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
     }
 
     /// The value of a header. If it is no UTF-8 or occurs twice, the request gets status 400: a
     /// proxy may have added its value to one from its client.
     pub fn header(&self, name: &str) -> Option<&'a str> {
-        let mut values = self.request.headers().get_all(name);
-        let value =
-            str::from_utf8(values.next()?.as_bytes()).ok().filter(|_| values.next().is_none());
-        if value.is_none() {
-            self.refusal.set(Some(HttpError::invalid(format!("{name} needs one value in UTF-8"))));
+        if name.eq_ignore_ascii_case("authorization") {
+            self.schemes.set(AcceptedSchemes::ALL);
         }
-        value
+        self.value_of(name)
     }
 
     /// Gives the request status 401, even if it has a [sender](Self::sender). Returns `None`.
@@ -66,7 +67,18 @@ impl<'a> HttpLogin<'a> {
 
     /// The request, without its body.
     pub fn request(&self) -> &'a HttpRequest {
+        self.schemes.set(AcceptedSchemes::ALL);
         self.request
+    }
+
+    fn value_of(&self, name: &str) -> Option<&'a str> {
+        let mut values = self.request.headers().get_all(name);
+        let value =
+            str::from_utf8(values.next()?.as_bytes()).ok().filter(|_| values.next().is_none());
+        if value.is_none() {
+            self.refusal.set(Some(HttpError::invalid(format!("{name} needs one value in UTF-8"))));
+        }
+        value
     }
 }
 
@@ -77,8 +89,10 @@ impl HttpUser {
         request: &HttpRequest,
         sender: Option<&str>,
     ) -> Result<Option<Self>, HttpError> {
-        let login = HttpLogin { request, sender, refusal: Cell::default() };
+        let login =
+            HttpLogin { request, sender, refusal: Cell::default(), schemes: Cell::default() };
         let name = authenticate(&login);
+        login.schemes.get().note(request);
         if let Some(error) = login.refusal.take() {
             return Err(error);
         }

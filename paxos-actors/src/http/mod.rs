@@ -39,6 +39,7 @@ mod caller;
 mod caller_of;
 mod connections;
 mod error;
+mod event_id;
 mod events;
 mod headers;
 mod input;
@@ -52,6 +53,7 @@ mod metrics;
 mod openapi;
 mod page;
 mod proxy;
+mod response_headers;
 mod result_memory;
 mod route_closure;
 mod routes;
@@ -217,6 +219,7 @@ impl Server {
         let client = client.clone().with_adaptive_timeout(ClientConfig::TIMEOUT_ROUND_TRIPS);
         let shared = Arc::new(ServerState {
             node: router.me,
+            cluster: config.credentials.identity().cluster,
             client: client.with_identity(access::ANONYMOUS),
             named_clients: Mutex::default(),
             access,
@@ -250,6 +253,7 @@ impl Server {
                 .configure(json::configure)
                 .wrap(from_fn(admit))
                 .wrap(data.access.proxy.cors())
+                .wrap(from_fn(response_headers::complete))
                 .configure(|config| routes::add(config, &service))
                 .configure(add)
                 .default_service(web::to(methods::unknown))

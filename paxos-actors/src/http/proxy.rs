@@ -9,6 +9,7 @@ use actix_web::http::Uri;
 use actix_web::http::header::LOCATION;
 use actix_web::middleware::Condition;
 
+use super::response_headers::CLUSTER_ID;
 use crate::config::public_url::{PublicUrl, WebOrigin};
 use crate::config::settings::NodeSettings;
 
@@ -53,7 +54,7 @@ impl Proxy {
         let cors = Cors::default()
             .allow_any_method()
             .allow_any_header()
-            .expose_headers(["idempotent-replayed", "retry-after"])
+            .expose_headers(["idempotent-replayed", "retry-after", CLUSTER_ID])
             .max_age(PREFLIGHT_MAX_AGE_S);
         let cors = self.origins.iter().fold(cors, |cors, it| cors.allowed_origin(it.as_str()));
         Condition::new(!self.origins.is_empty(), cors)

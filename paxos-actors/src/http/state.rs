@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use paxos_core::NodeId;
+use paxos_core::{ClusterId, NodeId};
 use paxos_net::protocol::NodeReport;
 use paxos_net::{Client, HealthFinding, Severity};
 use tokio::sync::{Semaphore, watch};
@@ -36,6 +36,7 @@ const IDENTITIES_MAX: usize = 1024;
 /// The state of a server.
 pub(super) struct ServerState {
     pub(super) node: NodeId,
+    pub(super) cluster: ClusterId,
     /// The client of all callers without a name.
     pub(super) client: Client,
     /// The clients of the other callers, by identity.

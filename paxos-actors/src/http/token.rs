@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
 
+use super::response_headers::AcceptedSchemes;
+
 /// The file with the token, in the folder of the node.
 const TOKEN_FILE: &str = "http-token";
 
@@ -23,7 +25,10 @@ pub(super) struct TokenFile {
 
 #[derive(PartialEq)]
 struct StoredToken {
-    token: String,
+    /// The whole file. A password of the scheme `Basic` can carry any text.
+    text: String,
+    /// Its lines without comments and line breaks; `None` if that is too short.
+    token: Option<String>,
     others_can_read: bool,
 }
 
@@ -53,7 +58,13 @@ impl TokenFile {
     }
 
     pub(super) fn accepts(&self, sent: &str) -> bool {
-        matches!(&*self.contents.read(), Ok(Some(stored)) if is_equal(sent, &stored.token))
+        let Ok(Some(stored)) = &*self.contents.read() else { return false };
+        stored.forms().any(|form| is_equal(sent, form))
+    }
+
+    pub(super) fn schemes(&self) -> AcceptedSchemes {
+        let Ok(Some(stored)) = &*self.contents.read() else { return AcceptedSchemes::default() };
+        AcceptedSchemes { basic: true, bearer: stored.forms().any(fits_header) }
     }
 
     fn store(&self, contents: Result<Option<StoredToken>, String>) {
@@ -61,6 +72,13 @@ impl TokenFile {
             return;
         }
         let path = self.path.display();
+        if let Ok(Some(stored)) = &contents
+            && let Some(flaw) = stored.flaw()
+        {
+            tracing::warn!(
+                "{path} {flaw}. Store only a token, as `openssl rand -hex 32` prints it"
+            );
+        }
         match &contents {
             Ok(Some(stored)) if stored.others_can_read => {
                 tracing::warn!("other users can read the token in {path}: run chmod o-r on it");
@@ -71,6 +89,39 @@ impl TokenFile {
         }
         *self.contents.write() = contents;
     }
+}
+
+impl StoredToken {
+    fn new(text: String, others_can_read: bool) -> Self {
+        let lines = text.split(['\n', '\r']).map(str::trim);
+        let token: String = lines.filter(|line| !line.starts_with('#')).collect();
+        StoredToken { text, token: (token.len() >= TOKEN_MIN).then_some(token), others_can_read }
+    }
+
+    fn forms(&self) -> impl Iterator<Item = &str> {
+        self.token.iter().chain([&self.text]).map(String::as_str)
+    }
+
+    /// Why the token may not be what its author expects.
+    fn flaw(&self) -> Option<&'static str> {
+        // The characters of RFC 6750, section 2.1.
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/".contains(&byte);
+        if !self.forms().any(fits_header) {
+            Some("has no token that a header `Authorization: Bearer` can carry")
+        } else if self.token.as_ref().is_some_and(|token| *token != self.text) {
+            Some("has several lines. Those that do not begin with # are joined into one token")
+        } else if self.text.starts_with('#') {
+            Some("has only a comment, and that counts as the token. Delete the file to end access")
+        } else if !self.text.trim_end_matches('=').bytes().all(is_allowed) {
+            Some("has spaces, quotes or other unusual characters. They are a part of the token")
+        } else {
+            None
+        }
+    }
+}
+
+fn fits_header(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte))
 }
 
 fn read(path: &Path) -> Result<Option<StoredToken>, String> {
@@ -90,7 +141,7 @@ fn read(path: &Path) -> Result<Option<StoredToken>, String> {
             "{path}: a token needs at least {TOKEN_MIN} characters, and at most {TOKEN_MAX}"
         ));
     }
-    Ok(Some(StoredToken { token, others_can_read: mode & 0o004 != 0 }))
+    Ok(Some(StoredToken::new(token, mode & 0o004 != 0)))
 }
 
 /// Compares two secrets in a time that does not depend on where they differ.
@@ -98,4 +149,39 @@ pub(super) fn is_equal(sent: &str, secret: &str) -> bool {
     let different = |(a, b): (u8, u8)| a ^ b;
     sent.len() == secret.len()
         && sent.bytes().zip(secret.bytes()).map(different).fold(0, |all, one| all | one) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn comments_and_line_breaks_are_no_part_of_the_token(
+            start in "[a-zA-Z0-9+/]{8,64}",
+            end in "[a-zA-Z0-9+/]{8,64}={0,2}",
+            between in "\r?\n( *#[ -~]*\r?\n)*",
+        ) {
+            let token = format!("{start}{end}");
+            assert_eq!(StoredToken::new(token.clone(), false).flaw(), None);
+            let text = format!("{start}{between}{end}");
+            let stored = StoredToken::new(text.clone(), false);
+            assert!(stored.forms().eq([&token, &text]) && stored.flaw().is_some());
+        }
+    }
+
+    #[test]
+    fn an_unusual_file_stays_valid_as_a_whole_and_gets_a_warning() {
+        for text in [
+            "0123456789abcdef # of May",
+            "TOKEN=0123456789abcdef",
+            "\"0123456789abcdef\"",
+            "0123456789abcdefä",
+            "# put the token here",
+            "# the token of May\nshort",
+        ] {
+            let stored = StoredToken::new(text.to_owned(), false);
+            assert!(stored.forms().all(|form| form == text) && stored.flaw().is_some(), "{text}");
+        }
+    }
 }

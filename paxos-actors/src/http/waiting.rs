@@ -22,7 +22,10 @@ use super::access::{self, HttpAccess};
 use super::connections::HttpConnections;
 use super::login::HttpUser;
 use super::routes::Health;
-use super::{HttpError, PROBE_FAILED, ServerConfig, answer, body, connections_max, listener};
+use super::{
+    HttpError, PROBE_FAILED, ServerConfig, answer, body, connections_max, listener,
+    response_headers,
+};
 use crate::config::start_error::StartError;
 use crate::runtime::system::coarse_time;
 
@@ -94,7 +97,11 @@ async fn serve(
 ) -> io::Result<()> {
     let (https, state) = (state.https.clone(), web::Data::from(state));
     let app = move || {
-        App::new().app_data(state.clone()).wrap(from_fn(respond)).wrap(state.access.proxy.cors())
+        App::new()
+            .app_data(state.clone())
+            .wrap(from_fn(respond))
+            .wrap(state.access.proxy.cors())
+            .wrap(from_fn(response_headers::complete))
     };
     let server = listener::serve(bound, https, HttpConnections::new(connections_max()), app)?;
     let handle = server.handle();
