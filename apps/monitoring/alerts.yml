@@ -1,4 +1,5 @@
 # Alert rules for the nodes of a cluster. The job must have the name `paxos`.
+# A deprecated metric after `or` covers nodes of release 0.3.0 and earlier.
 groups:
   - name: paxos
     rules:
@@ -49,8 +50,8 @@ groups:
       - alert: PaxosNodeBehind
         # The nodes are read at different times, so only an earlier value of the others counts.
         expr: >-
-          (max by (job) (paxos_applied_slots_total offset 2m)
-            - on (job) group_right paxos_applied_slots_total) > 0
+          (max by (job) (paxos_last_applied_slot offset 2m or paxos_applied_slots_total offset 2m)
+            - on (job) group_right () (paxos_last_applied_slot or paxos_applied_slots_total)) > 0
           unless on (job, instance) paxos_is_witness == 1
         for: 5m
         annotations:
@@ -89,10 +90,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} suspects leaders that work: increase `suspect_after`"
       - alert: PaxosAlarm
-        expr: paxos_alarms_total > 0
+        expr: (paxos_active_alarms or paxos_alarms_total) > 0
         annotations:
           summary: "{{ $labels.instance }} has contradictory data or a blocked state machine: read its log at once"
       - alert: PaxosCertificateExpires
-        expr: paxos_certificate_days_left < 30
+        expr: >-
+          (floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400)
+            or paxos_certificate_days_left) < 30
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: run `certs renew`, or replace its authority if `certs show` names that"

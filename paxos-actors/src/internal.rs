@@ -2,7 +2,10 @@
 
 pub use crate::database::progress::report_progress;
 pub use crate::database::reader::limit_of_rule;
+pub use crate::log::error::LOST_DATA_ADVICE;
 pub use crate::node::rejoin::Rejoin;
 pub use crate::node::transfer::{
-    TrialFailure, convert_state, has_database, read_plain_file, try_import, write_plain_file,
+    TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,
+    write_plain_file,
 };
+pub use crate::runtime::service::panics::set_abort_writer;

@@ -289,7 +289,9 @@ impl fmt::Display for BenchReport {
 impl Load {
     /// Prints the number of successful commands to a terminal, again and again.
     async fn show_progress(&self, output: &Output) {
-        let live = !output.quiet && io::stderr().is_terminal();
+        let live = !output.quiet
+            && output.log == paxos_app::output::OutputFormat::Text
+            && io::stderr().is_terminal();
         loop {
             sleep(PROGRESS_INTERVAL).await;
             if live {

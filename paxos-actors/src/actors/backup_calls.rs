@@ -1,6 +1,6 @@
 //! Answers the calls of a continuous backup.
 
-use paxos_core::internal::convert_value;
+use paxos_core::internal::{HistoryMark, convert_value};
 use paxos_net::protocol::Refused;
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
 use paxos_net::{Caller, ExtendedResponse, is_admin};
@@ -43,8 +43,24 @@ pub(super) fn report(
         return ExtendedResponse::Refused(refused);
     }
     router.chosen_log.hold(LogReaderId::Client(progress.backup), progress.needs);
-    router.load.backups.lock().on_report(router.clock.now(), progress);
+    router.backups.on_report(router.clock.now(), router.clock.date(), progress);
     ExtendedResponse::Noted
+}
+
+pub(super) fn compare(router: &Router, caller: &Caller, log: &HistoryMark) -> ExtendedResponse {
+    match refusal(caller) {
+        Some(refused) => ExtendedResponse::Refused(refused),
+        // The side of a fork that has stopped says nothing about the history of the cluster.
+        None if router.forks.has_stopped() => ExtendedResponse::History(None),
+        None => ExtendedResponse::History(router.forks.compare(log)),
+    }
+}
+
+pub(super) fn forget(router: &Router, caller: &Caller) -> ExtendedResponse {
+    match refusal(caller) {
+        Some(refused) => ExtendedResponse::Refused(refused),
+        None => ExtendedResponse::Forgotten(router.backups.forget_silent(router.clock.now())),
+    }
 }
 
 fn refusal(Caller { identity, .. }: &Caller) -> Option<Refused> {

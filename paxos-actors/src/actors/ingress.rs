@@ -332,6 +332,8 @@ impl Service for Ingress {
             ExtendedCall::ReportBackup(progress) => {
                 backup_calls::report(&self.router, caller, progress)
             }
+            ExtendedCall::CompareHistory(log) => backup_calls::compare(&self.router, caller, &log),
+            ExtendedCall::ForgetBackups => backup_calls::forget(&self.router, caller),
             ExtendedCall::Heartbeats(first) => {
                 let page = self.heartbeats.lock().page(self.router.clock.now(), first);
                 ExtendedResponse::Heartbeats(page)

@@ -21,6 +21,7 @@ use paxos_core::{DiskCondition, LocalMessage, Message, Record, Synced};
 use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
+use crate::runtime::backups::StoreBackups;
 use crate::runtime::chosen_log::ReadSegments;
 use crate::runtime::environment::Writes;
 use crate::runtime::failure::Failure;
@@ -397,6 +398,14 @@ impl Handler<StoreForks> for LogActor {
     }
 }
 
+impl Handler<StoreBackups> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, StoreBackups(backups): StoreBackups, context: &mut Context<Self>) {
+        self.submit_records(Job { backups: Some(backups), ..Job::default() }, context);
+    }
+}
+
 /// The size in bytes that a record without its value, or a dependent message, counts in the queue.
 const RECORD_BYTES: usize = 32;
 
@@ -441,6 +450,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::log::{DataIdentity, LogOptions, MemoryDisk, format};
+    use crate::runtime::backups::KnownBackups;
     use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
@@ -469,6 +479,7 @@ pub(crate) mod tests {
             incarnation: 1,
             clock: Clock::Machine,
             observer: None,
+            backups: KnownBackups::new(Time(0), &[], nobody.clone().recipient()),
             forks: Forks::new(
                 NodeId(1),
                 ForkCheck::new(NodeId(1), &[]),

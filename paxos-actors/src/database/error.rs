@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use paxos_core::Slot;
 use thiserror::Error;
 
+use crate::log::error::LOST_DATA_ADVICE;
+
 /// Why a node cannot use its database. The node stops, or does not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -40,9 +42,9 @@ pub enum DatabaseError {
     },
     /// The log no longer has the slots that the database lacks.
     #[error(
-        "the database in {} is missing or too old: it ends before slot {}, and the log begins with \
-         slot {}. Put the right one back, or copy that of another node while it is stopped. \
-         Otherwise replace this node with `members replace`, or start it with `--rejoin`",
+        "the database in {} is missing or too old: it ends before slot {}, and the log begins \
+         with slot {}. Put the right one back, or copy that of another node while it is stopped. \
+         Otherwise the {LOST_DATA_ADVICE}",
         path.display(), next.0, trimmed.0
     )]
     Behind {

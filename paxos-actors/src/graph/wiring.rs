@@ -44,6 +44,7 @@ use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreA
 use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
 use crate::log::{OpenError, RetainedLog};
+use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::database_folder::database_of;
@@ -84,6 +85,11 @@ impl Graph {
             silent_until: acceptor.as_ref().map_or(Time(0), |it| it.silent_until()),
             exports: state.as_mut().and_then(|state| state.exports.take()),
             retained: log.retained().clone(),
+            backups: KnownBackups::new(
+                clock.now(),
+                log.backups(),
+                mailboxes.log.address().recipient(),
+            ),
         };
         let (router, failures) = mailboxes.router(config, &run, known, clock, environment.observer);
         let leader = Arc::new(AtomicU64::new(0));
@@ -247,6 +253,7 @@ struct KnownAtStart {
     silent_until: Time,
     exports: Option<Exports>,
     retained: RetainedLog,
+    backups: KnownBackups,
 }
 
 impl Mailboxes {
@@ -309,6 +316,7 @@ impl Mailboxes {
             exports: known.exports.map(Into::into),
             view_gate: Default::default(),
             forks: Forks::new(config.me, run.forks.clone(), self.log.address().recipient()),
+            backups: known.backups,
             silent_until: known.silent_until,
             http: OnceLock::new(),
         };

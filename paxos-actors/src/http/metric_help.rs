@@ -2,7 +2,7 @@
 
 use metrics::describe_gauge;
 
-const HELP: [(&str, &str); 38] = [
+const HELP: [(&str, &str); 42] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -11,10 +11,14 @@ const HELP: [(&str, &str); 38] = [
     ("paxos_needed_weight", "The votes that a quorum needs."),
     ("paxos_suspicion_level", "How much the failure detector suspects each peer."),
     ("paxos_false_suspicions_total", "Suspected leaders that had not failed."),
-    ("paxos_alarms_total", "Present alarms, which the log describes. It can fall."),
-    ("paxos_certificate_days_left", "Days until the certificate of the node expires."),
-    ("paxos_chosen_slots_total", "Slots that the node knows to be chosen."),
-    ("paxos_applied_slots_total", "Slots that the state machine has applied."),
+    ("paxos_active_alarms", "Present alarms, which the log describes."),
+    ("paxos_alarms_total", "Deprecated: use paxos_active_alarms."),
+    ("paxos_certificate_expiry_timestamp_seconds", "When the certificate of the node expires."),
+    ("paxos_certificate_days_left", "Deprecated: use paxos_certificate_expiry_timestamp_seconds."),
+    ("paxos_last_chosen_slot", "The node knows that all slots up to this one are chosen."),
+    ("paxos_chosen_slots_total", "Deprecated: use paxos_last_chosen_slot."),
+    ("paxos_last_applied_slot", "The last slot that the state machine has applied."),
+    ("paxos_applied_slots_total", "Deprecated: use paxos_last_applied_slot."),
     ("paxos_unapplied_slots", "Slots that are chosen and not applied yet."),
     ("paxos_slots_in_flight", "Slots that are proposed and not chosen yet."),
     ("paxos_slots_since_snapshot", "Applied slots that no snapshot covers."),

@@ -96,6 +96,9 @@ impl Metrics {
         }
         counter!("paxos_false_suspicions_total").absolute(status.false_suspicions);
         counter!("paxos_alarms_total").absolute(status.alarms);
+        gauge!("paxos_active_alarms").set(status.alarms as f64);
+        let expiry = report.certificate.expires_s;
+        gauge!("paxos_certificate_expiry_timestamp_seconds").set(expiry as f64);
         let days = report.certificate.days_left(SystemTime::now());
         gauge!("paxos_certificate_days_left").set(days as f64);
     }
@@ -103,10 +106,12 @@ impl Metrics {
     /// The log, its queues, the state and the sessions.
     fn describe_log(&self, report: &NodeReport) {
         let (status, load) = (&report.status, &self.router.load);
-        let slots =
-            |name, next: paxos_core::Slot| counter!(name).absolute(next.0.saturating_sub(1));
-        slots("paxos_chosen_slots_total", status.next);
-        slots("paxos_applied_slots_total", report.next);
+        let chosen = status.next.0.saturating_sub(1);
+        gauge!("paxos_last_chosen_slot").set(chosen as f64);
+        counter!("paxos_chosen_slots_total").absolute(chosen);
+        let applied = report.next.0.saturating_sub(1);
+        gauge!("paxos_last_applied_slot").set(applied as f64);
+        counter!("paxos_applied_slots_total").absolute(applied);
         counter!("paxos_applied_commands_total").absolute(load.throughput.lock().commands);
         gauge!("paxos_is_witness").set(f64::from(!report.hosts.contains(&RoleKind::Learner)));
         let lag = status.next.0.saturating_sub(report.next.0);
@@ -125,7 +130,7 @@ impl Metrics {
     }
 
     fn describe_backups(&self) {
-        let backups = self.router.load.backups.lock().at(self.router.clock.now());
+        let backups = self.router.backups.measured(self.router.clock.now());
         gauge!("paxos_backups").set(backups.len() as f64);
         let lag = backups.iter().map(|(lag, _)| *lag).max();
         gauge!("paxos_backup_lag_seconds").set(lag.unwrap_or_default());

@@ -9,6 +9,11 @@ use thiserror::Error;
 use super::disk::{DiskError, DiskOperation};
 use super::frame::FrameError;
 
+/// Ends the errors of a node that has lost data. `doctor` replaces it if it knows more.
+pub const LOST_DATA_ADVICE: &str = "node must either keep its id with `serve --rejoin`, or become \
+    a new member under a new id: use `members replace`. Both need a quorum of other nodes. Without \
+    one, `restore` makes a new cluster of a backup, or of a data directory with a state";
+
 /// Why a group could not be written. Every later write fails too, unless the error is
 /// [`LogError::NoSpace`].
 #[derive(Debug, Error)]
@@ -71,9 +76,8 @@ impl From<DiskError> for LogError {
 pub enum OpenError {
     /// The data directory is missing or empty.
     #[error(
-        "the data directory {} is missing or empty. Check the path first. If the data is lost, the \
-         node must either keep its id with `serve --rejoin`, or become a new member under a new \
-         id: use `members replace`. Never create an empty directory for the old id: the node could \
+        "the data directory {} is missing or empty. Check the path first. If the data is lost, \
+         the {LOST_DATA_ADVICE}. Never create an empty directory for the old id: the node could \
          break its earlier promises",
         path.display()
     )]
@@ -85,8 +89,7 @@ pub enum OpenError {
     #[error(
         "{} is missing from a data directory that is not empty. Check the path first. If the \
          creation of the directory was interrupted and the node has never run, remove it and \
-         create it again; otherwise data is lost and the node must either keep its id with \
-         `serve --rejoin`, or become a new member under a new id: use `members replace`",
+         create it again; otherwise data is lost and the {LOST_DATA_ADVICE}",
         path.display()
     )]
     NoIdentity {
@@ -95,8 +98,7 @@ pub enum OpenError {
     },
     /// The identity file is damaged.
     #[error(
-        "{} is damaged: {reason}. Nothing was changed. The node must either keep its id with \
-         `serve --rejoin`, or become a new member under a new id: use `members replace`",
+        "{} is damaged: {reason}. Nothing was changed. The {LOST_DATA_ADVICE}",
         path.display()
     )]
     DamagedIdentity {
@@ -166,8 +168,7 @@ pub enum OpenError {
     /// A segment is missing.
     #[error(
         "the log segment {} is missing. Nothing was changed. Restore the file if you have an \
-         unmodified copy; otherwise the node must either keep its id with `serve --rejoin`, or \
-         become a new member under a new id: use `members replace`",
+         unmodified copy; otherwise the {LOST_DATA_ADVICE}",
         path.display()
     )]
     MissingSegment {
@@ -177,9 +178,7 @@ pub enum OpenError {
     /// Synced data has changed on disk.
     #[error(
         "{} is damaged: {trouble} at offset {offset}{}; it is not removed, since it may contain a \
-         promise. Nothing was changed. The node must either keep its id with `serve --rejoin`, or \
-         become a new member under a new id: use `members replace`. If no quorum is left, \
-         `restore` makes a new cluster of this directory",
+         promise. Nothing was changed. The {LOST_DATA_ADVICE}",
         path.display(), next_valid_record(*follows)
     )]
     Damaged {

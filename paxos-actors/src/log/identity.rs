@@ -51,6 +51,8 @@ pub(crate) struct DirectoryState {
     pub(crate) ancestry: StoredAncestry,
     /// Formats before that of [`FrameworkVersion::V3`] have none.
     pub(crate) key: Option<FrameKey>,
+    /// The numbers of continuous backups. Empty before [`FrameworkVersion::V4`].
+    pub(crate) backups: Vec<u64>,
 }
 
 /// What a node remembers about old disks: its own runs, and the forks that such disks have caused.
@@ -144,7 +146,13 @@ fn write_first_files(
     first.extend(first_frame(&checksum, life));
     disk.prepare(segment::NEXT, FIRST_SEGMENT);
     publish(disk, segment::NEXT, &segment::name(1), &first)?;
-    let state = DirectoryState { version, lease: None, ancestry: StoredAncestry::default(), key };
+    let state = DirectoryState {
+        version,
+        lease: None,
+        ancestry: StoredAncestry::default(),
+        key,
+        backups: Vec::new(),
+    };
     let text = encode(identity, &state);
     disk.prepare(TEMPORARY, text.len() as u64);
     publish(disk, TEMPORARY, IDENTITY, &text)?;
@@ -223,8 +231,10 @@ struct IdentityFile {
     ancestry: Option<StoredAncestry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<FrameKey>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    backups: Vec<u64>,
     /// The CRC-32C of `identity`, serialized without white space. From format 9 on, it also covers
-    /// the format, since one flipped bit turns 8 into 9, then the lease, the ancestry and the key.
+    /// the format, since one flipped bit turns 8 into 9, and then the other fields.
     crc32c: u32,
 }
 
@@ -257,6 +267,7 @@ fn parse(path: PathBuf, text: &[u8]) -> Result<(DataIdentity, DirectoryState), O
     let state = DirectoryState {
         version,
         lease: file.lease,
+        backups: file.backups,
         ancestry: file.ancestry.unwrap_or_default(),
         key: file.key,
     };
@@ -273,6 +284,7 @@ fn encode(identity: &DataIdentity, state: &DirectoryState) -> Vec<u8> {
         lease: state.lease,
         ancestry: state.stored_ancestry().cloned(),
         key: state.key.clone(),
+        backups: state.backups.clone(),
         crc32c: crc(identity, state),
     };
     serde_json::to_vec_pretty(&file).expect("an identity is plain data")
@@ -291,9 +303,10 @@ fn crc(identity: &DataIdentity, state: &DirectoryState) -> u32 {
         let text = serde_json::to_vec(ancestry).expect("an ancestry is plain data");
         crc32c::crc32c_append(crc, &text)
     });
-    state.key.as_ref().map_or(crc, |key| {
+    let crc = state.key.as_ref().map_or(crc, |key| {
         crc32c::crc32c_append(crc, &serde_json::to_vec(key).expect("a key is plain data"))
-    })
+    });
+    state.backups.iter().fold(crc, |crc, backup| crc32c::crc32c_append(crc, &backup.to_le_bytes()))
 }
 
 fn first_frame(checksum: &Checksum, life: Life) -> Vec<u8> {

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::directory::open;
 use super::own_files::OwnFiles;
+use crate::log::error::LOST_DATA_ADVICE;
 
 /// The file that is locked. It is always empty and is never removed.
 pub(crate) const LOCK: &str = "lock";
@@ -113,9 +114,8 @@ pub enum LockError {
     },
     /// The data directory does not exist.
     #[error(
-        "there is no data directory {}. Check the path. If the data is lost, the node must either \
-         keep its id with `serve --rejoin`, or become a new member under a new id: use \
-         `members replace`",
+        "there is no data directory {}. Check the path. If the data is lost, the \
+         {LOST_DATA_ADVICE}",
         path.display()
     )]
     NoDirectory {

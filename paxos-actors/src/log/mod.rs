@@ -18,7 +18,7 @@ mod checksum;
 mod chosen_reader;
 mod directory;
 mod disk;
-mod error;
+pub(crate) mod error;
 mod frame;
 mod identity;
 mod inspection;

@@ -21,6 +21,7 @@ use super::snapshot_file::{
     self, CHUNK, HEADER, NEWER_RELEASE, OLDER_RELEASE, check, check_version, crc_of, end_of,
     header, manifest_of, name_of, other_release,
 };
+use crate::log::error::LOST_DATA_ADVICE;
 
 /// The name of the snapshot directory in a data directory.
 pub const SNAPSHOTS: &str = "snapshots";
@@ -54,10 +55,9 @@ impl Default for SnapshotOptions {
 pub enum SnapshotError {
     /// A snapshot has changed on disk.
     #[error(
-        "the snapshot {} is damaged: {reason}. Restore the file if you have an unmodified copy. If \
-         the directory contains an older snapshot, you can also move the damaged file away: the \
-         log reaches back to the older one. Otherwise the node must either keep its id with \
-         `serve --rejoin`, or become a new member under a new id: use `members replace`",
+        "the snapshot {} is damaged: {reason}. Restore the file if you have an unmodified copy. \
+         If the directory contains an older snapshot, you can also move the damaged file away: \
+         the log reaches back to the older one. Otherwise the {LOST_DATA_ADVICE}",
         path.display()
     )]
     Damaged {
@@ -69,8 +69,7 @@ pub enum SnapshotError {
     /// The log was trimmed, and no snapshot covers the removed slots.
     #[error(
         "a snapshot that covers every slot below {} is missing from {}: the log no longer has \
-         these slots. Restore the file if you have a copy; otherwise the node must either keep its \
-         id with `serve --rejoin`, or become a new member under a new id: use `members replace`",
+         these slots. Restore the file if you have a copy; otherwise the {LOST_DATA_ADVICE}",
         trimmed.0, path.display()
     )]
     Missing {

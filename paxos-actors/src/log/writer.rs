@@ -350,6 +350,15 @@ impl Log {
         self.store_ancestry()
     }
 
+    /// The numbers of the continuous backups that the node has known.
+    pub(crate) fn backups(&self) -> &[u64] {
+        &self.directory.backups
+    }
+
+    pub(crate) fn store_backups(&mut self, backups: Vec<u64>) -> Result<(), LogError> {
+        self.change_directory(DirectoryState { backups, ..self.directory.clone() })
+    }
+
     fn store_ancestry(&mut self) -> Result<(), LogError> {
         match self.directory.stored_ancestry() {
             Some(_) => self.change_directory(self.directory.clone()),

@@ -69,6 +69,11 @@ pub fn try_import<S: StateMachine>(
         .map_err(|error| TrialFailure::of(error, scratch))
 }
 
+/// Whether a service keeps its state in a database.
+pub fn uses_database<S: StateMachine>() -> bool {
+    (AnyService::newest_of::<S>().opener)().is_some()
+}
+
 /// Writes the database of a snapshot into the new file `to`, which is on the disk of `scratch`.
 ///
 /// # Errors

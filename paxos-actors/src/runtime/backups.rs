@@ -3,42 +3,95 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use actix::{Message, Recipient};
+use parking_lot::Mutex;
 use paxos_core::Time;
-use paxos_net::wire::BackupProgress;
+use paxos_net::wire::{BackupCondition, BackupProgress};
 
 /// A further backup replaces the one that has been silent longest.
 const BACKUPS_MAX: usize = 16;
 
-/// From this age of its last report on, the silence of a backup counts as lag.
-const SILENT_AFTER: Duration = Duration::from_secs(10);
+/// The metrics leave out a backup that has been silent for this long.
+const MEASURED_FOR: Duration = Duration::from_secs(3600);
 
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
+/// To the log: store the numbers of these backups in the data directory.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct StoreBackups(pub(crate) Vec<u64>);
 
-/// The last report of each backup, and when it arrived.
-#[derive(Debug, Default)]
-pub(crate) struct KnownBackups(BTreeMap<u64, (Time, BackupProgress)>);
+/// The last report of each backup. Only an operator makes the node forget one, so that neither time
+/// nor a restart hides a backup that has died.
+pub(crate) struct KnownBackups {
+    reports: Mutex<Reports>,
+    log: Recipient<StoreBackups>,
+}
+
+/// By the number of the backup, with the start of its silence.
+type Reports = BTreeMap<u64, (Time, BackupCondition)>;
 
 impl KnownBackups {
-    pub(crate) fn on_report(&mut self, now: Time, mut progress: BackupProgress) {
-        // The restart of a backup does not end its lag.
-        let earlier = self.0.get(&progress.backup);
-        progress.lag = progress.lag.or(earlier.map(|(at, it)| lag_after(it, now.since(*at))));
-        self.0.insert(progress.backup, (now, progress));
-        if self.0.len() > BACKUPS_MAX
-            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, (at, _))| *at)
-        {
-            self.0.remove(&oldest);
-        }
+    pub(crate) fn new(now: Time, stored: &[u64], log: Recipient<StoreBackups>) -> Self {
+        let reports = stored.iter().map(|backup| (*backup, (now, BackupCondition::default())));
+        KnownBackups { reports: Mutex::new(reports.collect()), log }
     }
 
-    /// The present lag and the last report of each backup.
-    pub(crate) fn at(&self, now: Time) -> Vec<(Duration, BackupProgress)> {
-        let condition = |(at, progress): &(Time, BackupProgress)| {
-            let silence = Some(now.since(*at)).filter(|it| *it >= SILENT_AFTER).unwrap_or_default();
-            (silence < FORGOTTEN_AFTER).then(|| (lag_after(progress, silence), *progress))
-        };
-        self.0.values().filter_map(condition).collect()
+    /// The clock of the node shows `date`.
+    pub(crate) fn on_report(&self, now: Time, date: Duration, mut progress: BackupProgress) {
+        let mut reports = self.reports.lock();
+        // The restart of a backup does not end its lag.
+        if let Some((at, earlier)) = reports.get(&progress.backup) {
+            let lag = earlier.progress.map(|earlier| lag_after(&earlier, now.since(*at)));
+            progress.lag = progress.lag.or(lag);
+        }
+        let mut condition = BackupCondition::default();
+        condition.progress = Some(progress);
+        condition.clock_difference = progress.clock.unwrap_or(date).abs_diff(date);
+        if reports.insert(progress.backup, (now, condition)).is_some() {
+            return;
+        }
+        if let Some(former) = progress.replaces.filter(|former| *former != progress.backup) {
+            reports.remove(&former);
+        }
+        if reports.len() > BACKUPS_MAX
+            && let Some((&oldest, _)) = reports.iter().min_by_key(|(_, (at, _))| *at)
+        {
+            reports.remove(&oldest);
+        }
+        self.store(&reports);
     }
+
+    /// Returns the numbers of the forgotten backups.
+    pub(crate) fn forget_silent(&self, now: Time) -> Vec<u64> {
+        let mut reports = self.reports.lock();
+        let silent = reports.extract_if(.., |_, report| condition_at(now, *report).is_silent());
+        let forgotten = silent.map(|(backup, _)| backup).collect();
+        self.store(&reports);
+        forgotten
+    }
+
+    pub(crate) fn conditions(&self, now: Time) -> BTreeMap<u64, BackupCondition> {
+        let reports = self.reports.lock();
+        reports.iter().map(|(backup, report)| (*backup, condition_at(now, *report))).collect()
+    }
+
+    /// The present lag and the last report of each backup in the metrics.
+    pub(crate) fn measured(&self, now: Time) -> Vec<(Duration, BackupProgress)> {
+        let measure = |condition: BackupCondition| {
+            let progress = condition.progress?;
+            let silence = if condition.is_silent() { condition.silence } else { Duration::ZERO };
+            (silence < MEASURED_FOR).then(|| (lag_after(&progress, silence), progress))
+        };
+        self.conditions(now).into_values().filter_map(measure).collect()
+    }
+
+    fn store(&self, reports: &Reports) {
+        self.log.do_send(StoreBackups(reports.keys().copied().collect()));
+    }
+}
+
+fn condition_at(now: Time, (at, mut condition): (Time, BackupCondition)) -> BackupCondition {
+    condition.silence = now.since(at);
+    condition
 }
 
 fn lag_after(progress: &BackupProgress, time: Duration) -> Duration {
@@ -48,26 +101,44 @@ fn lag_after(progress: &BackupProgress, time: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::log::tests::router;
 
-    #[test]
-    fn the_lag_grows_during_silence_and_restarts_until_the_backup_is_forgotten() {
-        let (seconds, mut backups) = (Duration::from_secs, KnownBackups::default());
-        let at = |time| Time(0).after(seconds(time));
+    fn at(seconds: u64) -> Time {
+        Time(0).after(Duration::from_secs(seconds))
+    }
+
+    #[actix_rt::test]
+    async fn the_lag_grows_during_silence_and_restarts_until_the_metrics_end() {
+        let seconds = Duration::from_secs;
+        let backups = &router().backups;
         let mut progress = BackupProgress::default();
         progress.lag = Some(seconds(1));
         progress.failed_bases = 3;
-        backups.on_report(at(0), progress);
-        assert_eq!(backups.at(at(5)), [(seconds(1), progress)]);
-        assert_eq!(backups.at(at(50)), [(seconds(51), progress)]);
-        backups.on_report(at(60), BackupProgress::default());
+        backups.on_report(at(0), Duration::ZERO, progress);
+        assert_eq!(backups.measured(at(5)), [(seconds(1), progress)]);
+        assert_eq!(backups.measured(at(50)), [(seconds(51), progress)]);
+        backups.on_report(at(60), Duration::ZERO, BackupProgress::default());
         progress.lag = Some(seconds(61));
         progress.failed_bases = 0;
-        assert_eq!(backups.at(at(60)), [(seconds(61), progress)]);
-        assert_eq!(backups.at(at(4000)), []);
+        assert_eq!(backups.measured(at(60)), [(seconds(61), progress)]);
+        assert_eq!(backups.measured(at(4000)), []);
+        assert!(backups.conditions(at(4000))[&0].is_silent());
         for backup in 0..20 {
             progress.backup = backup;
-            backups.on_report(at(4000), progress);
+            backups.on_report(at(4000), Duration::ZERO, progress);
         }
-        assert_eq!(backups.at(at(4000)).len(), BACKUPS_MAX);
+        assert_eq!(backups.measured(at(4000)).len(), BACKUPS_MAX);
+    }
+
+    #[actix_rt::test]
+    async fn an_upgraded_backup_replaces_its_former_number() {
+        let backups = &router().backups;
+        let mut progress = BackupProgress::default();
+        backups.on_report(at(0), Duration::ZERO, progress);
+        progress.backup = 7;
+        progress.replaces = Some(0);
+        backups.on_report(at(1), Duration::ZERO, progress);
+        assert!(backups.forget_silent(at(2)).is_empty());
+        assert_eq!(backups.forget_silent(at(60)), [7]);
     }
 }

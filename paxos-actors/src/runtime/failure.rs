@@ -142,6 +142,7 @@ fn remedy(is_state: bool) -> &'static str {
          folder `database` away, and start the node: it recovers, or says what it needs"
     } else {
         "Put the original back, and start the node. A copy may lack votes: without the original, \
-         use `members replace`"
+         use `serve --rejoin` or `members replace`. If too few disks are left for a quorum, use \
+         `restore`"
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
+use paxos_core::internal::{Descent, HistoryMark};
 use paxos_core::{ExtendedMessage, Fork, ForkCheck, HistoryReport, Lineage, NodeId, Value};
 
 use crate::runtime::peers::Peers;
@@ -76,6 +77,10 @@ impl Forks {
     pub(crate) fn forget_removed(&self, peers: &Peers) {
         let known = peers.known();
         self.update(|check| check.forget_removed(&known.configurations.newest().1));
+    }
+
+    pub(crate) fn compare(&self, log: &HistoryMark) -> Option<Descent> {
+        log.descent_of_node(&self.check.lock())
     }
 
     /// Whether this node has stopped serving.

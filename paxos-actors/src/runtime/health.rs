@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use paxos_core::Life;
+use paxos_core::internal::DateError;
 use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions, is_admin};
 
 use crate::log::DiskSpace;
@@ -33,9 +34,17 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let mut details = NodeDetails::new(Versions::of_this_program(service_version));
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
+    details.backups = router.backups.conditions(router.clock.now());
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
-    let found =
-        [fork, stall(router), space(router), no_leader(router), rejoin(router), long_call(router)];
+    let found = [
+        fork,
+        stall(router),
+        space(router),
+        no_leader(router),
+        rejoin(router),
+        long_call(router),
+        wrong_date(router),
+    ];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
     details.findings.extend(lag(router));
@@ -114,6 +123,23 @@ fn long_call(router: &Router) -> Option<(Symptom, String)> {
         lasted.as_secs()
     );
     Some((Symptom::LongCall, text))
+}
+
+fn wrong_date(router: &Router) -> Option<(Symptom, String)> {
+    let text = match DateError::of(&router.upkeep.status())? {
+        DateError::Ahead(error) => format!(
+            "the replicated date is {} s ahead of the clocks of the nodes, and stands still until \
+             they reach it: check the clocks. If they are right, wait, or take a backup and \
+             restore it",
+            error.as_secs()
+        ),
+        DateError::Behind(error) => format!(
+            "the replicated date is {} s behind the clocks of the nodes: check the clocks, and \
+             that the cluster takes commands",
+            error.as_secs()
+        ),
+    };
+    Some((Symptom::WrongDate, text))
 }
 
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {

@@ -11,7 +11,6 @@ use paxos_core::{Ballot, ElectionPhase, LeaderChange};
 use tokio::time::Instant;
 
 use crate::log::DiskSpace;
-use crate::runtime::backups::KnownBackups;
 use crate::runtime::catch_up::CatchUpMeter;
 use crate::runtime::lag::Lag;
 use crate::runtime::snapshot_damage::SnapshotDamage;
@@ -56,7 +55,6 @@ pub struct Load {
     pub saving: AtomicBool,
     /// When this process last stored a snapshot.
     pub snapshot_stored: Mutex<Option<Instant>>,
-    pub(crate) backups: Mutex<KnownBackups>,
     pub(crate) snapshot_damage: SnapshotDamage,
     /// Bytes of applied values that no snapshot contains yet.
     pub unsaved: AtomicU64,

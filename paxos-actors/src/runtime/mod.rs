@@ -1,7 +1,7 @@
 //! What the actors of a node share: their inputs, the router that delivers them, the clock, and
 //! the service.
 
-mod backups;
+pub(crate) mod backups;
 pub(crate) mod catch_up;
 pub(crate) mod chosen_log;
 pub mod clock;

@@ -19,6 +19,7 @@ use paxos_core::{
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::log::DiskSpace;
+use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
@@ -87,6 +88,7 @@ pub struct Router {
     pub(crate) view_gate: ViewGate,
     /// The nodes that have stopped serving, because their histories have forked.
     pub(crate) forks: Forks,
+    pub(crate) backups: KnownBackups,
     /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
     pub(crate) silent_until: Time,
     /// The URL of its HTTP server, once it listens.

@@ -169,6 +169,10 @@ impl ForkCheck {
         std::mem::take(&mut self.has_changed)
     }
 
+    pub(crate) fn applied(&self) -> Option<&Lineage> {
+        self.applied.as_ref()
+    }
+
     fn stop(&mut self, evidence: ForkEvidence) {
         let next = self.applied.as_ref().map_or(Slot::FIRST, Lineage::next);
         self.add(Fork { node: self.me, next, evidence });

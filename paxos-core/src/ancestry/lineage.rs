@@ -46,16 +46,17 @@ enum Series {
 
 /// The end of a lineage. It identifies the whole log before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Tip {
+pub(crate) struct Tip {
     pub(super) next: Slot,
     epoch: Option<Epoch>,
 }
 
 /// How a log relates to a shorter one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Descent {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Descent {
     /// It continues the shorter log, or the cluster had not switched at the end of that one.
     Continues,
+    /// It has another value in a slot of the shorter log.
     Forks,
     /// It no longer has the epoch in which the shorter log ends.
     Unknown,
@@ -91,11 +92,16 @@ impl Lineage {
         self.next = next;
     }
 
-    pub(super) fn has_begun(&self) -> bool {
+    /// Keeps only what [`Self::push`] and [`Self::tip`] need.
+    pub(crate) fn forget_older_epochs(&mut self) {
+        self.epochs.drain(..self.epochs.len().saturating_sub(1));
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
         self.since.is_some()
     }
 
-    pub(super) fn tip(&self) -> Tip {
+    pub(crate) fn tip(&self) -> Tip {
         Tip { next: self.next, epoch: self.epochs.back().copied() }
     }
 
@@ -113,7 +119,7 @@ impl Lineage {
     }
 
     /// How this log relates to the one that ends in `tip`; `None` if that one is longer.
-    pub(super) fn descent_from(&self, tip: Tip) -> Option<Descent> {
+    pub(crate) fn descent_from(&self, tip: Tip) -> Option<Descent> {
         if tip.next > self.next {
             return None;
         }

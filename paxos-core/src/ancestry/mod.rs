@@ -9,7 +9,7 @@
 
 mod fork;
 mod fork_check;
-mod lineage;
+pub(crate) mod lineage;
 mod runs;
 
 pub use fork::Fork;

@@ -2,7 +2,8 @@
 
 mod clock;
 pub(crate) mod conversion;
-mod cursor;
+pub(crate) mod cursor;
+pub(crate) mod history_mark;
 mod keys;
 mod migrated;
 pub(crate) mod old_readers;

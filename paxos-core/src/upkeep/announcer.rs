@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::allowance::Allowance;
 use super::replica_report::ReplicaSummary;
+use super::status::DateError;
 use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::extension::ExtendedEntry;
 use crate::extension::announcement::{Announcement, ServiceTypes};
@@ -13,6 +14,9 @@ use crate::protocol::value::Proposal;
 
 /// The date is announced again if it is off by more than this.
 const TOLERANCE: Duration = Duration::from_millis(500);
+
+/// A larger error of the date is reported.
+const NOTABLE_ERROR: Duration = Duration::from_secs(10);
 
 /// The clock of a peer counts as set back if its dates stay earlier for this long.
 const SET_BACK_AFTER: Duration = Duration::from_secs(5);
@@ -141,10 +145,25 @@ impl Announcer {
     /// The time to choose and apply that batch is no lag: the stamp of the next batch contains it.
     pub(super) fn on_replica(&mut self, now: Time, date: Duration, replica: &ReplicaSummary) {
         let has_announcement = self.slot.is_some_and(|slot| slot < replica.next);
-        if has_announcement && let Some(applied) = replica.date {
-            let stamp = self.stamps.map_or(replica.stamp, |(stamp, at)| stamp.after(now.since(at)));
-            self.on_applied(now, date, applied.saturating_add(stamp.since(replica.stamp)));
+        if has_announcement && let Some(applied) = self.next_date(now, replica) {
+            self.on_applied(now, date, applied);
         }
+    }
+
+    /// Compares the date of a leader with the clocks. The own clock shows `own`.
+    pub(super) fn error(
+        &self,
+        now: Time,
+        own: Duration,
+        replica: &ReplicaSummary,
+    ) -> Option<DateError> {
+        let clocks = self.median(now, own);
+        let ahead = replica.date?.saturating_sub(clocks);
+        if ahead > NOTABLE_ERROR {
+            return Some(DateError::Ahead(ahead));
+        }
+        let behind = clocks.saturating_sub(self.next_date(now, replica)?);
+        (behind > NOTABLE_ERROR).then_some(DateError::Behind(behind))
     }
 
     /// The replica of a leader has applied the last announcement. A batch that is stamped now would
@@ -205,6 +224,12 @@ impl Announcer {
         let drift = now.since(last.at) / DRIFT_ONE_IN;
         let has_jumped = error > drift + if date > announced { TOLERANCE } else { LATENESS_MAX };
         has_jumped || (error > TOLERANCE && self.allowance.has_room(now))
+    }
+
+    /// The latest date that a batch would see if this leader stamped it now.
+    fn next_date(&self, now: Time, replica: &ReplicaSummary) -> Option<Duration> {
+        let stamp = self.stamps.map_or(replica.stamp, |(stamp, at)| stamp.after(now.since(at)));
+        Some(replica.date?.saturating_add(stamp.since(replica.stamp)))
     }
 
     fn median(&self, now: Time, own: Duration) -> Duration {

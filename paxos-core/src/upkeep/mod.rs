@@ -19,7 +19,7 @@ mod lease_tuner;
 mod links;
 mod replica_report;
 pub mod routing;
-mod status;
+pub(crate) mod status;
 mod upgrader;
 
 pub use announcer::Announcer;
@@ -306,6 +306,10 @@ impl Upkeep {
 
     fn report(&mut self, readings: Readings, out: &mut Vec<UpkeepEffect>) {
         self.report_at = readings.now.after(REPORT_INTERVAL);
+        self.status.date_error = match (self.status.first_batch, &self.status.replica) {
+            (Some(_), Some(replica)) => self.announcer.error(readings.now, readings.date, replica),
+            _ => None,
+        };
         self.list_alarms();
         let digests = self.divergence.report().map(ExtendedMessage::Digests);
         for peer in self.peers() {

@@ -44,6 +44,23 @@ pub struct UpkeepStatus {
     pub is_blocked: bool,
     /// The alarms about the replica, as text.
     pub alarms: Vec<String>,
+    pub(super) date_error: Option<DateError>,
+}
+
+/// How far the replicated date is from the median of the clocks of the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DateError {
+    /// The date stands still for this long.
+    Ahead(Duration),
+    /// No announcement has corrected the date yet.
+    Behind(Duration),
+}
+
+impl DateError {
+    /// The error of the date, if it is notable. Only a leader measures it, once per second.
+    pub fn of(status: &UpkeepStatus) -> Option<Self> {
+        status.date_error
+    }
 }
 
 /// Why a node does not propose the change of a setting.
@@ -82,6 +99,7 @@ impl UpkeepStatus {
             turn: None,
             is_blocked: false,
             alarms: Vec::new(),
+            date_error: None,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxos_core::internal::DateError;
 use paxos_core::upkeep::{
     AppliedSlots, Readings, ReplicaSummary, UpkeepEffect, UpkeepInput, UpkeepOptions,
 };
@@ -226,4 +227,23 @@ fn every_jump_of_the_clocks_is_announced_at_once() {
     leader.handle(UpkeepInput::Timeout);
     leader.commit(61 * SECOND);
     assert_eq!(leader.commit(SECOND), Duration::ZERO, "the date has stood still");
+}
+
+#[test]
+fn a_date_ahead_of_the_clocks_or_behind_them_is_reported_but_an_idle_one_is_not() {
+    let error_after = |leader: &mut Leader, time| {
+        leader.pass(time);
+        leader.handle(UpkeepInput::Timeout);
+        DateError::of(leader.upkeep.status())
+    };
+    let mut leader = Leader::of(1);
+    leader.commit(MS);
+    assert_eq!(error_after(&mut leader, HOUR), None);
+    leader.date += HOUR;
+    assert_eq!(error_after(&mut leader, SECOND), Some(DateError::Behind(HOUR)));
+    leader.commit(Duration::ZERO);
+    assert_eq!(error_after(&mut leader, SECOND), None);
+    leader.date -= HOUR;
+    assert_eq!(error_after(&mut leader, SECOND), Some(DateError::Ahead(HOUR - 2 * SECOND)));
+    assert_eq!(error_after(&mut leader, HOUR), None);
 }

@@ -1,7 +1,9 @@
 //! The calls of a continuous backup. They need an admin's certificate.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxos_core::internal::{Descent, HistoryMark};
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{NodeId, Slot, Value};
 use tokio::task::JoinSet;
@@ -13,6 +15,7 @@ use super::wire::Wire;
 use super::{Client, unexpected};
 use crate::wire::backup::{BackupProgress, LogPageRequest};
 use crate::wire::extension::{ExtendedCall, ExtendedResponse};
+use crate::wire::protocol::Refused;
 
 /// No value has this many bytes.
 const VALUE_MAX: usize = 16 * COMMAND_MAX;
@@ -96,4 +99,42 @@ impl LogConnection {
         }
         Err(unexpected())
     }
+}
+
+/// How the applied slots of a node relate to a log; `None` if the node has fewer.
+///
+/// # Errors
+/// See [`ClientError`].
+pub async fn compare_history(
+    node: &LogConnection,
+    log: &HistoryMark,
+    timeout: Duration,
+) -> Result<Option<Descent>, ClientError> {
+    let call = ExtendedCall::CompareHistory(log.clone());
+    match ask_extended_over(&node.wire, call, Instant::now() + timeout).await? {
+        ExtendedResponse::History(descent) => Ok(descent),
+        ExtendedResponse::Refused(Refused::Unsupported) => Ok(Some(Descent::Unknown)),
+        ExtendedResponse::Refused(refused) => Err(refused.into()),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Makes a node forget the backups that no longer report to it. Returns their numbers.
+///
+/// # Errors
+/// See [`ClientError`].
+pub async fn forget_backups(client: &Client, node: NodeId) -> Result<Vec<u64>, ClientError> {
+    let wire = client.dial(node, client.deadline()).await?;
+    match ask_extended_over(&wire, ExtendedCall::ForgetBackups, client.deadline()).await? {
+        ExtendedResponse::Forgotten(backups) => Ok(backups),
+        // Earlier releases forget them by themselves.
+        ExtendedResponse::Refused(Refused::Unsupported) => Ok(Vec::new()),
+        ExtendedResponse::Refused(refused) => Err(refused.into()),
+        _ => Err(unexpected()),
+    }
+}
+
+/// The nodes of the configuration of a client, and those of which it has learned since.
+pub fn known_addresses(client: &Client) -> BTreeMap<NodeId, String> {
+    client.inner.nodes.addresses()
 }

@@ -2,7 +2,7 @@
 //! fails, the error says whether it may have had an effect. It does not cache answers, and needs
 //! only a tokio runtime.
 
-mod backup;
+pub(crate) mod backup;
 mod call_limit;
 mod call_table;
 mod calls;

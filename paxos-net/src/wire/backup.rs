@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 /// About the bytes that the encoding adds to a value.
 const VALUE_HEADER: usize = 32;
 
+const SILENT_AFTER: Duration = Duration::from_secs(10);
+
 /// Asks for chosen values. The node then keeps its log from `first` on for a while.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -55,6 +57,30 @@ pub struct BackupProgress {
     pub gaps: u64,
     /// The number of attempts at a new base that have failed in a row.
     pub failed_bases: u64,
+    /// The clock of its host, since 1970; `None` before release 0.4.0.
+    pub clock: Option<Duration>,
+    /// The number under which release 0.3.0 has reported the same folder.
+    pub replaces: Option<u64>,
+}
+
+/// What a node knows about a continuous backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupCondition {
+    /// Its last report; `None` if it has sent none since the start of the node.
+    pub progress: Option<BackupProgress>,
+    /// The time since that report, or else since that start.
+    pub silence: Duration,
+    /// By how much its clock has differed from that of the node.
+    pub clock_difference: Duration,
+}
+
+impl BackupCondition {
+    /// Whether the backup has missed several reports, for 10 s.
+    pub fn is_silent(&self) -> bool {
+        self.silence >= SILENT_AFTER
+    }
 }
 
 impl LogPage {

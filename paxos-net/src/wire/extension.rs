@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use paxos_core::internal::{Descent, HistoryMark};
 use paxos_core::{
     ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Life, Measurements,
     NodeId, Slot, Time, VersionEnvelope,
@@ -15,7 +16,7 @@ use paxos_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::backup::{BackupProgress, LogPage, LogPageFrame, LogPageRequest};
+use crate::wire::backup::{BackupCondition, BackupProgress, LogPage, LogPageFrame, LogPageRequest};
 use crate::wire::codec::Codec;
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::Refused;
@@ -44,6 +45,11 @@ pub enum ExtendedCall {
     ReportBackup(BackupProgress),
     /// Return the life of a member, or why it cannot rejoin.
     Life(NodeId),
+    /// Compare the applied slots with the log of a backup. Only an admin may ask.
+    #[doc(hidden)]
+    CompareHistory(HistoryMark),
+    /// Forget the continuous backups that no longer report. Only an admin may ask.
+    ForgetBackups,
 }
 
 impl ExtendedCall {
@@ -56,6 +62,7 @@ impl ExtendedCall {
             | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
             ExtendedCall::ReadLog(_) | ExtendedCall::ReportBackup(_) => FrameworkVersion::V3,
             ExtendedCall::Life(_) => FrameworkVersion::V3,
+            ExtendedCall::CompareHistory(_) | ExtendedCall::ForgetBackups => FrameworkVersion::V4,
         }
     }
 }
@@ -84,6 +91,11 @@ pub enum ExtendedResponse {
         /// The life that is a member of it.
         life: Life,
     },
+    /// The answer to [`ExtendedCall::CompareHistory`]; `None` if the node has fewer slots.
+    #[doc(hidden)]
+    History(Option<Descent>),
+    /// The answer to [`ExtendedCall::ForgetBackups`], with their numbers.
+    Forgotten(Vec<u64>),
 }
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks
@@ -164,6 +176,9 @@ pub struct NodeDetails {
     /// before release 0.4.0. Use it for time limits, never for safety.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pace: Option<Duration>,
+    /// The continuous backups that it knows, by their numbers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backups: BTreeMap<u64, BackupCondition>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -218,6 +233,7 @@ impl NodeDetails {
             life: None,
             lives: BTreeMap::new(),
             pace: None,
+            backups: BTreeMap::new(),
         }
     }
 }

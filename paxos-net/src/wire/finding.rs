@@ -129,6 +129,16 @@ pub enum Symptom {
     FormerLife,
     /// A command or a migration has run for 2 s, and still advances.
     LongCall,
+    /// The replicated date is over 10 s ahead of the clocks of the nodes, or behind them.
+    WrongDate,
+    /// A continuous backup no longer reports.
+    BackupGone,
+    /// A continuous backup lacks commands that are over 10 s old.
+    BackupLags,
+    /// A continuous backup has a gap, or gets no new base.
+    BackupFails,
+    /// The clock of a continuous backup differs from those of the nodes.
+    BackupClock,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -180,12 +190,14 @@ impl Symptom {
         Self::Alarm,
         Self::Certificate,
         Self::LongCall,
+        Self::WrongDate,
     ];
 
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
-            DiskSlow | SnapshotDamaged | Certificate => Severity::Warning,
+            DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
+            | BackupFails | BackupClock => Severity::Warning,
             Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall | Other => {
                 Severity::Fault
             }

@@ -11,7 +11,7 @@ mod large_frames;
 pub mod protocol;
 pub(crate) mod receipts;
 
-pub use backup::{BackupProgress, LogPage, LogPageRequest};
+pub use backup::{BackupCondition, BackupProgress, LogPage, LogPageRequest};
 pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,

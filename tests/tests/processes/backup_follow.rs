@@ -287,7 +287,9 @@ fn a_start_removes_expired_files_but_not_for_a_damaged_base() {
     stop(&cluster, follower);
     let before = bases();
     damage(&before[before.len() - 2], 70);
-    stop(&cluster, follow(&cluster, &["--keep", "0s"]));
+    let follower = follow(&cluster, &["--keep", "0s"]);
+    until("the deletion is logged", || follower.stderr().find(path_text(&before[0])));
+    stop(&cluster, follower);
     assert_eq!(bases(), before[before.len() - 3..]);
 }
 

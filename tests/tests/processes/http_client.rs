@@ -64,7 +64,7 @@ pub fn first_event(address: &str, path: &str, last_id: Option<&str>) -> (String,
     })
 }
 
-fn connect(address: &str, request: &str, headers: &str, body: &str) -> TcpStream {
+pub fn connect(address: &str, request: &str, headers: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let length = body.len();

@@ -5,8 +5,11 @@
 mod addresses;
 mod backup_faults;
 mod backup_follow;
+mod backup_forms;
+mod backup_health;
 mod backup_streams;
 mod backups;
+mod callers;
 mod certificates;
 mod chat;
 mod command_line;

@@ -45,13 +45,13 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
     run: impl FnOnce(L) -> anyhow::Result<E>,
 ) -> ExitCode {
     set_panic_hook();
+    stderr::use_json(asks_for_json_log(&words));
     let name = command.get_name().to_owned();
     let line = match parse(command, words).and_then(|matches| read(&matches)) {
         Ok(line) => line,
         Err(error) if error.use_stderr() => {
             // With its colors, clap would also print the control characters of a wrong value.
-            stderr::write(escape_error(&error.render().to_string()));
-            stderr::flush();
+            stderr::write_error(&escape_error(&error.render().to_string()));
             return Exit::Usage.into();
         }
         Err(help) => {
@@ -63,7 +63,7 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
         let exit = Exit::of(&error);
         // The reader closed the pipe on purpose, as `head` does. That is not worth a message.
         if exit != Exit::ClosedPipe {
-            stderr::write(escape_error(&format!("{name}: {}\n", describe(&error))));
+            stderr::write_error(&escape_error(&format!("{name}: {}\n", describe(&error))));
         }
         exit.into()
     });
@@ -71,12 +71,26 @@ pub(crate) fn run_parsed<L, E: Into<ExitCode>>(
     code
 }
 
+/// Reads `--log` before clap does, because an error in the command line needs its format too.
+fn asks_for_json_log(words: &[OsString]) -> bool {
+    let mut format = env::var_os("PAXOS_LOG_FORMAT");
+    let mut words = words.iter().take_while(|word| *word != "--");
+    while let Some(word) = words.next() {
+        if word == "--log" {
+            format = words.next().cloned();
+        } else if let Some(value) = word.to_string_lossy().strip_prefix("--log=") {
+            format = Some(value.into());
+        }
+    }
+    format.is_some_and(|format| format == "json")
+}
+
 /// The default hook would block if stderr is a full pipe.
 fn set_panic_hook() {
     panic::set_hook(Box::new(|panic| {
-        stderr::write(escape_error(&format!("{panic}\n{}\n", Backtrace::capture())));
-        stderr::flush();
+        stderr::write_error(&escape_error(&format!("{panic}\n{}\n", Backtrace::capture())));
     }));
+    paxos_actors::internal::set_abort_writer(stderr::write_error);
 }
 
 /// An error and its causes. Many errors quote their cause, which is then not repeated.

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::output::{Output, OutputFormat};
-use crate::cli::stderr::Stderr;
+use crate::cli::stderr::{self, Stderr};
 
 /// Warnings about the certificate of the user, which every command prints.
 const ALWAYS: &str = "paxos_app::options=warn";
@@ -13,6 +13,7 @@ const ALWAYS: &str = "paxos_app::options=warn";
 /// Starts logging. `RUST_LOG` sets the filter. Without it, `--quiet` and `--verbose` do, and
 /// `default_level` applies if neither is given.
 pub fn start(output: &Output, default_level: &str) {
+    stderr::use_json(output.log == OutputFormat::Json);
     // `paxos` applies to every crate whose name begins with it.
     let default_level = format!("{default_level},{ALWAYS}");
     let level = match (output.quiet, output.verbose) {

@@ -1,5 +1,6 @@
 //! Options that select a cluster, a client certificate and a read guarantee.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
@@ -270,10 +271,22 @@ impl Common {
         &self,
         command: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        self.with_client_at(BTreeMap::new(), command)
+    }
+
+    /// Like [`Common::with_client`], with further nodes beside those of the cluster file.
+    pub(crate) fn with_client_at<T>(
+        &self,
+        mut nodes: BTreeMap<NodeId, String>,
+        command: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut config = self.checked_config()?;
+        nodes.append(&mut config.nodes);
+        config.nodes = nodes;
         let command = async |client: &Client| {
             command(&client.clone().with_adaptive_timeout(self.timeout_round_trips())).await
         };
-        with_client(self.checked_config()?, command).map_err(|error| self.with_advice(error))
+        with_client(config, command).map_err(|error| self.with_advice(error))
     }
 
     /// Like [`Common::with_client`], with the types of the service.

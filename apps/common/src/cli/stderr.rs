@@ -3,12 +3,15 @@
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::cli::escape::escape_log;
+use serde_json::json;
+use tracing::Level;
+
+use crate::cli::escape::{escape_json, escape_log};
 
 /// Maximum number of texts that wait for stderr. Further ones are dropped and counted.
 const QUEUE_MAX: usize = 4096;
@@ -17,6 +20,9 @@ const QUEUE_MAX: usize = 4096;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 static WRITER: LazyLock<Writer> = LazyLock::new(Writer::start);
+
+/// Whether each line must be a JSON object.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 struct Writer {
     queue: SyncSender<Job>,
@@ -47,14 +53,46 @@ fn work(jobs: &Receiver<Job>) {
         };
         let dropped = WRITER.dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
-            writeln!(stderr, "{dropped} lines were dropped, because nobody read stderr").ok();
+            let text = format!("{dropped} lines were dropped, because nobody read stderr\n");
+            stderr.write_all(&formatted(Level::WARN, text.into())).ok();
         }
     }
 }
 
-/// Writes a text to stderr, or drops it if too many wait.
+/// Writes a text to stderr, or drops it if too many wait. With `--log json`, it becomes the message
+/// of one JSON object.
 pub fn write(text: impl Into<Vec<u8>>) {
-    if WRITER.queue.try_send(Job::Write(text.into())).is_err() {
+    let text = text.into();
+    let level = if text.starts_with(b"warning: ") { Level::WARN } else { Level::INFO };
+    enqueue(formatted(level, text));
+}
+
+/// Writes the reason for which the process ends, and waits for that.
+pub(crate) fn write_error(text: &str) {
+    enqueue(formatted(Level::ERROR, format!("{}\n", text.trim_end()).into()));
+    flush();
+}
+
+pub(crate) fn use_json(is_json: bool) {
+    IS_JSON.store(is_json, Ordering::Relaxed);
+}
+
+/// As JSON, a text has the fields of a line of the log.
+fn formatted(level: Level, text: Vec<u8>) -> Vec<u8> {
+    if !IS_JSON.load(Ordering::Relaxed) {
+        return text;
+    }
+    let line = json!({
+        "timestamp": format!("{:.6}", jiff::Timestamp::now()),
+        "level": level.as_str(),
+        "message": String::from_utf8_lossy(&text).trim_end(),
+        "target": "paxos_app",
+    });
+    format!("{}\n", escape_json(&line.to_string())).into()
+}
+
+fn enqueue(text: Vec<u8>) {
+    if WRITER.queue.try_send(Job::Write(text)).is_err() {
         WRITER.dropped.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -73,7 +111,7 @@ pub struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        write(escape_log(&String::from_utf8_lossy(text)));
+        enqueue(escape_log(&String::from_utf8_lossy(text)).into());
         Ok(text.len())
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Job {
     pub(super) lease: Option<Duration>,
     /// The forks to store.
     pub(super) forks: Option<Vec<Fork>>,
+    /// The numbers of the continuous backups to store.
+    pub(super) backups: Option<Vec<u64>>,
     /// The job writes nothing and only retries a full disk.
     pub(super) retry: bool,
 }
@@ -47,8 +49,9 @@ pub(super) struct Queue {
     held: Option<SyncGroup>,
     /// A length of leases that is not stored yet. If the disk is full, a later group stores it.
     lease: Option<Duration>,
-    /// The same for forks.
+    /// The same for forks and backups.
     forks: Option<Vec<Fork>>,
+    backups: Option<Vec<u64>>,
     /// Whether the disk may have space again.
     retry: bool,
     done: Arc<AtomicU64>,
@@ -57,12 +60,23 @@ pub(super) struct Queue {
 impl Queue {
     pub(super) fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
         let jobs = VecDeque::new();
-        Queue { log, router, jobs, held: None, lease: None, forks: None, retry: false, done }
+        Queue {
+            log,
+            router,
+            jobs,
+            held: None,
+            lease: None,
+            forks: None,
+            backups: None,
+            retry: false,
+            done,
+        }
     }
 
     pub(super) fn add(&mut self, mut job: Job) {
         self.lease = job.lease.or(self.lease);
         self.forks = job.forks.take().or(self.forks.take());
+        self.backups = job.backups.take().or(self.backups.take());
         match job.retry {
             true => self.look_for_space(),
             false => self.jobs.push_back(job),
@@ -126,6 +140,7 @@ impl Queue {
         }
         unless_full(self.store_lease())?;
         unless_full(self.store_forks())?;
+        unless_full(self.store_backups())?;
         // No message depends on this. If the node crashes first, the next group repeats it.
         let segments = unless_full(self.log.release())?;
         if segments > 0 {
@@ -148,6 +163,17 @@ impl Queue {
         if let Some(forks) = &self.forks {
             self.log.store_forks(forks.clone())?;
             self.forks = None;
+        }
+        Ok(())
+    }
+
+    /// They wait for the switch, because earlier formats have no place for them.
+    fn store_backups(&mut self) -> Result<(), LogError> {
+        if let Some(backups) = &self.backups
+            && self.log.version() >= FrameworkVersion::V4
+        {
+            self.log.store_backups(backups.clone())?;
+            self.backups = None;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
@@ -29,6 +29,13 @@ thread_local! {
     static FAILED_CALL: Cell<Option<ServiceCall>> = const { Cell::new(None) };
     /// The slot that this thread applies, if a panic aborts the process.
     static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
+}
+
+static ABORT_WRITER: OnceLock<fn(&str)> = OnceLock::new();
+
+/// Sets how the last message before an abort reaches stderr. The function must not buffer it.
+pub fn set_abort_writer(write: fn(&str)) {
+    ABORT_WRITER.get_or_init(|| write);
 }
 
 #[inline]
@@ -81,7 +88,10 @@ fn extend_panic_hook() {
         previous(panic);
         if let Ok(Some((slot, value, decode))) = APPLYING.try_with(RefCell::take) {
             let text = report(slot, &value, decode, &message(panic.payload()));
-            writeln!(io::stderr(), "{text}").ok();
+            match ABORT_WRITER.get() {
+                Some(write) => write(&text),
+                None => drop(writeln!(io::stderr(), "{text}")),
+            }
         }
     }));
 }

@@ -47,6 +47,11 @@ impl StampOffsets {
         self.date
     }
 
+    /// What the clocks of the nodes showed at the highest stamp. Unlike the date, it can decrease.
+    pub(super) fn clock(&self, highest: Time) -> Option<Duration> {
+        self.announced.map(|(date, at)| date.saturating_add(self.time(highest).since(at)))
+    }
+
     pub(super) fn newest_leader(&self) -> Ballot {
         self.newest_leader
     }
@@ -74,8 +79,7 @@ impl StampOffsets {
         self.has_new_quorums = false;
         let now = self.time(highest.max(batch.stamp));
         self.announced = date.map(|date| (date, now)).or(self.announced);
-        self.date =
-            self.date.max(self.announced.map(|(date, at)| date.saturating_add(now.since(at))));
+        self.date = self.date.max(self.clock(highest.max(batch.stamp)));
     }
 
     /// The ballots of a new cluster begin again. So does its date, which wrong clocks may have

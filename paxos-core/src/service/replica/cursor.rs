@@ -1,11 +1,14 @@
 //! Follows a log without its service: the date of each slot, and the hash of all values.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use super::clock::StampOffsets;
 use super::hash_after;
+use super::old_readers::original_value;
 use super::snapshot::Snapshot;
-use crate::base::ids::{Slot, Time};
+use crate::ancestry::Lineage;
+use crate::base::ids::{Ballot, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::membership::Configurations;
 use crate::extension::ExtendedEntry;
@@ -23,6 +26,30 @@ pub struct LogCursor {
     stamp: Time,
     offsets: StampOffsets,
     hash: u64,
+    /// `None` after a snapshot from before the switch to version 3.
+    pub(super) lineage: Option<Lineage>,
+}
+
+/// The clocks of a cluster at its last batch.
+#[derive(Clone, Copy, Debug)]
+pub struct LogClocks {
+    /// Replicated time. It follows monotonic clocks, and lacks outages.
+    pub time: Time,
+    /// The median of the wall clocks, as last announced. Unlike the date, it can decrease.
+    pub wall: Option<Duration>,
+    /// The newest leader that has stamped a batch.
+    pub leader: Ballot,
+}
+
+impl LogClocks {
+    /// The clocks at the position of a cursor.
+    pub fn at(LogCursor { offsets, stamp, .. }: &LogCursor) -> Self {
+        LogClocks {
+            time: offsets.time(*stamp),
+            wall: offsets.clock(*stamp),
+            leader: offsets.newest_leader(),
+        }
+    }
 }
 
 impl LogCursor {
@@ -39,6 +66,7 @@ impl LogCursor {
             stamp: snapshot.time,
             offsets: snapshot.extension.offsets,
             hash: snapshot.extension.values,
+            lineage: snapshot.lineage.map(Cow::into_owned),
         })
     }
 
@@ -81,6 +109,9 @@ impl LogCursor {
             }
         }
         self.next = slot.next();
+        if let Some(lineage) = &mut self.lineage {
+            lineage.push(&original_value(value));
+        }
         if self.is_extended {
             self.hash = hash_after(self.hash, value);
             self.offsets.on_slot(slot, &self.configurations);

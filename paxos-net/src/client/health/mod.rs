@@ -1,5 +1,6 @@
 //! The health of a cluster: its findings, and the failures that it survives.
 
+pub(crate) mod backups;
 mod node;
 mod survival;
 #[cfg(test)]
@@ -62,6 +63,7 @@ impl ClusterHealth {
         let of_nodes = nodes.flat_map(|node| health.findings_of(*node));
         health.findings = of_nodes.collect();
         health.findings.extend(health.findings_of_cluster());
+        health.findings.extend(backups::findings(&health.details));
         HealthFinding::sort(&mut health.findings);
         health.correct_status();
         health

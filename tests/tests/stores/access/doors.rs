@@ -101,8 +101,11 @@ fn calls(membership: Box<Membership>) -> [(Call, OpenTo); 12] {
     ]
 }
 
-fn extended_calls() -> [(ExtendedCall, OpenTo); 7] {
+fn extended_calls() -> [(ExtendedCall, OpenTo); 9] {
+    let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
     [
+        (ExtendedCall::CompareHistory(log), Admins),
+        (ExtendedCall::ForgetBackups, Admins),
         (ExtendedCall::Details, Operators),
         (ExtendedCall::Heartbeats(0), Operators),
         (ExtendedCall::Life(NodeId(1)), Operators),

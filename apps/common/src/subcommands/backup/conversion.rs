@@ -3,22 +3,20 @@
 use std::path::Path;
 use std::{fs, io};
 
-use paxos_actors::internal::{convert_state, has_database};
-use paxos_actors::node::StoppedNode;
+use paxos_actors::internal::convert_state;
 use paxos_actors::{DiskStateMachine, OnDisk};
 use paxos_core::StateMachine;
 
 use super::files::CheckedBackup;
-use super::folder::BackupFolder;
 use super::moment::LogMoment;
-use super::restore_source::read_state;
+use super::restore_source::RestoreSource;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
 
 type ReadState = dyn Fn(&Path, Option<LogMoment>, &Path, &Output) -> anyhow::Result<CheckedBackup>;
 
-/// Takes the place of [`read_state`].
+/// Takes the place of [`read_state`](super::restore_source::read_state).
 pub(crate) struct StateConversion {
     pub(super) read_state: Box<ReadState>,
 }
@@ -28,10 +26,12 @@ impl StateConversion {
         convert: impl Fn(Old, &mut D) -> io::Result<()> + 'static,
     ) -> Self {
         let read = move |path: &Path, until, scratch: &Path, output: &Output| {
-            let backup = if has_log_of_database(path) {
-                read_state::<OnDisk<D>>(path, until, scratch, output)?
+            let source = RestoreSource::open(path, scratch, output)?;
+            // A log must be applied by the service that has written it.
+            let backup = if source.has_database() {
+                source.read::<OnDisk<D>>(until, scratch, output)?
             } else {
-                read_state::<Old>(path, until, scratch, output)?
+                source.read::<Old>(until, scratch, output)?
             };
             if backup.content.export_offset.is_some() {
                 return Ok(backup);
@@ -50,15 +50,4 @@ impl StateConversion {
         };
         StateConversion { read_state: Box::new(read) }
     }
-}
-
-/// A log must be applied by the service that has written it. Both read a single backup alike.
-fn has_log_of_database(path: &Path) -> bool {
-    if BackupFolder::is_at(path) {
-        let Ok(folder) = BackupFolder::open(path) else { return true };
-        let intact = folder.bases.iter().find_map(|end| folder.read_base(*end).ok());
-        return intact.is_none_or(|(_, base)| base.content.export_offset.is_some());
-    }
-    let folder = if path.is_file() { path.parent().unwrap_or(path) } else { path };
-    StoppedNode::find(folder).is_some_and(|data| has_database(&data))
 }

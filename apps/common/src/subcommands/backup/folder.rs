@@ -6,13 +6,14 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
 
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{ClusterId, Slot};
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 
-use super::files::{CheckedBackup, damaged};
+use super::files::{CheckedBackup, damaged, unreadable};
 use super::slot_file::{FileFlaw, SlotFile};
 use crate::cli::exit::{Exit, Fault};
 
@@ -29,7 +30,7 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 pub(super) struct FolderLabel {
     version: u64,
     pub(super) cluster: ClusterId,
-    /// The number by which nodes know this backup.
+    /// A random number. Copies of the folder have the same one.
     pub(super) backup: u32,
 }
 
@@ -42,9 +43,11 @@ pub(super) struct BackupFolder {
     pub(super) bases: BTreeSet<Slot>,
     /// The first slot and the end of each file of the log. The open file has no end yet.
     pub(super) logs: BTreeMap<Slot, Option<Slot>>,
+    /// Removes the files of an unpacked archive at the end.
+    _unpacked: Option<Arc<TempDir>>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FileName {
     Base { end: Slot },
     Log { first: Slot, end: Option<Slot> },
@@ -57,12 +60,18 @@ impl FolderLabel {
 
     fn read(path: &Path) -> Result<Self, Fault> {
         let unusable = |why| Fault::new(Exit::Disk, format!("{} {why}", path.display()));
-        let text = fs::read(path).map_err(|error| unusable(format!("cannot be read: {error}")))?;
-        let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+        let text = fs::read(path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => unusable(
+                "is missing: copy it from any continuous backup of this cluster".to_owned(),
+            ),
+            _ => unusable(format!("cannot be read: {error}")),
+        })?;
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+        let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
         if let Some(version) = json["version"].as_u64().filter(|it| *it > VERSION) {
             return Err(unusable(format!("has version {version}: use a newer program")));
         }
-        serde_json::from_slice(&text).map_err(|why| damaged(path, why))
+        serde_json::from_slice(text).map_err(|why| damaged(path, why))
     }
 }
 
@@ -81,7 +90,7 @@ impl BackupFolder {
         let (mut bases, mut logs) = (BTreeSet::new(), BTreeMap::new());
         // One listing can miss a file that is renamed meanwhile.
         for listed in [list(path), list(path)] {
-            for name in listed.map_err(|error| damaged(path, error))? {
+            for name in listed.map_err(|error| unreadable(path, &error))? {
                 match name {
                     FileName::Base { end } => drop(bases.insert(end)),
                     FileName::Log { first, end } => {
@@ -92,10 +101,21 @@ impl BackupFolder {
                 }
             }
         }
-        let mut folder = BackupFolder { path: path.to_owned(), label, bases, logs };
+        let mut folder =
+            BackupFolder { path: path.to_owned(), label, bases, logs, _unpacked: None };
         let expected = folder.logs.keys().next_back().map(|first| folder.read_log(*first).bases);
         folder.bases.extend(expected.unwrap_or_default());
         Ok(folder)
+    }
+
+    pub(super) fn open_unpacked(temporary: TempDir) -> Result<Self, Fault> {
+        let folder = Self::open(temporary.path())?;
+        Ok(BackupFolder { _unpacked: Some(Arc::new(temporary)), ..folder })
+    }
+
+    /// Whether such a folder can have a file with this name.
+    pub(super) fn has_name(name: &str) -> bool {
+        name == LABEL || FileName::parse(name).is_some()
     }
 
     pub(super) fn base_path(&self, end: Slot) -> PathBuf {
@@ -120,21 +140,6 @@ impl BackupFolder {
             true => Ok((cursor, base)),
             false => Err(damaged(&path, "its last slot differs from its name")),
         }
-    }
-
-    /// The age of the file of a base; `None` if it is missing.
-    pub(super) fn age_of(&self, end: Slot) -> Option<Duration> {
-        let written = fs::metadata(self.base_path(end)).ok()?.modified().ok()?;
-        Some(written.elapsed().unwrap_or_default())
-    }
-
-    /// The newest intact base before the base `newest` that covers the time `keep`. It makes all
-    /// older files superfluous.
-    pub(super) fn oldest_needed(&self, newest: Slot, keep: Duration) -> Option<Slot> {
-        let is_enough =
-            |end: &Slot| self.bases.first() == Some(end) || self.read_base(*end).is_ok();
-        let older = self.bases.range(..newest).copied();
-        older.filter(|end| self.age_of(*end) >= Some(keep)).rfind(is_enough)
     }
 
     pub(super) fn read_log(&self, first: Slot) -> SlotFile {
@@ -179,6 +184,15 @@ impl BackupFolder {
             covered = end.and(end.max(covered));
         }
         gaps
+    }
+
+    /// If files of this listing are gone: the first slot from which on the folder is whole.
+    pub(super) fn whole_from(&self) -> io::Result<Option<Slot>> {
+        let present = BTreeSet::from_iter(list(&self.path)?);
+        let bases = self.bases.iter().map(|&end| (FileName::Base { end }, Some(end.next())));
+        let logs = self.logs.iter().map(|(&first, &end)| (FileName::Log { first, end }, end));
+        let missing = bases.chain(logs).filter(|(name, _)| !present.contains(name));
+        Ok(missing.filter_map(|(_, from)| from).max())
     }
 
     pub(super) fn gap_text(&self, gap: Range<Slot>) -> String {

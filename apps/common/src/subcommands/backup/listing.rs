@@ -1,12 +1,16 @@
 //! `backup --commands`: lists the commands of a period.
 
+use std::ops::Range;
+
+use jiff::SignedDuration;
 use paxos_actors::LoggedCommand;
-use paxos_core::service::replica::{LogCursor, service_of_snapshot};
+use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 use serde::Serialize;
 
+use super::dates::DatePlace;
 use super::folder::BackupFolder;
-use super::moment::{DatedSlot, LogMoment};
+use super::moment::{DatedSlot, LogMoment, host_clock};
 use super::walk::LogWalk;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
@@ -26,7 +30,12 @@ pub(super) fn list_commands<S: StateMachine>(
     until: Option<LogMoment>,
     output: &Output,
 ) -> anyhow::Result<Exit> {
-    let (mut next, mut problems) = (first_base(folder, from), Vec::new());
+    if folder.bases.is_empty() {
+        output.message("warning: the backup has no base yet, and so no commands");
+    }
+    let slots = slots_of(folder, from, until, output);
+    let mut next = first_base(folder, slots.start);
+    let mut problems = Vec::new();
     while let Some(&end) = folder.bases.range(next..).next() {
         next = end.next();
         let Ok((cursor, base)) = folder.read_base(end).map_err(|it| problems.push(it.to_string()))
@@ -40,7 +49,14 @@ pub(super) fn list_commands<S: StateMachine>(
             return Err(Fault::new(Exit::Configuration, text).into());
         }
         let mut walk = LogWalk::new(folder, cursor);
-        let Some(problem) = print::<S>(&mut walk, from, until, output)? else { break };
+        let begins_earlier = if from.is_some() { slots.start < end.0 } else { slots.end <= end.0 };
+        if begins_earlier && problems.is_empty() {
+            let base = walk.position();
+            output.message(format_args!(
+                "warning: the backup begins after {base}: earlier commands are not listed"
+            ));
+        }
+        let Some(problem) = print::<S>(&mut walk, &slots, output)? else { break };
         problems.push(problem);
         next = walk.cursor.next_slot().next();
     }
@@ -51,33 +67,71 @@ pub(super) fn list_commands<S: StateMachine>(
     }
 }
 
-/// The end of the newest intact base before the period, or else a slot before all bases.
-fn first_base(folder: &BackupFolder, from: Option<LogMoment>) -> Slot {
-    let Some(from) = from else { return Slot::FIRST };
-    let is_before = |(cursor, _): (LogCursor, _)| DatedSlot::of(&cursor).compare(from).is_lt();
-    let mut ends = folder.bases.iter().copied().filter(|end| !from.precedes_base(*end));
-    ends.rfind(|end| folder.read_base(*end).is_ok_and(is_before)).unwrap_or(Slot::FIRST)
+/// The slots that may belong to a period.
+fn slots_of(
+    folder: &BackupFolder,
+    from: Option<LogMoment>,
+    until: Option<LogMoment>,
+    output: &Output,
+) -> Range<u64> {
+    let find = |date, option: &str| {
+        let place = DatePlace::find(folder, date, host_clock());
+        if let Some(doubt) = place.doubt() {
+            output.message(format_args!("warning: {option}: {doubt}. They are listed too"));
+        }
+        place
+    };
+    let start = match from {
+        None => 0,
+        Some(LogMoment::Slot(slot)) => slot,
+        Some(LogMoment::Date(date)) => {
+            let before = date.checked_sub(SignedDuration::from_nanos(1)).unwrap_or(date);
+            find(before, "--from").in_question.start
+        }
+    };
+    let end = match until {
+        None => u64::MAX,
+        Some(LogMoment::Slot(slot)) => slot.saturating_add(1),
+        Some(LogMoment::Date(date)) => {
+            let place = find(date, "--until");
+            // The walk then meets the end of the backup, and reports it.
+            place.in_question.end + u64::from(place.is_at_end())
+        }
+    };
+    start..end
+}
+
+/// The end of the newest intact base before a slot, or else a slot before all bases.
+fn first_base(folder: &BackupFolder, slot: u64) -> Slot {
+    let mut ends = folder.bases.range(..=Slot(slot)).copied();
+    ends.rfind(|end| folder.read_base(*end).is_ok()).unwrap_or(Slot::FIRST)
 }
 
 /// Returns the problem that has ended the walk early, if any.
 fn print<S: StateMachine>(
     walk: &mut LogWalk<'_>,
-    from: Option<LogMoment>,
-    until: Option<LogMoment>,
+    slots: &Range<u64>,
     output: &Output,
 ) -> anyhow::Result<Option<String>> {
-    while until != Some(LogMoment::Slot(walk.position().slot)) {
-        let (value, at) = match walk.advance() {
-            Ok(Some(value)) => (value, walk.position()),
-            ended => return Ok(ended.err()),
-        };
-        if until.is_some_and(|until| at.compare(until).is_gt()) {
-            break;
-        }
-        if from.is_none_or(|from| at.compare(from).is_ge()) {
-            for command in &LoggedCommand::all_in::<S>(&value) {
-                output.result(format_args!("{at} {command}"), &CommandLine { at, command })?;
+    while walk.cursor.next_slot().0 < slots.end {
+        let passed = walk.advance();
+        let at = walk.position();
+        match passed {
+            Ok(Some(value)) if slots.contains(&at.slot) => {
+                for command in &LoggedCommand::all_in::<S>(&value) {
+                    output.result(format_args!("{at} {command}"), &CommandLine { at, command })?;
+                }
             }
+            Ok(Some(_)) => {}
+            // Without --until, the period ends with the backup.
+            Ok(None) if slots.end == u64::MAX && slots.start <= at.slot => break,
+            Ok(None) => {
+                output.message(format_args!(
+                    "warning: the backup ends with {at}: later commands are not listed"
+                ));
+                break;
+            }
+            Err(problem) => return Ok(Some(problem)),
         }
     }
     Ok(None)

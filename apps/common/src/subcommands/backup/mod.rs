@@ -1,7 +1,9 @@
 //! `backup` copies the state of a running cluster; `restore` creates a new cluster from the copy.
 //! `export` writes the state as a plain file.
 
+mod archive;
 mod conversion;
+mod dates;
 mod download;
 mod export;
 mod files;
@@ -9,6 +11,7 @@ mod folder;
 mod follow;
 mod listing;
 mod moment;
+mod place;
 mod plain_file;
 mod restore;
 mod restore_source;
@@ -19,21 +22,22 @@ mod trial;
 mod verify;
 mod walk;
 
-use std::path::PathBuf;
+use std::env::temp_dir;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
 use paxos_core::{NodeId, StateMachine};
 
+use self::archive::StoredBackup;
 pub(crate) use self::conversion::StateConversion;
 use self::download::{SnapshotDownload, StateDecoder};
 pub(crate) use self::export::ExportCommand;
-use self::files::BackupPlace;
-use self::folder::BackupFolder;
-use self::follow::FollowOptions;
+use self::follow::{FollowOptions, forget_stopped};
 use self::moment::LogMoment;
+use self::place::BackupPlace;
 pub use self::restore::RestoreCommand;
-use self::trial::TrialImport;
+use self::trial::StateTrial;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
@@ -49,8 +53,8 @@ pub use crate::compat::in_backup::*;
 #[derive(Args, Debug)]
 pub struct BackupCommand {
     /// A new or empty folder for the backup, or - to write it to stdout as a tar archive
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    #[arg(value_name = "DIR", required_unless_present = "forget_stopped")]
+    dir: Option<PathBuf>,
 
     /// Copy only from this node [default: any node that is up to date, preferably a follower]
     #[arg(long, value_name = "N")]
@@ -82,6 +86,11 @@ pub struct BackupCommand {
     /// List the commands that --follow has stored in DIR, with slot, date and identity
     #[arg(long, conflicts_with_all = ["node", "without_quorum", "keep", "base_every"])]
     commands: bool,
+
+    /// End the findings about continuous backups that no longer run. It changes no backup
+    #[arg(long, conflicts_with_all = ["dir", "follow", "verify", "commands"])]
+    #[arg(conflicts_with_all = ["node", "without_quorum", "keep", "base_every", "from", "until"])]
+    forget_stopped: bool,
 
     /// With --commands: the first slot, or a date such as 2027-01-05T14:30:00Z
     #[arg(long, value_name = "SLOT|DATE", requires = "commands")]
@@ -120,29 +129,36 @@ impl BackupCommand {
             if self.from.zip(self.until).is_some_and(|(from, until)| from.is_after(until)) {
                 return Err(Fault::usage("--from is after --until: swap them").into());
             }
-            let folder = BackupFolder::open(&self.dir)?;
+            let stored = BackupPlace::of(self.dir()).read(&temp_dir(), &|_| ())?;
+            let StoredBackup::Continuous(folder) = stored else {
+                let text = "a single backup has no commands: only `backup --follow` stores them";
+                return Err(Fault::usage(text).into());
+            };
             return listing::list_commands::<S>(&folder, self.from, self.until, output);
         }
-        self.run_with(output, decode_state::<S>, trial::import::<S>)
+        self.run_with(output, decode_state::<S>, trial::load::<S>)
     }
 
     fn run_with(
         &self,
         output: &Output,
         decode: StateDecoder,
-        import: TrialImport,
+        trial: StateTrial,
     ) -> anyhow::Result<Exit> {
+        if self.forget_stopped {
+            return self.common.with_client(async |client| forget_stopped(client, output).await);
+        }
         if self.verify {
-            return verify::verify(&self.dir, decode, import, output);
+            return verify::verify(self.dir(), trial, output);
         }
         if self.follow {
             return self.follow_options.run(
-                &self.dir,
+                self.dir(),
                 &self.common,
                 self.download(output, decode)?,
             );
         }
-        let place = BackupPlace::of(&self.dir);
+        let place = BackupPlace::of(self.dir());
         let target = place.claim()?;
         let download = self.download(output, decode)?;
         let (manifest, snapshot) = self
@@ -163,6 +179,10 @@ impl BackupCommand {
             BackupPlace::Path(_) => output.result(text, &manifest)?,
         }
         Ok(Exit::Done)
+    }
+
+    fn dir(&self) -> &Path {
+        self.dir.as_deref().expect("only --forget-stopped needs none")
     }
 
     fn download(&self, output: &Output, decode: StateDecoder) -> anyhow::Result<SnapshotDownload> {

@@ -1,12 +1,13 @@
 //! A point in the history of a cluster, as an operator names it and reads it.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use paxos_core::Slot;
+use paxos_core::internal::LogClocks;
 use paxos_core::service::replica::LogCursor;
+use paxos_net::internal::CLOCK_TOLERANCE;
 use serde::{Serialize, Serializer};
 
 /// The value of `--from` or `--until`.
@@ -34,26 +35,18 @@ impl LogMoment {
             _ => false,
         }
     }
-
-    /// Whether the end of a base alone shows that the base is newer.
-    pub(super) fn precedes_base(self, end: Slot) -> bool {
-        matches!(self, Self::Slot(slot) if Slot(slot).next() < end)
-    }
 }
 
 impl DatedSlot {
     /// The last slot that a cursor has passed.
     pub(super) fn of(cursor: &LogCursor) -> Self {
-        let micros = cursor.date().and_then(|date| date.as_micros().try_into().ok());
+        // If clocks were ahead, the replicated date stands still and no longer orders slots.
+        let date = cursor.date().zip(LogClocks::at(cursor).wall);
+        let date = date
+            .map(|(date, wall)| if date.abs_diff(wall) > CLOCK_TOLERANCE { wall } else { date });
+        let micros = date.and_then(|date| date.as_micros().try_into().ok());
         let date = micros.and_then(|micros| Timestamp::from_microsecond(micros).ok());
         DatedSlot { slot: cursor.next_slot().0.saturating_sub(1), date }
-    }
-
-    pub(super) fn compare(&self, moment: LogMoment) -> Ordering {
-        match moment {
-            LogMoment::Slot(slot) => self.slot.cmp(&slot),
-            LogMoment::Date(date) => self.date.cmp(&Some(date)),
-        }
     }
 }
 
@@ -73,6 +66,11 @@ impl fmt::Display for DatedSlot {
     }
 }
 
+/// The wall clock of this host, since 1970.
+pub(super) fn host_clock() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
 fn as_text<S: Serializer>(date: &Option<Timestamp>, serializer: S) -> Result<S::Ok, S::Error> {
     date.map(|date| format!("{date:.6}")).serialize(serializer)
 }
@@ -88,9 +86,8 @@ mod tests {
             let json = serde_json::json!(at);
             let date = json["date"].as_str().unwrap();
             assert_eq!(at.to_string(), format!("slot {slot} ({date})"));
-            for text in [date, slot.to_string().as_str()] {
-                assert!(at.compare(text.parse().unwrap()).is_eq(), "{text}");
-            }
+            assert_eq!(date.parse(), Ok(LogMoment::Date(at.date.unwrap())));
+            assert_eq!(slot.to_string().parse(), Ok(LogMoment::Slot(slot)));
             assert!(date.trim_end_matches('Z').parse::<LogMoment>().is_err());
         }
     }

@@ -7,12 +7,10 @@ use std::path::{Path, PathBuf};
 use paxos_actors::internal::read_plain_file;
 use paxos_core::{ClusterId, StateMachine};
 
-use super::files::{COMPRESSED, CheckedBackup, STATE};
+use super::archive::{is_archive, is_part_of_backup};
+use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
-
-/// Where a header of tar has its checksum, as octal digits. A zero or a space ends them.
-const TAR_CHECKSUM: std::ops::Range<usize> = 148..156;
 
 /// In the header of SQLite, this follows the size of a page.
 const WAL_MODE: u8 = 2;
@@ -26,9 +24,8 @@ pub(super) fn find(
 ) -> Result<Option<PathBuf>, Fault> {
     let find = || -> io::Result<_> {
         if argument.as_os_str() != "-" {
-            let is_snapshot = argument.extension().is_some_and(|extension| extension == "snap");
             let is_plain = argument.is_file()
-                && !is_snapshot
+                && !is_part_of_backup(argument)
                 && !is_archive(BufReader::new(File::open(argument)?).fill_buf()?);
             return Ok(is_plain.then(|| argument.to_owned()));
         }
@@ -64,14 +61,4 @@ pub(super) fn read<S: StateMachine>(
         Fault::new(exit, format!("no cluster was created from {name}: {error}"))
     })?;
     CheckedBackup::of_snapshot(cluster, &snapshot)
-}
-
-/// Also true for an archive of `backup` that is cut short, and for no bytes at all.
-fn is_archive(start: &[u8]) -> bool {
-    let has_checksum = start.get(TAR_CHECKSUM).is_some_and(|field| {
-        field.contains(&0) && field[1..6].iter().all(|digit| (b'0'..=b'7').contains(digit))
-    });
-    has_checksum
-        || STATE.bytes().zip(start).all(|(expected, found)| expected == *found)
-        || COMPRESSED.iter().any(|magic| start.starts_with(magic))
 }

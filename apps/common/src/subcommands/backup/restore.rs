@@ -9,10 +9,11 @@ use paxos_actors::{ClusterFile, InitOptions, Preset};
 use paxos_core::{ClusterId, NodeId, StateMachine};
 use paxos_net::client::{Client, ClientConfig, ClientError};
 use paxos_net::{Authority, Credentials, Identity};
+use serde::Serialize;
 
 use super::conversion::StateConversion;
-use super::files::{BackupManifest, CheckedBackup, claim_folder};
-use super::moment::LogMoment;
+use super::files::{CheckedBackup, claim_folder};
+use super::moment::{DatedSlot, LogMoment};
 use super::restore_source::read_state;
 use super::{plain_file, trial};
 use crate::cli::app::block_on;
@@ -58,6 +59,15 @@ pub struct RestoreCommand {
     quorums: QuorumOptions,
 }
 
+#[derive(Serialize)]
+struct RestoredCluster {
+    #[serde(flatten)]
+    created: CreatedFiles,
+    /// `None` for a plain file.
+    #[serde(flatten)]
+    reached: Option<DatedSlot>,
+}
+
 impl RestoreCommand {
     /// Creates the files of a new cluster that starts with the state of the backup and the default
     /// settings of its service.
@@ -78,12 +88,12 @@ impl RestoreCommand {
         let mut extended = self.quorums.extended()?;
         extended.overrides_lease = self.lease.is_given();
         let scratch = claim_folder(&self.dir, "restore")?;
-        let (mut backup, origin) = self.read::<S>(conversion, scratch.path(), output)?;
+        let (mut backup, reached) = self.read::<S>(conversion, scratch.path(), output)?;
         block_on(check_addresses_unused(&self.nodes))?;
         let progress = Progress::start(output, "testing the import".to_owned(), None);
         let untested = trial::import::<S>(&mut backup, &self.backup, scratch.path())?;
         drop(progress);
-        let CheckedBackup { content, mut snapshot, .. } = backup;
+        let CheckedBackup { content, mut snapshot, manifest } = backup;
         let preset = self.lease.apply(preset);
         let options =
             InitOptions { preset, ..InitOptions::new(self.dir.clone(), self.nodes.clone()) };
@@ -101,26 +111,34 @@ impl RestoreCommand {
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {
             output.message(warning);
         }
+        let origin = match reached {
+            None => "the contents of the database".to_owned(),
+            Some(DatedSlot { slot, date }) => {
+                let date =
+                    date.map_or("without a date".to_owned(), |date| format!("dated {date:.6}"));
+                format!("the state after slot {slot} of cluster {}, {date}", manifest.cluster)
+            }
+        };
         output.message(format_args!("the new cluster starts with {origin}"));
         let created = CreatedFiles::of(&self.dir, &cluster);
-        output.result(created.text(), &created)?;
+        output.result(created.text(), &RestoredCluster { created, reached })?;
         Ok(Exit::Done)
     }
 
-    /// Returns the first state, and its description.
+    /// Returns the first state, and its place in the old cluster.
     fn read<S: StateMachine>(
         &self,
         conversion: Option<&StateConversion>,
         scratch: &Path,
         output: &Output,
-    ) -> anyhow::Result<(CheckedBackup, String)> {
+    ) -> anyhow::Result<(CheckedBackup, Option<DatedSlot>)> {
         if S::HAS_PLAIN_FILES
             && self.until.is_none()
             && let Some(file) = plain_file::find(&self.backup, scratch, output)?
         {
             let _progress = Progress::start(output, "reading the database".to_owned(), None);
             let backup = plain_file::read::<S>(&file, self.schema_version, scratch)?;
-            return Ok((backup, "the contents of the database".to_owned()));
+            return Ok((backup, None));
         }
         if self.schema_version.is_some() {
             let text = "--schema-version needs a service on SQLite, and a SQLite file or a dump";
@@ -130,8 +148,8 @@ impl RestoreCommand {
             Some(conversion) => (conversion.read_state)(&self.backup, self.until, scratch, output),
             None => read_state::<S>(&self.backup, self.until, scratch, output),
         }?;
-        let BackupManifest { slot, cluster, .. } = backup.manifest;
-        Ok((backup, format!("the state after slot {slot} of cluster {cluster}")))
+        let reached = backup.position();
+        Ok((backup, Some(reached)))
     }
 }
 

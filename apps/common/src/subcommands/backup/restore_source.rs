@@ -1,19 +1,30 @@
 //! Turns each kind of argument of `restore` into a checked snapshot.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use paxos_actors::StartError;
+use paxos_actors::internal::has_database;
 use paxos_actors::log::{LockError, OpenError};
 use paxos_actors::node::StoppedNode;
 use paxos_core::{Slot, StateMachine};
 
-use super::files::{BackupPlace, CheckedBackup};
+use super::archive::StoredBackup;
+use super::files::CheckedBackup;
 use super::folder::BackupFolder;
 use super::moment::LogMoment;
+use super::place::BackupPlace;
 use super::rewind::state_at;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
+
+/// What an argument of `restore` names.
+pub(super) enum RestoreSource {
+    Backup(StoredBackup),
+    DataDirectory(PathBuf),
+    /// A snapshot file, and its data directory.
+    Snapshot(PathBuf, PathBuf),
+}
 
 /// Reads the state at `path`, and warns about all that it may lack. Temporary files go into the
 /// folder `scratch`.
@@ -23,36 +34,71 @@ pub(super) fn read_state<S: StateMachine>(
     scratch: &Path,
     output: &Output,
 ) -> anyhow::Result<CheckedBackup> {
-    let progress = Progress::start(output, "reading the backup".to_owned(), None);
-    let warn = |text: &str| output.message(format_args!("warning: {text}"));
-    if BackupFolder::is_at(path) {
-        let folder = BackupFolder::open(path)?;
-        let snapshot = state_at::<S>(&folder, until, scratch, &warn)?;
-        return Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?);
-    }
-    let data = StoppedNode::find(path);
-    let last = match until {
-        None => None,
-        Some(LogMoment::Slot(slot)) if data.is_some() => Some(Slot(slot)),
-        Some(_) => {
-            let text = "--until needs a folder of `backup --follow`, or a slot of a data directory";
-            return Err(Fault::usage(text).into());
+    RestoreSource::open(path, scratch, output)?.read::<S>(until, scratch, output)
+}
+
+impl RestoreSource {
+    pub(super) fn open(path: &Path, scratch: &Path, output: &Output) -> anyhow::Result<Self> {
+        if !BackupFolder::is_at(path)
+            && let Some(data) = StoppedNode::find(path)
+        {
+            return Ok(Self::DataDirectory(data));
         }
-    };
-    if let Some(data) = data {
-        return salvage(&open_node::<S>(&data)?, path, last, scratch, &warn);
+        if path.extension().is_some_and(|extension| extension == "snap")
+            && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
+        {
+            return Ok(Self::Snapshot(path.to_owned(), data));
+        }
+        let progress = Progress::start(output, "reading the backup".to_owned(), None);
+        Ok(Self::Backup(BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?))
     }
-    if path.extension().is_some_and(|it| it == "snap")
-        && let Some(data) = std::path::absolute(path)?.parent().and_then(StoppedNode::find)
-    {
-        let cluster = open_node::<S>(&data)?.identity().cluster;
-        let backup = CheckedBackup::of_snapshot(cluster, path)?;
-        warn("later commands may be missing: name the data directory to apply its log too");
-        return Ok(backup);
+
+    pub(super) fn has_database(&self) -> bool {
+        match self {
+            Self::Backup(StoredBackup::Single(backup)) => backup.content.export_offset.is_some(),
+            Self::Backup(StoredBackup::Continuous(folder)) => {
+                let intact = folder.bases.iter().find_map(|end| folder.read_base(*end).ok());
+                intact.is_none_or(|(_, base)| base.content.export_offset.is_some())
+            }
+            Self::DataDirectory(data) | Self::Snapshot(_, data) => has_database(data),
+        }
     }
-    let backup = BackupPlace::of(path).read(scratch, &|bytes| progress.add(bytes))?;
-    backup.manifest.warning().inspect(|text| warn(text));
-    Ok(backup)
+
+    pub(super) fn read<S: StateMachine>(
+        self,
+        until: Option<LogMoment>,
+        scratch: &Path,
+        output: &Output,
+    ) -> anyhow::Result<CheckedBackup> {
+        let _progress = Progress::start(output, "reading the log".to_owned(), None);
+        let warn = |text: &str| output.message(format_args!("warning: {text}"));
+        match (self, until) {
+            (Self::Backup(StoredBackup::Continuous(folder)), _) => {
+                let snapshot = state_at::<S>(&folder, until, scratch, &warn)?;
+                Ok(CheckedBackup::of_snapshot(folder.label.cluster, &snapshot)?)
+            }
+            (Self::Backup(StoredBackup::Single(backup)), None) => {
+                backup.manifest.warning().inspect(|text| warn(text));
+                Ok(backup)
+            }
+            (Self::DataDirectory(data), None) => {
+                salvage(&open_node::<S>(&data)?, &data, None, scratch, &warn)
+            }
+            (Self::DataDirectory(data), Some(LogMoment::Slot(last))) => {
+                salvage(&open_node::<S>(&data)?, &data, Some(Slot(last)), scratch, &warn)
+            }
+            (Self::Snapshot(file, data), None) => {
+                let cluster = open_node::<S>(&data)?.identity().cluster;
+                let backup = CheckedBackup::of_snapshot(cluster, &file)?;
+                warn("later commands may be missing: name the data directory to apply its log too");
+                Ok(backup)
+            }
+            (_, Some(_)) => {
+                let needs = "a folder of `backup --follow`, or a slot of a data directory";
+                Err(Fault::usage(format!("--until needs {needs}")).into())
+            }
+        }
+    }
 }
 
 /// The errors of a start advise on how the node can serve again, which does not help a restore.

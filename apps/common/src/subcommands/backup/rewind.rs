@@ -7,12 +7,11 @@ use paxos_actors::node::LogReplay;
 use paxos_core::StateMachine;
 use paxos_core::service::replica::{LogCursor, service_of_snapshot};
 
+use super::dates::{DatePlace, SEE_RANGE};
 use super::folder::BackupFolder;
-use super::moment::{DatedSlot, LogMoment};
+use super::moment::{DatedSlot, LogMoment, host_clock};
 use super::walk::LogWalk;
 use crate::cli::exit::{Exit, Fault};
-
-const SEE_RANGE: &str = "`backup --verify` prints what can be restored";
 
 /// Writes a snapshot of the last slot that is not after `until` into the folder `scratch`.
 pub(super) fn state_at<S: StateMachine>(
@@ -21,6 +20,21 @@ pub(super) fn state_at<S: StateMachine>(
     scratch: &Path,
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<PathBuf> {
+    let until = match until {
+        None => None,
+        Some(LogMoment::Slot(slot)) => Some(slot),
+        Some(LogMoment::Date(date)) => {
+            let place = DatePlace::find(folder, date, host_clock());
+            let slot = place.last_slot()?;
+            if let Some(caveat) = &place.caveat {
+                warn(caveat);
+            }
+            if place.is_at_end() {
+                warn_about_end(folder, &format!("slot {slot}"), warn);
+            }
+            Some(slot)
+        }
+    };
     let base = newest_base::<S>(folder, until, warn)?;
     // A bad file shows here, before an import that can take minutes.
     let last = last_slot(folder, base.clone(), until, warn)?;
@@ -43,16 +57,14 @@ pub(super) fn state_at<S: StateMachine>(
 
 fn newest_base<S: StateMachine>(
     folder: &BackupFolder,
-    until: Option<LogMoment>,
+    until: Option<u64>,
     warn: &dyn Fn(&str),
 ) -> anyhow::Result<LogCursor> {
     let mut error = None;
     let ends = folder.bases.iter().rev();
-    for end in ends.filter(|end| until.is_none_or(|until| !until.precedes_base(**end))) {
+    for end in ends.filter(|end| until.is_none_or(|until| end.0 - 1 <= until)) {
         error.take().inspect(|error| warn(&format!("trying an older base: {error}")));
         match folder.read_base(*end) {
-            Ok((cursor, _))
-                if until.is_some_and(|it| DatedSlot::of(&cursor).compare(it).is_gt()) => {}
             Ok((cursor, base)) => {
                 let (runs, _) = service_of_snapshot(&base.content.state)?;
                 return match runs == S::NAME {
@@ -74,31 +86,30 @@ fn newest_base<S: StateMachine>(
 fn last_slot(
     folder: &BackupFolder,
     base: LogCursor,
-    until: Option<LogMoment>,
+    until: Option<u64>,
     warn: &dyn Fn(&str),
 ) -> Result<u64, Fault> {
     let mut walk = LogWalk::new(folder, base);
     let mut last = walk.position();
-    while until != Some(LogMoment::Slot(last.slot)) {
+    while until != Some(last.slot) {
         let value = walk.advance().map_err(|problem| {
             let advice = format!("`--until {}` restores the state before that", last.slot);
             Fault::new(Exit::Disk, format!("{problem}; {advice}"))
         })?;
         if value.is_none() {
-            folder.tail_warning().inspect(|text| warn(text));
-            if matches!(until, Some(LogMoment::Slot(_))) {
+            if until.is_some() {
+                folder.tail_warning().inspect(|text| warn(text));
                 return Err(Fault::usage(format!("the backup ends with {last}: {SEE_RANGE}")));
             }
-            warn(&format!("the backup ends with {last}, and has no later commands"));
-            break;
-        }
-        if until.is_some_and(|until| walk.position().compare(until).is_gt()) {
+            warn_about_end(folder, &last.to_string(), warn);
             break;
         }
         last = walk.position();
     }
-    if matches!(until, Some(LogMoment::Date(_))) && last.date.is_none() {
-        return Err(Fault::usage(format!("no slot has a date before that moment: {SEE_RANGE}")));
-    }
     Ok(last.slot)
+}
+
+fn warn_about_end(folder: &BackupFolder, last: &str, warn: &dyn Fn(&str)) {
+    folder.tail_warning().inspect(|text| warn(text));
+    warn(&format!("the backup ends with {last}, and has no later commands"));
 }

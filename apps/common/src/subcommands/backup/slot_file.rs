@@ -1,5 +1,10 @@
 //! A file with the values of consecutive slots: a frame with a head, then frames with values.
+//!
+//! The body of a frame can end with an addition, which release 0.3.0 ignores and never writes.
 
+use std::time::Duration;
+
+use paxos_core::internal::HistoryMark;
 use paxos_core::{ClusterId, Slot, Value};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -21,11 +26,24 @@ pub(super) struct SlotFileHead {
     pub(super) bases: Vec<Slot>,
 }
 
+/// When the backup has received some values, by its own clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SlotReceipt {
+    /// Since 1970.
+    pub(super) clock: Duration,
+    /// The longest time since their acknowledgement; `None` until the backup has caught up.
+    pub(super) age_max: Option<Duration>,
+}
+
 /// The intact beginning of a file.
 #[derive(Default)]
 pub(super) struct SlotFile {
     pub(super) bases: Vec<Slot>,
+    /// Identifies the log before the first value.
+    pub(super) history: Option<HistoryMark>,
     pub(super) values: Vec<Value>,
+    /// One for each value.
+    pub(super) receipts: Vec<Option<SlotReceipt>>,
     /// What is wrong with the rest.
     pub(super) flaw: Option<FileFlaw>,
 }
@@ -43,15 +61,27 @@ pub(super) enum FileFlaw {
 }
 
 impl SlotFileHead {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        frame(self)
+    pub(super) fn encode(&self, history: Option<&HistoryMark>) -> Vec<u8> {
+        frame(self, history)
     }
 }
 
 impl SlotFile {
     /// The frame for the values from slot `first` on.
-    pub(super) fn encode(first: Slot, values: &[Value]) -> Vec<u8> {
-        frame(&(first, values))
+    pub(super) fn encode(first: Slot, values: &[Value], receipt: Option<SlotReceipt>) -> Vec<u8> {
+        frame(&(first, values), receipt)
+    }
+
+    /// A whole file with this content, under another head.
+    pub(super) fn encode_with(&self, head: &SlotFileHead) -> Vec<u8> {
+        let mut bytes = head.encode(self.history.as_ref());
+        let mut done = 0;
+        for receipts in self.receipts.chunk_by(PartialEq::eq) {
+            let values = &self.values[done..][..receipts.len()];
+            bytes.extend(Self::encode(head.first.plus(done as u64), values, receipts[0]));
+            done += values.len();
+        }
+        bytes
     }
 
     pub(super) fn decode(cluster: ClusterId, first: Slot, bytes: &[u8]) -> Self {
@@ -74,17 +104,19 @@ impl SlotFile {
         first: Slot,
         mut bytes: &[u8],
     ) -> Result<(), FileFlaw> {
-        let head: SlotFileHead = take_frame(&mut bytes)?;
+        let (head, history): (SlotFileHead, _) = take_frame(&mut bytes)?;
         if (head.cluster, head.first) != (cluster, first) {
             return Err(FileFlaw::Foreign);
         }
         self.bases = head.bases;
+        self.history = history;
         while !bytes.is_empty() {
-            let (slot, values): (Slot, Vec<Value>) = take_frame(&mut bytes)?;
+            let ((slot, values), receipt): ((Slot, Vec<Value>), _) = take_frame(&mut bytes)?;
             if slot != first.plus(self.values.len() as u64) {
                 return Err(FileFlaw::Damaged);
             }
             self.values.extend(values);
+            self.receipts.resize(self.values.len(), receipt);
         }
         Ok(())
     }
@@ -95,15 +127,19 @@ impl SlotFile {
 #[doc(hidden)]
 pub fn decode_slot_frame(body: &[u8]) -> Option<Vec<Value>> {
     let (cluster, first) = (ClusterId(1), Slot::FIRST);
-    let head = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
+    let head = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
     let frame = with_header([&[0; FRAME_HEADER][..], body].concat());
     let [.., file] = [body, &frame[..], &[&head[..], &frame[..]].concat()[..]]
         .map(|bytes| SlotFile::decode(cluster, first, bytes));
     file.flaw.is_none().then_some(file.values)
 }
 
-fn frame(body: &impl Serialize) -> Vec<u8> {
-    let frame = postcard::to_extend(body, vec![0; FRAME_HEADER]);
+fn frame(body: &impl Serialize, addition: Option<impl Serialize>) -> Vec<u8> {
+    let header = vec![0; FRAME_HEADER];
+    let frame = match addition {
+        Some(addition) => postcard::to_extend(&(body, addition), header),
+        None => postcard::to_extend(body, header),
+    };
     with_header(frame.expect("plain data always encodes"))
 }
 
@@ -123,7 +159,9 @@ fn hash(body: &[u8]) -> [u8; 16] {
     std::array::from_fn(|at| whole.as_ref()[at])
 }
 
-fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
+fn take_frame<T: DeserializeOwned, A: DeserializeOwned>(
+    bytes: &mut &[u8],
+) -> Result<(T, Option<A>), FileFlaw> {
     let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER>().ok_or(FileFlaw::Cut)?;
     let number = |at: usize| u32::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
     if crc32c::crc32c(&header[..HASH_END]) != number(HASH_END) {
@@ -134,7 +172,8 @@ fn take_frame<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, FileFlaw> {
         return Err(FileFlaw::Damaged);
     }
     *bytes = rest;
-    postcard::from_bytes(body).map_err(|_| FileFlaw::Damaged)
+    let (content, addition) = postcard::take_from_bytes(body).map_err(|_| FileFlaw::Damaged)?;
+    Ok((content, postcard::from_bytes(addition).ok()))
 }
 
 #[cfg(test)]
@@ -154,12 +193,12 @@ mod tests {
             bits in 1..=u8::MAX,
         ) {
             let (cluster, first, by) = (ClusterId(7), Slot(5), Ballot::ZERO);
-            let mut bytes = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
+            let mut bytes = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
             let (mut all, mut ends) = (Vec::new(), Vec::new());
             for batches in frames {
                 let batch = |it: Vec<u8>| Batch { stamp: Time(1), by, bytes: it.into() };
                 let values: Vec<_> = batches.into_iter().map(batch).map(Value::Commands).collect();
-                bytes.extend(SlotFile::encode(first.plus(all.len() as u64), &values));
+                bytes.extend(SlotFile::encode(first.plus(all.len() as u64), &values, None));
                 all.extend(values);
                 ends.resize(all.len(), bytes.len());
             }
@@ -179,8 +218,8 @@ mod tests {
         let bytes = vec![0xf1, 0x76, 0xec, 0x05, 0x01].into();
         let value = Value::Commands(Batch { stamp: Time(1), by: Ballot::ZERO, bytes });
         let (cluster, first) = (ClusterId(7), Slot(5));
-        let mut file = SlotFileHead { cluster, first, bases: Vec::new() }.encode();
-        file.extend(SlotFile::encode(first, &[value]));
+        let mut file = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
+        file.extend(SlotFile::encode(first, &[value], None));
         file.last_chunk_mut::<5>().unwrap().fill(0);
         assert!(SlotFile::decode(cluster, first, &file).values.is_empty());
     }
@@ -188,8 +227,8 @@ mod tests {
     #[test]
     fn damage_never_looks_like_a_cut() {
         let (cluster, first) = (ClusterId(7), Slot(5));
-        let head = SlotFileHead { cluster, first, bases: vec![first] }.encode();
-        let values = SlotFile::encode(first, &[Value::Noop, Value::Noop]);
+        let head = SlotFileHead { cluster, first, bases: vec![first] }.encode(None);
+        let values = SlotFile::encode(first, &[Value::Noop, Value::Noop], None);
         let intact = [&head[..], &values].concat();
         let flaw = |bytes: &[u8]| SlotFile::decode(cluster, first, bytes).flaw;
         assert_eq!(SlotFile::decode(cluster, first, &intact).values.len(), 2);

@@ -1,15 +1,43 @@
-//! Imports the database of a backup on trial, because a checksum does not show that a node can.
+//! Loads the state of a backup on trial, because a checksum does not show that a node can.
 
 use std::path::Path;
 
-use paxos_actors::internal::{TrialFailure, try_import};
-use paxos_core::StateMachine;
+use paxos_actors::internal::{TrialFailure, try_import, uses_database};
+use paxos_core::service::replica::service_of_snapshot;
+use paxos_core::{FrameworkVersion, RestoreError, StateMachine, VersionEnvelope, newest_version};
 
 use super::files::CheckedBackup;
 use crate::cli::exit::{Exit, Fault};
+use crate::subcommands::snapshot::decode_state;
 
-/// The type of [`import`] for some service.
-pub(super) type TrialImport = fn(&mut CheckedBackup, &Path, &Path) -> Result<Option<String>, Fault>;
+/// The type of [`load`] for some service.
+pub(super) type StateTrial = fn(&mut CheckedBackup, &Path) -> Result<Option<String>, Fault>;
+
+/// Decodes and imports the backup from `path`. Returns a warning if it cannot try.
+pub(super) fn load<S: StateMachine>(
+    backup: &mut CheckedBackup,
+    path: &Path,
+) -> Result<Option<String>, Fault> {
+    let undecodable = |RestoreError(why)| {
+        Fault::new(Exit::Disk, format!("{} cannot be decoded: {why}", path.display()))
+    };
+    let state = &backup.content.state;
+    if VersionEnvelope::split(state).is_some_and(|state| state.version == FrameworkVersion::V0) {
+        return Ok(Some(undecoded("only `restore` converts a state of the first release")));
+    }
+    let (service, version) = service_of_snapshot(state).map_err(undecodable)?;
+    let why = if service != S::NAME {
+        format!("it belongs to the service {service}, and needs that service's program")
+    } else if version > newest_version::<S>() {
+        format!("it has version {version} of the service, and needs a newer program")
+    } else if backup.content.export_offset.is_some() != uses_database::<S>() {
+        "this program keeps its state in another kind of store".to_owned()
+    } else {
+        decode_state::<S>(state).map_err(undecodable)?;
+        return import::<S>(backup, path, &std::env::temp_dir());
+    };
+    Ok(Some(undecoded(&why)))
+}
 
 /// Imports the backup from `path` below the folder `scratch`. Returns a warning if it cannot try.
 pub(super) fn import<S: StateMachine>(
@@ -28,13 +56,13 @@ pub(super) fn import<S: StateMachine>(
     }
 }
 
-/// The [`TrialImport`] of a program that does not know the service.
-pub(super) fn skip(
-    backup: &mut CheckedBackup,
-    _: &Path,
-    _: &Path,
-) -> Result<Option<String>, Fault> {
-    Ok(backup.content.export_offset.map(|_| warning("that needs the program of the service")))
+/// The [`StateTrial`] of a program that does not know the service.
+pub(super) fn skip(_: &mut CheckedBackup, _: &Path) -> Result<Option<String>, Fault> {
+    Ok(Some(undecoded("that needs the program of the service")))
+}
+
+fn undecoded(why: &str) -> String {
+    format!("the state was not tested, only its checksum: {why}")
 }
 
 fn warning(why: &str) -> String {

@@ -4,19 +4,24 @@ use std::collections::BTreeSet;
 use std::env::temp_dir;
 use std::path::Path;
 
+use paxos_core::internal::HistoryMark;
 use paxos_core::service::replica::LogCursor;
-use paxos_core::{ClusterId, FrameworkVersion, Slot, VersionEnvelope};
+use paxos_core::{ClusterId, Slot};
 use serde::Serialize;
 
-use super::download::StateDecoder;
-use super::files::{BackupPlace, CheckedBackup};
+use super::archive::StoredBackup;
+use super::files::CheckedBackup;
 use super::folder::BackupFolder;
 use super::moment::DatedSlot;
-use super::trial::TrialImport;
+use super::place::BackupPlace;
+use super::trial::StateTrial;
 use super::walk::LogWalk;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::progress::Progress;
+
+const NEWER_COMMANDS: &str = "whether the cluster has newer commands";
+const LOGGED_COMMANDS: &str = "the commands in the log and their dates, which only `restore` tests";
 
 #[derive(Serialize)]
 struct Verdict {
@@ -24,6 +29,7 @@ struct Verdict {
     ranges: Vec<RestorableRange>,
     problems: BTreeSet<String>,
     warning: Option<String>,
+    unchecked: &'static [&'static str],
 }
 
 #[derive(Serialize)]
@@ -32,16 +38,11 @@ struct RestorableRange {
     last: DatedSlot,
 }
 
-pub(super) fn verify(
-    path: &Path,
-    decode: StateDecoder,
-    import: TrialImport,
-    output: &Output,
-) -> anyhow::Result<Exit> {
+pub(super) fn verify(path: &Path, trial: StateTrial, output: &Output) -> anyhow::Result<Exit> {
     let progress = Progress::start(output, "checking the backup".to_owned(), None);
-    let verdict = match BackupFolder::is_at(path) {
-        true => Verdict::of_folder(&BackupFolder::open(path)?, decode, import),
-        false => Verdict::of_single(path, decode, import)?,
+    let verdict = match BackupPlace::of(path).read(&temp_dir(), &|_| ())? {
+        StoredBackup::Continuous(folder) => Verdict::of_folder(&folder, trial),
+        StoredBackup::Single(backup) => Verdict::of_single(backup, path, trial)?,
     };
     drop(progress);
     let mut text = format!("a backup of cluster {}", verdict.cluster);
@@ -49,6 +50,7 @@ pub(super) fn verify(
         text.push_str(&format!("\ncan be restored from {first} to {last}"));
     }
     text.extend(verdict.warning.iter().map(|warning| format!("\nwarning: {warning}")));
+    text.extend(verdict.unchecked.iter().map(|what| format!("\nnot checked: {what}")));
     output.result(text, &verdict)?;
     match verdict.problems.is_empty() {
         true => Ok(Exit::Done),
@@ -57,34 +59,26 @@ pub(super) fn verify(
 }
 
 impl Verdict {
-    fn of_single(path: &Path, decode: StateDecoder, import: TrialImport) -> Result<Self, Fault> {
-        let mut backup = BackupPlace::of(path).read(&temp_dir(), &|_| ())?;
-        let untested = import(&mut backup, path, &temp_dir())?;
-        let CheckedBackup { manifest, content, .. } = backup;
-        // Only `restore` converts a state of release 24bdc03.
-        if VersionEnvelope::split(&content.state).is_none_or(|it| it.version > FrameworkVersion::V0)
-        {
-            check_state(path, &content.state, decode)?;
-        }
-        let undated = DatedSlot { slot: manifest.slot, date: None };
-        let at = LogCursor::after_snapshot(&content.state).as_ref().map_or(undated, DatedSlot::of);
+    fn of_single(mut backup: CheckedBackup, path: &Path, trial: StateTrial) -> Result<Self, Fault> {
+        let untested = trial(&mut backup, path)?;
+        let at = backup.position();
+        let manifest = backup.manifest;
         Ok(Verdict {
             cluster: manifest.cluster,
             ranges: vec![RestorableRange { first: at, last: at }],
             problems: BTreeSet::new(),
             warning: joined([manifest.warning(), untested]),
+            unchecked: &[NEWER_COMMANDS],
         })
     }
 
-    fn of_folder(folder: &BackupFolder, decode: StateDecoder, import: TrialImport) -> Self {
+    fn of_folder(folder: &BackupFolder, trial: StateTrial) -> Self {
         let mut problems: BTreeSet<_> =
             folder.gaps().into_iter().map(|gap| folder.gap_text(gap)).collect();
         let mut untested = None;
         let read_base = |end: &Slot| -> Result<LogCursor, Fault> {
             let (cursor, mut base) = folder.read_base(*end)?;
-            let path = folder.base_path(*end);
-            check_state(&path, &base.content.state, decode)?;
-            untested = import(&mut base, &path, &temp_dir())?.or(untested.take());
+            untested = trial(&mut base, &folder.base_path(*end))?.or(untested.take());
             Ok(cursor)
         };
         let bases = folder.bases.iter().map(read_base);
@@ -96,14 +90,21 @@ impl Verdict {
             loop {
                 let end = bases.peek().map_or(Slot(u64::MAX), LogCursor::next_slot);
                 problems.extend(walk.advance_to(end).err());
-                if walk.cursor.next_slot() < end {
-                    break;
-                }
-                if bases.next_if(|base| base.values_hash() == walk.cursor.values_hash()).is_none() {
+                let Some(next) = bases.peek() else { break };
+                let has_gap = walk.cursor.next_slot() < end;
+                let differs = if has_gap {
+                    HistoryMark::at(&walk.cursor).is_some_and(|log| log.conflicts_with(next))
+                } else {
+                    next.values_hash() != walk.cursor.values_hash()
+                };
+                if differs {
                     let path = folder.base_path(end);
                     problems.insert(format!("{} has another history than the log", path.display()));
+                }
+                if has_gap || differs {
                     break;
                 }
+                bases.next();
             }
             ranges.push(RestorableRange { first, last: walk.position() });
             unread.retain(|first, _| !walk.files.contains(first));
@@ -119,16 +120,11 @@ impl Verdict {
             ranges,
             problems,
             warning: joined([folder.tail_warning(), untested]),
+            unchecked: &[LOGGED_COMMANDS, NEWER_COMMANDS],
         }
     }
 }
 
 fn joined(warnings: [Option<String>; 2]) -> Option<String> {
     warnings.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
-}
-
-fn check_state(path: &Path, state: &[u8], decode: StateDecoder) -> Result<(), Fault> {
-    decode(state).map_err(|why| {
-        Fault::new(Exit::Disk, format!("{} cannot be decoded: {}", path.display(), why.0))
-    })
 }

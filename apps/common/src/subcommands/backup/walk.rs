@@ -7,20 +7,30 @@ use paxos_core::{Slot, Value};
 
 use super::folder::BackupFolder;
 use super::moment::DatedSlot;
+use super::slot_file::SlotReceipt;
 
 pub(super) struct LogWalk<'a> {
     folder: &'a BackupFolder,
     pub(super) cursor: LogCursor,
+    /// Of the last value that was passed.
+    pub(super) receipt: Option<SlotReceipt>,
     /// The first slots of the files that were read.
     pub(super) files: BTreeSet<Slot>,
     /// The remaining values of the last of them, and what is wrong after these.
-    values: VecDeque<Value>,
+    values: VecDeque<(Value, Option<SlotReceipt>)>,
     problem: Option<String>,
 }
 
 impl<'a> LogWalk<'a> {
     pub(super) fn new(folder: &'a BackupFolder, cursor: LogCursor) -> Self {
-        LogWalk { folder, cursor, files: BTreeSet::new(), values: VecDeque::new(), problem: None }
+        LogWalk {
+            folder,
+            cursor,
+            receipt: None,
+            files: BTreeSet::new(),
+            values: VecDeque::new(),
+            problem: None,
+        }
     }
 
     /// The last slot that was passed.
@@ -39,9 +49,11 @@ impl<'a> LogWalk<'a> {
         {
             let file = folder.read_log(first);
             self.problem = folder.problem_of(first, &file);
-            self.values.extend(file.values.into_iter().skip((next.0 - first.0) as usize));
+            let values = file.values.into_iter().zip(file.receipts);
+            self.values.extend(values.skip((next.0 - first.0) as usize));
         }
-        if let Some(value) = self.values.pop_front() {
+        if let Some((value, receipt)) = self.values.pop_front() {
+            self.receipt = receipt;
             self.cursor.advance(&value);
             return Ok(Some(value));
         }

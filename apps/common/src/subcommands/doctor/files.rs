@@ -1,12 +1,13 @@
 //! Checks the files of the nodes on this host.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use paxos_actors::bootstrap::DATA;
 use paxos_actors::log::{LockError, OpenError, Snapshots};
 use paxos_actors::{ClusterFile, NodeConfig, StartError};
-use paxos_core::NodeId;
+use paxos_core::{Membership, NodeId};
 use paxos_net::Credentials;
 
 use super::findings::{Check, Problem};
@@ -41,6 +42,25 @@ impl LocalFiles {
             }
             None => cluster.nodes.keys().copied().collect(),
         }
+    }
+
+    /// The members if no node answers; `None` if they may have changed since the creation.
+    pub(super) fn membership(
+        &self,
+        cluster_file: &Path,
+        cluster: &ClusterFile,
+        lost: &BTreeSet<NodeId>,
+    ) -> Option<Membership> {
+        if lost.iter().eq(cluster.nodes.keys()) {
+            // Their roles no longer matter.
+            return Membership::of_voters(cluster.nodes.clone()).ok();
+        }
+        let genesis = cluster.nodes.keys().find_map(|node| {
+            let config = NodeConfig::load(cluster_file, *node, self.node_folder.clone()).ok()?;
+            let data = self.data_dir.clone().unwrap_or_else(|| config.folder.join(DATA));
+            Some(config.inspect_in(&data).ok()?.identity().genesis.clone())
+        })?;
+        genesis.members.keys().eq(cluster.nodes.keys()).then_some(genesis)
     }
 
     /// Reads the newest snapshot of a running or stopped node. Its next start needs that one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use paxos_actors::internal::LOST_DATA_ADVICE;
 use paxos_core::encoding::marks::printable;
 use paxos_core::{Membership, NodeId};
 use paxos_net::client::ClientError;
@@ -18,6 +19,7 @@ const CLOCK_DIFFERENCE_MAX: i64 = 1000;
 #[serde(rename_all = "lowercase")]
 pub(super) enum Check {
     Address,
+    Backup,
     Certificate,
     Clock,
     Data,
@@ -56,6 +58,16 @@ impl Problem {
         Problem { check, node: node.map(|node| node.0), text: printable(text) }
     }
 
+    /// The node, if the problem is that it has lost data.
+    pub(super) fn lost_node(&self) -> Option<NodeId> {
+        if self.text.contains(LOST_DATA_ADVICE) { self.node.map(NodeId) } else { None }
+    }
+
+    /// Replaces the general advice for a node that has lost data.
+    pub(super) fn advise(&mut self, advice: &str) {
+        self.text = self.text.replace(LOST_DATA_ADVICE, advice);
+    }
+
     pub(super) fn is_about_data_of(&self, node: NodeId) -> bool {
         (self.check, self.node) == (Check::Data, Some(node.0))
     }
@@ -71,6 +83,8 @@ impl From<&HealthFinding> for Problem {
                 Check::Disk
             }
             Certificate => Check::Certificate,
+            WrongDate | BackupClock => Check::Clock,
+            BackupGone | BackupLags | BackupFails => Check::Backup,
             Starting => Check::Lease,
             _ => Check::Quorum,
         };

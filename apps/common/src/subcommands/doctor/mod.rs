@@ -5,12 +5,13 @@ mod files;
 mod findings;
 mod links;
 mod network;
+mod remedies;
 mod settings;
 mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
@@ -27,6 +28,7 @@ use crate::cli::output::Output;
 use crate::subcommands::versions::ClusterVersions;
 use files::LocalFiles;
 use findings::{Answer, Check, Problem, problems_of_cluster};
+use remedies::RemainingDisks;
 use survey::{ClusterSurvey, SurveyedNode};
 
 /// A node has at least this long to answer.
@@ -106,7 +108,7 @@ impl DoctorCommand {
         problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
-        let of_files = self.problems_of_files(cluster, by_node, output);
+        let of_files = self.problems_of_files(cluster, &answers, output);
         for (node, answer) in by_node {
             if let Err(error) = &answer.report
                 && health.refusals(*node).is_empty()
@@ -126,16 +128,36 @@ impl DoctorCommand {
     fn problems_of_files(
         &self,
         cluster: &ClusterFile,
-        answers: &BTreeMap<NodeId, Answer>,
+        answers: &Answers,
         output: &Output,
     ) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for node in self.files.nodes(cluster, output) {
+        let mut nodes = self.files.nodes(cluster, output);
+        if let Some(membership) = &answers.membership {
+            nodes.retain(|node| !membership.has_removed(*node));
+        }
+        let running = answers.by_node.iter().filter(|(_, answer)| answer.report.is_ok());
+        let running: BTreeSet<_> = running.map(|(node, _)| *node).collect();
+        for node in nodes {
             // A node that answers has accepted its files.
-            if answers.get(&node).is_none_or(|it| it.report.is_err()) {
+            if !running.contains(&node) {
                 problems.extend(self.files.problems(&self.common.cluster_path(), node, output));
             }
             problems.extend(self.files.damaged_snapshot(&self.common.cluster_path(), node));
+        }
+        let lost: BTreeSet<_> = problems.iter().filter_map(Problem::lost_node).collect();
+        let stored = || self.files.membership(&self.common.cluster_path(), cluster, &lost);
+        if !lost.is_empty()
+            && let Some(membership) = &answers.membership.clone().or_else(stored)
+        {
+            let has_leader = answers.health.status.leader.is_some();
+            if let Some(advice) =
+                (RemainingDisks { membership, lost, running, has_leader }).advice()
+            {
+                for problem in &mut problems {
+                    problem.advise(&advice);
+                }
+            }
         }
         problems
     }

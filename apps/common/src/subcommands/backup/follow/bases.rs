@@ -5,20 +5,35 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::Context;
 use paxos_core::Slot;
+use paxos_core::internal::HistoryMark;
 use paxos_core::service::replica::LogCursor;
+use paxos_net::Client;
+use paxos_net::internal::known_addresses;
 use tokio::sync::oneshot;
 
+use super::retention::{BaseAge, oldest_needed};
 use super::source::other_history;
 use crate::cli::options::Common;
 use crate::subcommands::backup::download::SnapshotDownload;
 use crate::subcommands::backup::files::CheckedBackup;
 use crate::subcommands::backup::folder::BackupFolder;
+use crate::subcommands::backup::moment::host_clock;
 use crate::subcommands::backup::spool::Spool;
 use crate::subcommands::backup::walk::LogWalk;
 
-/// Work on another thread that gives the end of a base, if there is one.
-pub(super) type BaseJob = oneshot::Receiver<anyhow::Result<Option<Slot>>>;
+/// Work on another thread.
+pub(super) type BaseJob<T> = oneshot::Receiver<anyhow::Result<T>>;
+
+/// A base that may join the folder.
+pub(super) struct AcceptedBase {
+    pub(super) cursor: LogCursor,
+    /// See [`oldest_needed`].
+    pub(super) oldest: Option<Slot>,
+    /// Whether the log leads to it.
+    pub(super) is_reached: bool,
+}
 
 #[derive(Clone)]
 pub(super) struct BaseSource {
@@ -29,74 +44,76 @@ pub(super) struct BaseSource {
 }
 
 impl BaseSource {
-    /// Starts a download, unless the newest state of `existing` can be restored. It gives the end
-    /// of the new base, which covers at least the slots below `stored`.
-    pub(super) fn start(
-        &self,
-        existing: Option<BackupFolder>,
-        stored: Slot,
-    ) -> io::Result<BaseJob> {
-        let source = self.clone();
+    /// Starts a download from the nodes that `client` knows: all those of the cluster file may have
+    /// been replaced. It gives the end of a base that covers at least the slots below `stored`.
+    pub(super) fn start(&self, client: &Client, stored: Slot) -> io::Result<BaseJob<Slot>> {
+        let BaseSource { common, download, file } = self.clone();
+        let nodes = known_addresses(client);
         spawn(move || {
-            let end = source.run(existing)?;
-            let is_current = end.is_none_or(|end| end >= stored);
-            anyhow::ensure!(is_current, "the cluster has fewer slots than the backup");
+            let spool = || Spool::create(&file);
+            let copied =
+                common.with_client_at(nodes, async |client| download.run(client, &spool).await);
+            // On a full disk, the log needs that space.
+            let (manifest, copy) = copied.inspect_err(|_| drop(std::fs::remove_file(&file)))?;
+            copy.sync()?;
+            let end = Slot(manifest.slot).next();
+            anyhow::ensure!(end >= stored, "the cluster has fewer slots than the backup");
             Ok(end)
         })
     }
 
-    /// Fails if the log leads to another state than the new base. Otherwise it gives
-    /// [`BackupFolder::oldest_needed`].
+    /// Fails if the new base has another history than the folder, which ends with `log`.
     pub(super) fn compare(
         &self,
         folder: BackupFolder,
-        end: Slot,
+        log: Option<HistoryMark>,
         keep: Duration,
-    ) -> io::Result<BaseJob> {
+    ) -> io::Result<BaseJob<AcceptedBase>> {
         let file = self.file.clone();
         spawn(move || {
             let state = CheckedBackup::of_snapshot(folder.label.cluster, &file)?.content.state;
-            let hash = LogCursor::after_snapshot(&state)?.values_hash();
+            let cursor = LogCursor::after_snapshot(&state)?;
             drop(state);
-            let mut earlier = folder.bases.range(..=end).rev();
-            if let Some(cursor) = earlier.find_map(|end| Some(folder.read_base(*end).ok()?.0)) {
-                let mut walk = LogWalk::new(&folder, cursor);
-                // After a gap or a damaged file, there is nothing to compare.
-                let has_reached = walk.advance_to(end).is_ok() && walk.cursor.next_slot() == end;
-                if has_reached && walk.cursor.values_hash() != hash {
-                    return Err(other_history(Slot(walk.position().slot)));
-                }
-            }
-            Ok(folder.oldest_needed(end, keep))
+            let is_reached = check_history(&folder, log.as_ref(), &cursor)?;
+            let oldest = oldest_needed(&folder, &cursor, keep, host_clock());
+            Ok(AcceptedBase { cursor, oldest, is_reached })
         })
-    }
-
-    fn run(&self, existing: Option<BackupFolder>) -> anyhow::Result<Option<Slot>> {
-        if let Some(folder) = existing {
-            let Err(problem) = check_newest(&folder) else { return Ok(None) };
-            self.download.output.message(format_args!("warning: taking a new base: {problem}"));
-        }
-        let spool = || Spool::create(&self.file);
-        let copied =
-            self.common.with_client(async |client| self.download.run(client, &spool).await);
-        // On a full disk, the log needs that space.
-        let (manifest, file) = copied.inspect_err(|_| drop(std::fs::remove_file(&self.file)))?;
-        file.sync()?;
-        Ok(Some(Slot(manifest.slot).next()))
     }
 }
 
-fn spawn(
-    work: impl FnOnce() -> anyhow::Result<Option<Slot>> + Send + 'static,
-) -> io::Result<BaseJob> {
+/// Returns false if the log from the previous base on has a gap or a damaged file.
+pub(super) fn check_history(
+    folder: &BackupFolder,
+    log: Option<&HistoryMark>,
+    base: &LogCursor,
+) -> anyhow::Result<bool> {
+    let end = base.next_slot();
+    // This also works across a gap or a damaged file, unlike the hash below.
+    let mut differs = log.is_some_and(|log| log.conflicts_with(base));
+    let mut has_reached = true;
+    let mut earlier = folder.bases.range(..=end).rev();
+    if let Some(cursor) = earlier.find_map(|end| Some(folder.read_base(*end).ok()?.0)) {
+        let mut walk = LogWalk::new(folder, cursor);
+        has_reached = walk.advance_to(end).is_ok() && walk.cursor.next_slot() == end;
+        differs |= has_reached && walk.cursor.values_hash() != base.values_hash();
+    }
+    if differs { Err(other_history(end)) } else { Ok(has_reached) }
+}
+
+pub(super) fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> io::Result<BaseJob<T>> {
     let (done, job) = oneshot::channel();
     // A deep state needs the stack of a main thread.
     let thread = thread::Builder::new().name("base".to_owned()).stack_size(8 << 20);
     thread.spawn(move || drop(done.send(work()))).map(|_| job)
 }
 
-fn check_newest(folder: &BackupFolder) -> Result<(), String> {
-    let newest = folder.bases.last().ok_or("the folder has none")?;
-    let (cursor, _) = folder.read_base(*newest).map_err(|why| why.to_string())?;
-    LogWalk::new(folder, cursor).advance_to(Slot(u64::MAX))
+/// Fails unless the newest state can be restored. Returns the age of the newest base.
+pub(super) fn check_newest(folder: &BackupFolder) -> anyhow::Result<Duration> {
+    let newest = folder.bases.last().context("the folder has none")?;
+    let (base, _) = folder.read_base(*newest)?;
+    let mut walk = LogWalk::new(folder, base.clone());
+    walk.advance_to(Slot(u64::MAX)).map_err(anyhow::Error::msg)?;
+    Ok(BaseAge::of(&base, &walk.cursor, host_clock()).longest())
 }

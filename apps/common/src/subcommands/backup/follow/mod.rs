@@ -2,11 +2,14 @@
 
 mod bases;
 mod monitor;
+mod retention;
 mod source;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -18,13 +21,15 @@ use serde_json::json;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::sleep;
 
-use self::bases::{BaseJob, BaseSource};
+use self::bases::{AcceptedBase, BaseJob, BaseSource, check_newest, spawn};
 use self::monitor::LagMonitor;
+pub(super) use self::monitor::forget_stopped;
 use self::source::LogSource;
 use self::writer::FolderWriter;
 use super::download::SnapshotDownload;
 use super::files::{check_is_empty, claim_folder};
 use super::folder::{BackupFolder, FolderLabel, LABEL};
+use super::moment::host_clock;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::options::Common;
 use crate::cli::output::Output;
@@ -35,6 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After a failed base or a gap, the next base waits this long, or four times as long as it took.
 const BASE_PAUSE: Duration = Duration::from_secs(10);
+
+/// How often the backup looks for files that another program has deleted.
+const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub(super) struct FollowOptions {
@@ -51,22 +59,31 @@ pub(super) struct FollowOptions {
 
 struct Follower<'a> {
     options: &'a FollowOptions,
+    client: &'a Client,
     monitor: &'a LagMonitor,
     output: &'a Output,
     bases: &'a BaseSource,
     source: LogSource<'a>,
     writer: FolderWriter,
     next_base: NextBase,
+    /// The age of the newest base at some moment.
+    base_age: (Instant, Duration),
+    /// When the folder was last listed, and the result of [`BackupFolder::whole_from`].
+    listed: (Instant, Option<Slot>),
+    /// The newest base to which the log does not lead.
+    unreached: Option<Slot>,
 }
 
 enum NextBase {
+    /// It depends on the age of the newest one, and on whether that can be restored.
+    Checking(BaseJob<Duration>),
     /// It begins when it is due, and not before this moment. After a failure, it is due.
     Waiting {
         until: Instant,
         has_failed: bool,
     },
     Running {
-        job: BaseJob,
+        job: BaseJob<Slot>,
         began: Instant,
     },
     /// It waits until the log has reached its end, or cannot reach it.
@@ -76,7 +93,7 @@ enum NextBase {
     },
     /// It joins the folder unless it has another history.
     Comparing {
-        job: BaseJob,
+        job: BaseJob<AcceptedBase>,
         end: Slot,
         pause: Duration,
     },
@@ -90,23 +107,29 @@ impl FollowOptions {
         common: &Common,
         download: SnapshotDownload,
     ) -> anyhow::Result<Exit> {
+        // A base can end the process again and again, for example by a lack of memory.
+        let has_died_in_base = path.join(format!("{}backup/base", Staging::PREFIX)).exists();
         let (staging, folder) = claim(path, download.cluster)?;
         let file = staging.path().join("base");
         let bases = BaseSource { common: common.clone(), download, file };
-        let (monitor, backup) = (LagMonitor::default(), folder.label.backup.into());
+        let monitor = LagMonitor::new(&folder)?;
+        monitor.failed_bases.set((has_died_in_base && !folder.bases.is_empty()).into());
+        let output = &bases.download.output;
+        output.message(format_args!("the nodes know this backup as {}", monitor.backup));
         let ended = common.with_client(async |client| {
-            let (mut signals, mut follower) = (Signals::catch()?, None);
+            let signals = Signals::catch()?;
+            let mut follower = None;
             let follow = async {
                 let started = self.start(client, folder, &staging, &bases, &monitor).await?;
                 follower.insert(started).run().await
             };
             let exit = tokio::select! {
-                exit = signals.next() => exit,
+                exit = shutdown(signals, client, &monitor, output) => exit,
                 failed = follow => match failed? {},
                 never = monitor.measure(client) => match never {},
-                never = monitor.report(client, backup, &bases.download.output) => match never {},
+                never = monitor.report(client, output) => match never {},
             };
-            follower.map_or(Ok(()), |mut it| it.writer.finish_file())?;
+            follower.map_or(Ok(()), |mut follower| follower.writer.finish_file())?;
             Ok(exit)
         });
         ended.with_context(|| format!("the backup in {} has stopped", path.display()))
@@ -122,7 +145,8 @@ impl FollowOptions {
     ) -> anyhow::Result<Follower<'a>> {
         let output = &bases.download.output;
         let is_new = folder.bases.is_empty() && folder.logs.is_empty();
-        if is_new && let Some(end) = bases.start(None, Slot::FIRST)?.await?? {
+        if is_new {
+            let end = bases.start(client, Slot::FIRST)?.await??;
             writer::rename(&bases.file, &folder.base_path(end))?;
             folder.bases.insert(end);
         }
@@ -131,31 +155,59 @@ impl FollowOptions {
         {
             output.message(format_args!("warning: {problem}"));
         }
-        let source = LogSource::new(client, folder.label.backup.into());
-        let writer = FolderWriter::resume(folder, staging.path(), self.keep)?;
+        let source = LogSource::new(client, monitor.backup);
+        let writer = self.resume(folder, staging.path().to_owned(), output.clone())?.await??;
         let now = Instant::now();
-        let next_base = match is_new {
-            true => NextBase::Waiting { until: now, has_failed: false },
-            false => NextBase::Running {
-                job: bases.start(Some(writer.folder.clone()), writer.next)?,
-                began: now,
-            },
+        let next_base = if is_new {
+            NextBase::Waiting { until: now, has_failed: false }
+        } else {
+            let folder = writer.folder.clone();
+            NextBase::Checking(spawn(move || check_newest(&folder))?)
         };
-        let follower =
-            Follower { options: self, monitor, output, bases, source, writer, next_base };
+        let base_age = (now, Duration::ZERO);
+        let follower = Follower {
+            options: self,
+            client,
+            monitor,
+            output,
+            bases,
+            source,
+            writer,
+            next_base,
+            base_age,
+            listed: (now, None),
+            unreached: None,
+        };
         follower.report("following", follower.writer.next)?;
         Ok(follower)
+    }
+
+    /// This reads bases, so the reports to the nodes must not wait for it.
+    fn resume(
+        &self,
+        folder: BackupFolder,
+        scratch: PathBuf,
+        output: Output,
+    ) -> std::io::Result<BaseJob<FolderWriter>> {
+        let keep = self.keep;
+        spawn(move || {
+            let oldest = retention::oldest_at_start(&folder, keep, host_clock());
+            Ok(FolderWriter::resume(folder, &scratch, oldest, &output)?)
+        })
     }
 }
 
 impl Follower<'_> {
     async fn run(&mut self) -> anyhow::Result<Infallible> {
         loop {
-            let (next, last) = (self.writer.next, self.writer.last.as_ref());
             let (values, has_more) =
-                self.source.read(next, last, self.monitor.confirmed.get()).await?;
-            self.writer.append(values, has_more)?;
+                self.source.read(&self.writer, self.monitor.confirmed.get()).await?;
+            self.writer.append(values, self.monitor.receipt(), has_more)?;
             self.monitor.stored.send_replace(self.writer.synced());
+            if self.listed.0.elapsed() >= LISTING_INTERVAL {
+                self.listed = (Instant::now(), self.writer.folder.whole_from()?);
+                self.count_gaps();
+            }
             self.advance_base()?;
             if !has_more {
                 sleep(POLL_INTERVAL).await;
@@ -167,10 +219,24 @@ impl Follower<'_> {
         let (now, next) = (Instant::now(), self.writer.next);
         let has_gap = self.source.has_lost(next);
         self.next_base = match self.next_base {
+            NextBase::Checking(ref mut job) => {
+                let checked = match job.try_recv() {
+                    Err(TryRecvError::Empty) => return Ok(()),
+                    done => done?,
+                };
+                match &checked {
+                    Ok(age) => self.base_age = (now, *age),
+                    Err(why) => {
+                        self.output.message(format_args!("warning: taking a new base: {why}"))
+                    }
+                }
+                let has_failed = checked.is_err() || self.monitor.failed_bases.get() > 0;
+                NextBase::Waiting { until: now, has_failed }
+            }
             NextBase::Waiting { until, has_failed }
                 if now >= until && (has_failed || has_gap || self.is_base_due()) =>
             {
-                NextBase::Running { job: self.bases.start(None, next)?, began: now }
+                NextBase::Running { job: self.bases.start(self.client, next)?, began: now }
             }
             NextBase::Running { ref mut job, began } => {
                 let pause = BASE_PAUSE.max(4 * (now - began));
@@ -181,8 +247,7 @@ impl Follower<'_> {
                 let failed = &self.monitor.failed_bases;
                 failed.set(if done.is_ok() { 0 } else { failed.get() + 1 });
                 match done {
-                    Ok(Some(end)) => NextBase::Ready { end, pause },
-                    Ok(None) => NextBase::Waiting { until: now, has_failed: false },
+                    Ok(end) => NextBase::Ready { end, pause },
                     Err(error) => {
                         self.output.message(format_args!("warning: no new base yet: {error:#}"));
                         NextBase::Waiting { until: now + pause, has_failed: true }
@@ -190,16 +255,23 @@ impl Follower<'_> {
                 }
             }
             NextBase::Ready { end, pause } if end <= next || has_gap => {
-                let job = self.bases.compare(self.writer.folder.clone(), end, self.options.keep)?;
+                let FolderWriter { folder, history, .. } = &self.writer;
+                let job = self.bases.compare(folder.clone(), history.clone(), self.options.keep)?;
                 NextBase::Comparing { job, end, pause }
             }
             NextBase::Comparing { ref mut job, end, pause } if end <= next || has_gap => {
-                let oldest = match job.try_recv() {
+                let AcceptedBase { cursor, oldest, is_reached } = match job.try_recv() {
                     Err(TryRecvError::Empty) => return Ok(()),
                     done => done??,
                 };
-                self.writer.add_base(&self.bases.file, end, oldest)?;
+                self.writer.add_base(&self.bases.file, cursor, oldest)?;
+                self.base_age = (now, Duration::ZERO);
+                self.listed = (now, self.writer.folder.whole_from()?);
+                if !is_reached {
+                    self.unreached = Some(end);
+                }
                 if end > next {
+                    self.source.leave_node();
                     let (first, last) = (next.0, end.0 - 1);
                     self.output.message(format_args!(
                         "warning: the backup has a gap: no node has slots {first} to {last}"
@@ -217,19 +289,49 @@ impl Follower<'_> {
     }
 
     fn is_base_due(&self) -> bool {
-        self.writer.folder.bases.last().is_none_or(|end| {
-            let is_old = |age| age >= self.options.base_every && *end < self.writer.next;
-            self.writer.folder.age_of(*end).is_none_or(is_old)
-        })
+        let (at, age) = self.base_age;
+        let is_old = age.saturating_add(at.elapsed()) >= self.options.base_every;
+        let FolderWriter { folder, next, .. } = &self.writer;
+        folder.bases.last().is_none_or(|end| (is_old && end < next) || self.listed.1 > Some(*end))
+    }
+
+    /// Lost and damaged files count as a gap until they expire.
+    fn count_gaps(&self) {
+        let folder = &self.writer.folder;
+        let has_bad_file = self.listed.1.max(self.unreached) > folder.bases.first().copied();
+        self.monitor.gaps.set(folder.gaps().len().max(has_bad_file.into()) as u64);
     }
 
     fn report(&self, event: &str, end: Slot) -> std::io::Result<()> {
         self.monitor.stored.send_replace(self.writer.synced());
-        self.monitor.gaps.set(self.writer.folder.gaps().len() as u64);
+        self.count_gaps();
         let (folder, slot) = (self.writer.folder.path.display(), end.0.saturating_sub(1));
         let text = format!("{folder}: {event} after slot {slot}");
         self.output.result(text, &json!({"event": event, "slot": slot}))
     }
+}
+
+/// Waits for a signal, and then for the commands that were acknowledged before it.
+async fn shutdown(
+    mut signals: Signals,
+    client: &Client,
+    monitor: &LagMonitor,
+    output: &Output,
+) -> Exit {
+    let exit = signals.next().await;
+    let is_current = tokio::select! {
+        is_current = monitor.catch_up(client) => is_current,
+        _ = signals.next() => false,
+    };
+    let last = monitor.stored.borrow().0.saturating_sub(1);
+    if is_current {
+        output.message(format_args!("the backup has all acknowledged commands, up to slot {last}"));
+    } else {
+        output.message(format_args!(
+            "warning: commands acknowledged after slot {last} may be missing"
+        ));
+    }
+    exit
 }
 
 /// Opens or creates the folder for the backup of this cluster.

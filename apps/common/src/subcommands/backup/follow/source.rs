@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::convert_value;
+use paxos_core::internal::{Descent, convert_value};
 use paxos_core::{FrameworkVersion, NodeId, Slot, Value};
 use paxos_net::client::{Client, ClientError, LogConnection};
+use paxos_net::internal::compare_history;
 use paxos_net::protocol::Refused;
 
+use super::writer::FolderWriter;
 use crate::cli::exit::{Exit, Fault};
 
 /// The time for one answer. It is short, because a dead node adds it to the lag, and it grows on a
@@ -39,7 +41,7 @@ pub(super) struct LogSource<'a> {
 enum Miss {
     Trimmed,
     Behind,
-    OtherHistory(Slot),
+    OtherHistory,
     Failed(ClientError),
 }
 
@@ -61,14 +63,14 @@ impl<'a> LogSource<'a> {
         self.missing.0 == slot && self.missing.1 >= MISSING_ROUNDS_MAX
     }
 
-    /// The values from slot `next` on, and whether more are waiting. `last` is a value before
-    /// them. All slots below `confirmed` are chosen. It fails only if a repetition cannot help.
+    /// The values after the stored ones, and whether more are waiting. All slots below `confirmed`
+    /// are chosen. It fails only if a repetition cannot help.
     pub(super) async fn read(
         &mut self,
-        next: Slot,
-        last: Option<&(Slot, Value)>,
+        stored: &FolderWriter,
         confirmed: Slot,
     ) -> anyhow::Result<(Vec<Value>, bool)> {
+        let next = stored.next;
         let is_whole_round = self.nodes.is_empty();
         if is_whole_round {
             self.nodes = self.client.log_sources().into();
@@ -76,7 +78,7 @@ impl<'a> LogSource<'a> {
         let mut misses = Vec::new();
         while let Some(&node) = self.nodes.front() {
             let began = Instant::now();
-            let read = self.read_from(node, next, last).await;
+            let read = self.read_from(node, stored).await;
             self.adapt_patience(began.elapsed(), read.is_ok());
             match read {
                 Ok((values, end)) => {
@@ -100,32 +102,47 @@ impl<'a> LogSource<'a> {
         self.judge(next, misses, is_whole_round).map(|()| (Vec::new(), false))
     }
 
-    /// Invariant: a new connection first shows the last stored value again, if its node has that.
-    /// After old disks have returned, a cluster can have other values in the same slots.
     async fn read_from(
         &mut self,
         node: NodeId,
-        next: Slot,
-        last: Option<&(Slot, Value)>,
+        stored: &FolderWriter,
     ) -> Result<(Vec<Value>, Slot), Miss> {
         let connection = match &self.connection {
             Some(connection) => connection,
             None => {
                 let timeout = self.patience.min(CONNECT_MAX);
                 let new = self.client.connect_to_log(node, self.backup, timeout).await?;
-                if let Some((slot, last)) = last
-                    && let Some((values, _)) = new.read(*slot, self.patience).await?
-                    && !is_stored_as(values.first().ok_or(Miss::Behind)?, last)
-                {
-                    return Err(Miss::OtherHistory(*slot));
-                }
+                self.check_history(&new, stored).await?;
                 self.connection.insert(new)
             }
         };
-        connection.read(next, self.patience).await?.ok_or(Miss::Trimmed)
+        connection.read(stored.next, self.patience).await?.ok_or(Miss::Trimmed)
     }
 
-    fn leave_node(&mut self) {
+    /// Invariant: a connection gives no value before this check. After old disks have returned, a
+    /// cluster can have other values in the same slots.
+    async fn check_history(&self, node: &LogConnection, stored: &FolderWriter) -> Result<(), Miss> {
+        let descent = match &stored.history {
+            Some(log) => compare_history(node, log, self.patience).await?,
+            None => Some(Descent::Unknown),
+        };
+        match descent {
+            Some(Descent::Continues) => return Ok(()),
+            Some(Descent::Forks) => return Err(Miss::OtherHistory),
+            Some(Descent::Unknown) | None => {}
+        }
+        // The node runs release 0.3.0, or has not applied all these slots.
+        if let Some((slot, last)) = &stored.last
+            && let Some((values, _)) = node.read(*slot, self.patience).await?
+        {
+            let is_equal = is_stored_as(values.first().ok_or(Miss::Behind)?, last);
+            return if is_equal { Ok(()) } else { Err(Miss::OtherHistory) };
+        }
+        if descent.is_some() { Ok(()) } else { Err(Miss::Behind) }
+    }
+
+    /// The next read checks the history again.
+    pub(super) fn leave_node(&mut self) {
         self.nodes.pop_front();
         (self.connection, self.stale_answers) = (None, 0);
     }
@@ -144,10 +161,8 @@ impl<'a> LogSource<'a> {
             let rounds = if self.missing.0 == next { self.missing.1 } else { 0 };
             self.missing = (next, rounds.saturating_add(1));
         }
-        for miss in &misses {
-            if let (Miss::OtherHistory(slot), true) = (miss, is_whole_round) {
-                return Err(other_history(*slot));
-            }
+        if is_whole_round && misses.iter().any(|miss| matches!(miss, Miss::OtherHistory)) {
+            return Err(other_history(next));
         }
         let is_lasting = |miss: &Miss| {
             let Miss::Failed(error) = miss else { return false };
@@ -165,8 +180,9 @@ impl<'a> LogSource<'a> {
     }
 }
 
-/// The error for a cluster that differs from the backup in or before this slot.
-pub(super) fn other_history(Slot(slot): Slot) -> anyhow::Error {
+/// The error for a cluster that differs from the backup before the slot `end`.
+pub(super) fn other_history(end: Slot) -> anyhow::Error {
+    let slot = end.0.saturating_sub(1);
     let text = format!(
         "the cluster has another value in slot {slot} or before it than the backup, as after a \
          start on old disks: keep this folder, and follow into a new one"

@@ -8,10 +8,14 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use paxos_core::internal::HistoryMark;
+use paxos_core::service::replica::LogCursor;
 use paxos_core::{Slot, Value};
 
+use crate::cli::output::Output;
 use crate::subcommands::backup::folder::BackupFolder;
-use crate::subcommands::backup::slot_file::{FileFlaw, SlotFile, SlotFileHead};
+use crate::subcommands::backup::slot_file::{FileFlaw, SlotFile, SlotFileHead, SlotReceipt};
+use crate::subcommands::backup::walk::LogWalk;
 
 /// The open file is finished when it has this many bytes, or this age and a value.
 const FILE_BYTES: u64 = 16 << 20;
@@ -26,6 +30,9 @@ pub(super) struct FolderWriter {
     /// The first slot that is not written, and the last known value that is no `Noop`.
     pub(super) next: Slot,
     pub(super) last: Option<(Slot, Value)>,
+    /// Identifies the log before `next`; `None` if files are damaged or too old for that.
+    pub(super) history: Option<HistoryMark>,
+    output: Output,
     scratch: PathBuf,
     open: OpenFile,
 }
@@ -40,16 +47,17 @@ struct OpenFile {
 }
 
 impl FolderWriter {
-    /// Continues after the intact part of the newest file, or else after the newest base.
+    /// Continues after the intact part of the newest file, or else after the newest base. First
+    /// removes the files before the base `oldest`.
     pub(super) fn resume(
         mut folder: BackupFolder,
         scratch: &Path,
-        keep: Duration,
+        oldest: Option<Slot>,
+        output: &Output,
     ) -> io::Result<Self> {
         // On a full disk, this must precede the first write.
-        let oldest = folder.bases.last().and_then(|newest| folder.oldest_needed(*newest, keep));
-        expire(&mut folder, oldest).iter().try_for_each(|path| remove(path))?;
-        let (first, values) = match folder.logs.last_key_value() {
+        remove_expired(&expire(&mut folder, oldest), output)?;
+        let (first, file) = match folder.logs.last_key_value() {
             Some((&first, None)) => {
                 let file = folder.read_log(first);
                 // Such a file may be intact, so it is not replaced.
@@ -58,24 +66,48 @@ impl FolderWriter {
                         folder.problem_of(first, &file).unwrap_or_default(),
                     ));
                 }
-                (first, file.values)
+                (first, file)
             }
-            Some((_, Some(end))) => (*end, Vec::new()),
-            None => (folder.bases.last().copied().unwrap_or(Slot::FIRST), Vec::new()),
+            Some((_, Some(end))) => (*end, SlotFile::default()),
+            None => (folder.bases.last().copied().unwrap_or(Slot::FIRST), SlotFile::default()),
         };
-        let open = OpenFile::create(&mut folder, scratch, first, &values)?;
-        let next = first.plus(values.len() as u64);
-        let last = last_distinct(first, values).or_else(|| {
+        let open = OpenFile::create(&mut folder, scratch, first, &file)?;
+        let next = first.plus(file.values.len() as u64);
+        let mut history = file.history;
+        if let Some(history) = &mut history {
+            history.extend(&file.values);
+        } else if let Some(end) = folder.bases.range(..=next).next_back()
+            && let Ok((base, _)) = folder.read_base(*end)
+        {
+            history = history_before(&folder, base, next);
+        }
+        let last = last_distinct(first, file.values).or_else(|| {
             let (before, _) = folder.logs.iter().rfind(|(_, end)| **end == Some(first))?;
             last_distinct(*before, folder.read_log(*before).values)
         });
-        Ok(FolderWriter { folder, next, last, scratch: scratch.to_owned(), open })
+        Ok(FolderWriter {
+            folder,
+            next,
+            last,
+            history,
+            output: output.clone(),
+            scratch: scratch.to_owned(),
+            open,
+        })
     }
 
     /// Appends the values of the next slots. Call it regularly, also without values.
-    pub(super) fn append(&mut self, values: Vec<Value>, has_more: bool) -> io::Result<()> {
+    pub(super) fn append(
+        &mut self,
+        values: Vec<Value>,
+        receipt: SlotReceipt,
+        has_more: bool,
+    ) -> io::Result<()> {
         if !values.is_empty() {
-            self.open.file.write_all(&SlotFile::encode(self.next, &values))?;
+            self.open.file.write_all(&SlotFile::encode(self.next, &values, Some(receipt)))?;
+            if let Some(history) = &mut self.history {
+                history.extend(&values);
+            }
             let first = self.next;
             self.next = first.plus(values.len() as u64);
             self.last = last_distinct(first, values).or(self.last.take());
@@ -107,17 +139,21 @@ impl FolderWriter {
     pub(super) fn add_base(
         &mut self,
         file: &Path,
-        end: Slot,
+        base: LogCursor,
         oldest: Option<Slot>,
     ) -> io::Result<()> {
+        let end = base.next_slot();
         // A copy without the open file must have the log up to this base.
         self.finish_file()?;
         rename(file, &self.folder.base_path(end))?;
         self.folder.bases.insert(end);
+        if end > self.next || self.history.is_none() {
+            self.history = history_before(&self.folder, base, self.next.max(end));
+        }
         let expired = expire(&mut self.folder, oldest);
         // In this order, no file looks lost at any moment.
         self.begin_file(self.next.max(end))?;
-        expired.iter().try_for_each(|path| remove(path))
+        remove_expired(&expired, &self.output)
     }
 
     fn begin_file(&mut self, first: Slot) -> io::Result<()> {
@@ -130,7 +166,8 @@ impl FolderWriter {
             self.folder.logs.remove(&old);
             remove(&path)?;
         }
-        self.open = OpenFile::create(&mut self.folder, &self.scratch, first, &[])?;
+        let empty = SlotFile { history: self.history.clone(), ..SlotFile::default() };
+        self.open = OpenFile::create(&mut self.folder, &self.scratch, first, &empty)?;
         if first > self.next {
             (self.next, self.last) = (first, None);
         }
@@ -143,14 +180,14 @@ impl OpenFile {
         folder: &mut BackupFolder,
         scratch: &Path,
         first: Slot,
-        values: &[Value],
+        content: &SlotFile,
     ) -> io::Result<Self> {
-        let (cluster, bases) = (folder.label.cluster, folder.bases.iter().copied().collect());
-        let bytes =
-            [SlotFileHead { cluster, first, bases }.encode(), SlotFile::encode(first, values)];
+        let bases = folder.bases.iter().copied().collect();
+        let head = SlotFileHead { cluster: folder.label.cluster, first, bases };
         folder.logs.insert(first, None);
-        let file = create(scratch, &folder.log_path(first), &bytes.concat())?;
-        let (began, synced) = (Instant::now(), first.plus(values.len() as u64));
+        let file = create(scratch, &folder.log_path(first), &content.encode_with(&head))?;
+        let began = Instant::now();
+        let synced = first.plus(content.values.len() as u64);
         Ok(OpenFile { file, first, began, synced, synced_at: began })
     }
 
@@ -177,6 +214,12 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to.with_file_name("."))?.sync_all()
 }
 
+fn history_before(folder: &BackupFolder, base: LogCursor, next: Slot) -> Option<HistoryMark> {
+    let mut walk = LogWalk::new(folder, base);
+    walk.advance_to(next).ok()?;
+    if walk.cursor.next_slot() == next { HistoryMark::at(&walk.cursor) } else { None }
+}
+
 /// The last value that distinguishes two histories: both can have a `Noop` in the same slot.
 fn last_distinct(first: Slot, mut values: Vec<Value>) -> Option<(Slot, Value)> {
     let index = values.iter().rposition(|value| *value != Value::Noop)?;
@@ -197,6 +240,18 @@ fn expire(folder: &mut BackupFolder, oldest: Option<Slot>) -> Vec<PathBuf> {
         folder.logs.remove(&first);
     }
     paths
+}
+
+/// A day has over a thousand files, so each kind gets one message.
+fn remove_expired(paths: &[PathBuf], output: &Output) -> io::Result<()> {
+    for kind in paths.chunk_by(|one, next| one.extension() == next.extension()) {
+        let mut files = kind[0].display().to_string();
+        if let [_, .., last] = kind {
+            files = format!("{} files, from {files} to {}", kind.len(), last.display());
+        }
+        output.message(format_args!("deleting files older than --keep: {files}"));
+    }
+    paths.iter().try_for_each(|path| remove(path))
 }
 
 fn remove(path: &Path) -> io::Result<()> {
