@@ -1,4 +1,13 @@
 # A continuous backup of the counter. docs/operate/kubernetes.md creates the secret.
+apiVersion: v1
+kind: Service
+metadata:
+  name: counter-backup
+spec:
+  # It only gives the pod its name.
+  clusterIP: None
+  selector: {app: counter-backup}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,7 +41,7 @@ spec:
         - name: backup
           image: paxos-counter
           # A folder of its own, because the volume can contain lost+found.
-          args: [backup, --follow, /backup/F]
+          args: [backup, --follow, /backup/F, --output, json]
           env:
             - {name: PAXOS_LOG_FORMAT, value: json}
           resources:

@@ -97,7 +97,7 @@ spec:
       containers:
         - name: node
           image: paxos-counter
-          args: [serve, --rejoin]
+          args: [serve, --rejoin, --output, json]
           env:
             - name: PAXOS_NODE
               valueFrom:
@@ -141,20 +141,30 @@ spec:
             - {name: files, mountPath: /etc/paxos, readOnly: true}
       volumes:
         - name: files
-          secret:
-            secretName: counter
+          projected:
             defaultMode: 288 # 0440
-            items:
-              - {key: cluster.toml, path: cluster.toml}
-              - {key: node-1-cert.pem, path: node-1/cert.pem}
-              - {key: node-1-key.pem, path: node-1/key.pem}
-              - {key: node-1-ca.pem, path: node-1/ca.pem}
-              - {key: node-2-cert.pem, path: node-2/cert.pem}
-              - {key: node-2-key.pem, path: node-2/key.pem}
-              - {key: node-2-ca.pem, path: node-2/ca.pem}
-              - {key: node-3-cert.pem, path: node-3/cert.pem}
-              - {key: node-3-key.pem, path: node-3/key.pem}
-              - {key: node-3-ca.pem, path: node-3/ca.pem}
+            sources:
+              - secret:
+                  name: counter
+                  items:
+                    - {key: cluster.toml, path: cluster.toml}
+                    - {key: node-1-cert.pem, path: node-1/cert.pem}
+                    - {key: node-1-key.pem, path: node-1/key.pem}
+                    - {key: node-1-ca.pem, path: node-1/ca.pem}
+                    - {key: node-2-cert.pem, path: node-2/cert.pem}
+                    - {key: node-2-key.pem, path: node-2/key.pem}
+                    - {key: node-2-ca.pem, path: node-2/ca.pem}
+                    - {key: node-3-cert.pem, path: node-3/cert.pem}
+                    - {key: node-3-key.pem, path: node-3/key.pem}
+                    - {key: node-3-ca.pem, path: node-3/ca.pem}
+              # The map and each of its keys may be missing.
+              - configMap:
+                  name: counter-settings
+                  optional: true
+                  items:
+                    - {key: node-1.toml, path: node-1/settings.toml}
+                    - {key: node-2.toml, path: node-2/settings.toml}
+                    - {key: node-3.toml, path: node-3/settings.toml}
         - name: first-data
           secret: {secretName: counter-first-data, optional: true, defaultMode: 288}
   volumeClaimTemplates:

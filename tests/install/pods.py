@@ -18,8 +18,12 @@ KUBECTL = 'kubectl() { mkdir -p secrets; cp -r "$6" "secrets/$4"; }\n'
 
 def pod_template():
     for manifest in PACKAGING.glob("kubernetes*.yaml"):
-        for document in yaml.safe_load_all(manifest.read_text()):
+        documents = list(yaml.safe_load_all(manifest.read_text()))
+        services = [one["metadata"]["name"] for one in documents if one["kind"] == "Service"]
+        for document in documents:
             kubernetes_validate.validate(document, "1.31", strict=True)
+            if document["kind"] == "StatefulSet":
+                require(document["spec"]["serviceName"] in services, f"{manifest} lacks a Service")
     documents = yaml.safe_load_all((PACKAGING / "kubernetes.yaml").read_text())
     return next(it for it in documents if it["kind"] == "StatefulSet")["spec"]["template"]["spec"]
 
@@ -41,13 +45,17 @@ def mount_volumes(host, pod, secrets):
     mounts = {it["name"]: it["mountPath"] for one in containers for it in one["volumeMounts"]}
     host.as_root(f"install -d -g {group} -m 2775 {mounts['data']}")
     for volume in pod["volumes"]:
-        secret = volume["secret"]
-        files = secrets / secret["secretName"]
-        everything = [{"key": file.name, "path": file.name} for file in files.iterdir()]
-        for item in secret.get("items", everything):
-            target = host.root / mounts[volume["name"]].lstrip("/") / item["path"]
-            subprocess.run(["install", "-D", f"-g{group}", f"-m{secret['defaultMode']:o}",
-                            files / item["key"], target], check=True)
+        whole = volume.get("projected") or volume["secret"]
+        parts = [part for source in whole.get("sources", []) for part in source.values()]
+        for part in parts or [whole]:
+            files = secrets / (part.get("name") or part["secretName"])
+            everything = [{"key": file.name, "path": file.name} for file in files.iterdir()]
+            for item in part.get("items", everything):
+                if part.get("optional") and not (files / item["key"]).exists():
+                    continue
+                target = host.root / mounts[volume["name"]].lstrip("/") / item["path"]
+                subprocess.run(["install", "-D", f"-g{group}", f"-m{whole['defaultMode']:o}",
+                                files / item["key"], target], check=True)
 
 
 def check_pods(hosts):
@@ -57,6 +65,8 @@ def check_pods(hosts):
     page = (REPOSITORY / "docs/operate/kubernetes.md").read_text()
     create, store, *_ = re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)
     hosts[0].run(KUBECTL + create + store)
+    hosts[0].run("mkdir secrets/counter-settings\n"
+                 "echo 'priority = 1' > secrets/counter-settings/node-1.toml")
     names = "".join(f"10.0.0.{n} counter-{n}.counter counter-https\n" for n in (1, 2, 3))
 
     def start(number):
@@ -90,6 +100,8 @@ def check_pods(hosts):
     answer = hosts[0].run("cd K/client; curl -sS --cacert ca.pem --cert cert.pem --key key.pem "
                           "https://counter-https:8400/v1/counters/pods", USER)
     require('"value":1' in answer, answer)
+    status = hosts[0].run("counter status --cluster K/cluster.toml")
+    require("node 1 has priority 1" in status, status)
 
     stop(processes.pop())
     hosts[2].as_root("rm -r /var/lib/paxos/data /first-data/*")

@@ -15,9 +15,9 @@ from nodes import Failed, info, require
 from sandbox import shell
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/operate/kubernetes.md"
-(INIT, STORE_SECRETS, START, START_ADMIN, ADMINISTER, ROLL_OUT, DRAIN, UNCORDON, REPLACE_VOLUME,
- START_BACKUP, COPY_BACKUP, RESTORE, DELETE) = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(),
-                                                          re.M | re.S)
+BLOCKS = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(), re.M | re.S)
+(INIT, STORE_SECRETS, START, START_ADMIN, ADMINISTER, SET_PRIORITY, ROLL_OUT, DRAIN, UNCORDON,
+ REPLACE_VOLUME, START_BACKUP, COPY_BACKUP, RESTORE, DELETE) = BLOCKS
 COUNTER = "kubectl exec deployment/counter-admin -- counter"
 
 
@@ -105,10 +105,15 @@ def evict_the_leader():
     wait_for_health()
 
 
+def set_a_priority():
+    shell(SET_PRIORITY)
+    wait_for_health()
+    require("node 1 has priority 1" in shell(f"{COUNTER} status"), "node 1 lacks its settings")
+
+
 def restore():
     value = read_counter()
-    wait_for_backup("last-copy")
-    shell(COPY_BACKUP + RESTORE + DELETE + STORE_SECRETS + START + START_ADMIN, IMAGE=SECOND)
+    shell(RESTORE + DELETE + STORE_SECRETS + START + START_ADMIN, IMAGE=SECOND)
     wait_for_health()
     restored = read_counter()
     require(restored == value, f"the restored counter is {restored} instead of {value}")
@@ -128,6 +133,7 @@ def main():
         for step in (administer, delete_the_volume_of_the_leader, roll_out_an_image,
                      evict_the_leader):
             report(f"{step.__name__.replace('_', ' ')}: {under_load(step)}")
+        set_a_priority()
         report(f"restore: {restore()}")
     except Failed as failed:
         report(failed)
