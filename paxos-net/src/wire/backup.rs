@@ -58,8 +58,10 @@ pub struct BackupProgress {
     /// The number of attempts at a new base that have failed in a row.
     pub failed_bases: u64,
     /// The clock of its host, since 1970; `None` before release 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<Duration>,
     /// The number under which release 0.3.0 has reported the same folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
 }
 
