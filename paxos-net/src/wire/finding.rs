@@ -129,7 +129,7 @@ pub enum Symptom {
     FormerLife,
     /// A command or a migration has run for 2 s, and still advances.
     LongCall,
-    /// The replicated date is over 10 s ahead of the clocks of the nodes, or behind them.
+    /// The replicated date differs from the clocks of the nodes by over 10 s.
     WrongDate,
     /// A continuous backup no longer reports.
     BackupGone,

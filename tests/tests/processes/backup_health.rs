@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::backup_faults::{files, restore_hits};
 use crate::backup_follow::{folder, follow, stop};
 
-/// A backup with a cluster file of its own, which nobody updates.
+/// A backup with a cluster file of its own, which is never updated.
 fn follow_on(machine: Machine, cluster: &Cluster, name: &str) -> Process {
     let file = format!("{name}.toml");
     fs::copy(cluster.file(), cluster.folder().join(&file)).unwrap();

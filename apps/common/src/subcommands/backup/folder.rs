@@ -186,7 +186,7 @@ impl BackupFolder {
         gaps
     }
 
-    /// If files of this listing are gone: the first slot from which on the folder is whole.
+    /// If files of this listing are gone: the first slot after all of them.
     pub(super) fn whole_from(&self) -> io::Result<Option<Slot>> {
         let present = BTreeSet::from_iter(list(&self.path)?);
         let bases = self.bases.iter().map(|&end| (FileName::Base { end }, Some(end.next())));

@@ -1,7 +1,7 @@
 //! Decides when a base is due, and which files have expired.
 //!
 //! Invariant: a file expires only if two independent clocks agree. Replicated time follows the
-//! monotonic clocks of the leaders, which nobody sets. The other one is the clock of this host.
+//! monotonic clocks of the leaders, which cannot be set. The other one is the clock of this host.
 
 use std::time::Duration;
 
