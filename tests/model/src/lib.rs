@@ -2,7 +2,7 @@
 //! small cluster can happen, within stated bounds. It runs the production roles, one message at a
 //! time. Only their environment is modelled: the network and the disks.
 //!
-//! `docs/internals/model-check.md` describes what the search covers and omits. Reading order:
+//! `tests/docs/model-check.md` describes what the search covers and omits. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
 //! [`compaction`] adds snapshots, trims and removals. Leader leases have separate
 //! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`].

@@ -64,7 +64,7 @@ proposer, and crashes are those of all acceptors together.
 In rejoin*, an acceptor loses its disk.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
-docs/internals/model-check.md describes what is checked and what is not.
+tests/docs/model-check.md describes what is checked and what is not.
 
 Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 usage error.
 

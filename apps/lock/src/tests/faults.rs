@@ -1,4 +1,4 @@
-//! Known faults of other lock services, see `docs/internals/faults.md`.
+//! Known faults of other lock services, see `tests/docs/faults.md`.
 
 use paxos_core::{NodeId, Origin, Value};
 

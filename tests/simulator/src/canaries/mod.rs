@@ -2,7 +2,7 @@
 //! checker must detect it.
 //!
 //! Bugs are planted between the roles and the simulated world. The product contains no code for
-//! them. `docs/internals/simulator.md` explains how to run them and lists the measurements.
+//! them. `tests/docs/simulator.md` explains how to run them and lists the measurements.
 
 mod acceptors;
 mod disks;
@@ -34,13 +34,13 @@ use crate::simulation::{Plan, PlantedBug, run_with_bug};
 /// One planted bug.
 #[derive(Debug)]
 pub struct Canary {
-    /// The name, as in `docs/internals/simulator.md`.
+    /// The name, as in `tests/docs/simulator.md`.
     pub id: &'static str,
     /// The property that the bug violates.
     pub property: Property,
     /// The rule that the bug breaks.
     pub rule: &'static str,
-    /// The source of the rule or of the bug. Ids refer to `docs/internals/faults.md`.
+    /// The source of the rule or of the bug. Ids refer to `tests/docs/faults.md`.
     pub source: &'static str,
     /// How the bug is detected.
     pub detected_by: Detection,
