@@ -150,7 +150,10 @@ impl LogActor {
         let may_linger = job.then.is_empty()
             && job.done.is_none()
             && self.lingering.len() + job.records.len() <= LINGERING_MAX
-            && job.records.iter().all(|it| matches!(it, Record::Chosen { value: None, .. }));
+            && job
+                .records
+                .iter()
+                .all(|record| matches!(record, Record::Chosen { value: None, .. }));
         if !may_linger {
             return false;
         }

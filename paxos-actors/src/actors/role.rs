@@ -41,11 +41,14 @@ impl RoleActor {
         let mut for_upkeep = Vec::new();
         for effect in self.effects.drain(..) {
             match &effect {
-                Effect::LeaderChanged(it) => self.router.observe(&NodeStep::LeaderChanged(it)),
-                Effect::MembershipChanged(it) => self.router.update_membership(it.clone()),
+                Effect::LeaderChanged(leader) => {
+                    self.router.observe(&NodeStep::LeaderChanged(leader))
+                }
+                Effect::MembershipChanged(status) => self.router.update_membership(status.clone()),
                 _ => {}
             }
-            let Err(effect) = UpkeepInput::of_effect(effect).map(|it| for_upkeep.push(it)) else {
+            let Err(effect) = UpkeepInput::of_effect(effect).map(|input| for_upkeep.push(input))
+            else {
                 continue;
             };
             match effect {
@@ -61,7 +64,9 @@ impl RoleActor {
         }
         while let Some(effect) = self.role.poll_extended() {
             match effect {
-                ExtendedEffect::StoreLease(it) => self.router.lease_store.do_send(StoreLease(it)),
+                ExtendedEffect::StoreLease(lease) => {
+                    self.router.lease_store.do_send(StoreLease(lease))
+                }
                 ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
                 ExtendedEffect::Beat { punctual } => {
                     self.router.upkeep.mailbox.do_send(ForUpkeep::Beat { punctual })

@@ -121,7 +121,9 @@ impl SnapshotStore {
         let newest = self.snapshots.lock().stored().last().cloned();
         let needs_repair = self.router.load.snapshot_damage.needs_repair();
         let is_covered = |end| {
-            newest.as_ref().is_some_and(|it| it.end > end || (it.end == end && !needs_repair))
+            newest
+                .as_ref()
+                .is_some_and(|newest| newest.end > end || (newest.end == end && !needs_repair))
         };
         let (end, state) = match state {
             // Meanwhile, a newer snapshot was fetched from a peer.

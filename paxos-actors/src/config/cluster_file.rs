@@ -445,7 +445,7 @@ fn is_host_name(host: &str) -> bool {
     }
     let is_label = |label: &str| {
         !label.is_empty()
-            && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
     labels.clone().all(is_label)

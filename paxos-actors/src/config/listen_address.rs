@@ -34,7 +34,8 @@ pub(crate) fn choose(
     };
     let found = resolve(address).map_err(|error| failed(&error.to_string()))?;
     let chosen = choose_among(&found, address, || resolve_peers(cluster, me)).map_err(failed)?;
-    let is_early = !address.starts_with('[') && found.iter().all(|it| is_provisional(it.ip()));
+    let is_early =
+        !address.starts_with('[') && found.iter().all(|address| is_provisional(address.ip()));
     if may_wait && is_early && !chosen.ip().is_loopback() {
         return Err(failed("it resolves only to loopback or link-local addresses"));
     }
@@ -52,12 +53,13 @@ fn choose_among(
     address: &str,
     peers: impl FnOnce() -> Vec<Vec<SocketAddr>>,
 ) -> Result<SocketAddr, &'static str> {
-    let Some(own) = found.iter().copied().find(|it| try_bind(*it).is_ok()) else {
-        let expected = found.iter().find(|it| is_missing(**it)).or(found.first());
+    let Some(own) = found.iter().copied().find(|address| try_bind(*address).is_ok()) else {
+        let expected = found.iter().find(|address| is_missing(**address)).or(found.first());
         return expected.copied().ok_or("it resolves to no address");
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let suffices = found.iter().all(|it| it.is_ipv4() == own.is_ipv4() && is_routable(it.ip()));
+    let suffices =
+        found.iter().all(|address| address.is_ipv4() == own.is_ipv4() && is_routable(address.ip()));
     if suffices || host.starts_with('[') || is_localhost(host) {
         return Ok(own);
     }
@@ -66,7 +68,7 @@ fn choose_among(
     if peers.iter().flatten().any(|peer| peer.port() == own.port() && is_on_this_host(*peer)) {
         return Ok(own);
     }
-    if found.iter().all(|it| it.ip().is_loopback()) {
+    if found.iter().all(|address| address.ip().is_loopback()) {
         let unknown = "it resolves to loopback, and no name of another node resolves";
         if is_local_cluster(is_own_name(host), &peers).ok_or(unknown)? {
             warn!(
@@ -178,7 +180,8 @@ mod tests {
             (&[late, late], false, None),
             (&[], false, Some(true)),
         ] {
-            let peers: Vec<_> = peers.iter().map(|it| Vec::from_iter(it.parse().ok())).collect();
+            let peers: Vec<_> =
+                peers.iter().map(|peer| Vec::from_iter(peer.parse().ok())).collect();
             assert_eq!(is_local_cluster(true, &peers), Some(with_own_name), "{peers:?}");
             assert_eq!(is_local_cluster(false, &peers), with_alias, "{peers:?}");
         }

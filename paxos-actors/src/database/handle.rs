@@ -266,9 +266,10 @@ impl Database {
         match &mut self.place {
             // Each node calls the hook after its import.
             DatabasePlace::Node { first_number } => *first_number = Some(number),
-            _ => {
-                self.usable().and_then(|it| it.on_restore(number)).unwrap_or_else(|e| self.fail(e))
-            }
+            _ => self
+                .usable()
+                .and_then(|database| database.on_restore(number))
+                .unwrap_or_else(|e| self.fail(e)),
         }
     }
 

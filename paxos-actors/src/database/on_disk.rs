@@ -119,7 +119,9 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
         now: Time,
         query: D::Query,
     ) -> Option<D::Answer> {
-        self.database.borrow_mut().request(|it: &mut D| it.query_for(caller, now, query))
+        self.database
+            .borrow_mut()
+            .request(|database: &mut D| database.query_for(caller, now, query))
     }
 
     fn allows(&self, caller: AccessContext<'_>, access: Access<'_, D::Command, D::Query>) -> bool {

@@ -63,7 +63,11 @@ mod tests {
     use super::*;
 
     fn ends(retention: &Retention) -> Vec<(u64, bool)> {
-        retention.snapshots().iter().map(|it| (it.end.0, !it.is_unexported())).collect()
+        retention
+            .snapshots()
+            .iter()
+            .map(|snapshot| (snapshot.end.0, !snapshot.is_unexported()))
+            .collect()
     }
 
     #[test]

@@ -86,8 +86,8 @@ pub(super) fn network_details(config: &GraphConfig) -> NetworkDetails {
     details.has_fixed_timers = settings.timers == TimerMode::Fixed;
     details.priority = settings.priority;
     let compared = [
-        ("detector", settings.detector.map_or_else(String::new, |it| format!("\"{it}\""))),
-        ("campaigns", settings.campaigns.map_or_else(String::new, |it| format!("\"{it}\""))),
+        ("detector", settings.detector.map_or_else(String::new, |name| format!("\"{name}\""))),
+        ("campaigns", settings.campaigns.map_or_else(String::new, |name| format!("\"{name}\""))),
         ("congestion_control", format!("\"{}\"", settings.congestion_control)),
         ("gateway.batches_in_flight", cluster.gateway.batches_in_flight.to_string()),
         ("gateway.batch_bytes", cluster.gateway.batch_bytes.to_string()),

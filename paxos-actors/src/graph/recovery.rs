@@ -169,11 +169,14 @@ impl State {
         let mut commands = 0;
         let mut watches =
             Watches::new(WatchOptions::default(), EventBufferOptions::default(), replica.next());
-        let mut is_full =
-            committer.as_ref().is_some_and(|it| it.folder.space(0) == DiskSpace::Full);
+        let mut is_full = committer
+            .as_ref()
+            .is_some_and(|committer| committer.folder.space(0) == DiskSpace::Full);
         let mut held = Vec::new();
         for (slot, value) in learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot)) {
-            if is_full && committer.as_ref().is_some_and(|it| it.is_at_limit(&*replica)) {
+            if is_full
+                && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica))
+            {
                 held.push(Effect::Apply { slot, value: value.clone() });
                 continue;
             }
@@ -292,7 +295,8 @@ mod tests {
             for (from, message) in [(me, missing), (peer, Message::Snapshot(chunk.clone()))] {
                 role.handle(Time(1), Input::Message(from, message), &mut effects);
             }
-            let is_written = effects.iter().any(|it| matches!(it, Effect::WriteChunk { .. }));
+            let is_written =
+                effects.iter().any(|effect| matches!(effect, Effect::WriteChunk { .. }));
             assert_eq!(is_written, has_database);
         }
     }

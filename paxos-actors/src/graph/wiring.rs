@@ -82,7 +82,7 @@ impl Graph {
         let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
         let known = KnownAtStart {
             upkeep: upkeep.status().clone(),
-            silent_until: acceptor.as_ref().map_or(Time(0), |it| it.silent_until()),
+            silent_until: acceptor.as_ref().map_or(Time(0), |acceptor| acceptor.silent_until()),
             exports: state.as_mut().and_then(|state| state.exports.take()),
             retained: log.retained().clone(),
             backups: KnownBackups::new(
@@ -300,7 +300,10 @@ impl Mailboxes {
             lease_store: self.log.address().recipient(),
             chosen_log: ChosenLog {
                 retained: known.retained,
-                learner: self.roles.get(&RoleKind::Learner).map(|it| it.address().recipient()),
+                learner: self
+                    .roles
+                    .get(&RoleKind::Learner)
+                    .map(|mailbox| mailbox.address().recipient()),
                 disk: self.log.address().recipient(),
             },
             state: run.hosted.learns.then(|| StateActors {

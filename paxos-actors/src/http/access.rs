@@ -150,8 +150,10 @@ impl HttpAccess {
                 false => Err(HttpError::revoked()),
             };
         }
-        let sent =
-            request.headers().get(AUTHORIZATION).and_then(|it| sent_token(it.to_str().ok()?));
+        let sent = request
+            .headers()
+            .get(AUTHORIZATION)
+            .and_then(|header| sent_token(header.to_str().ok()?));
         Ok(sent.filter(|sent| self.token.accepts(sent)).map(|_| ANONYMOUS.to_owned()))
     }
 }

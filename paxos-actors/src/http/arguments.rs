@@ -232,7 +232,8 @@ mod tests {
     #[test]
     fn floats_keep_every_bit() {
         let mut random = Random::new(1);
-        let floats = (0..2000).map(|_| f64::from_bits(random.draw())).filter(|it| it.is_finite());
+        let floats =
+            (0..2000).map(|_| f64::from_bits(random.draw())).filter(|float| float.is_finite());
         for float in floats.chain([-0.0, f64::MAX, f64::MIN_POSITIVE, 5e-324]) {
             let text = serde_json::to_string(&float).unwrap();
             // An integer in a string needs the tree.

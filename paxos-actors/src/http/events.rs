@@ -191,7 +191,8 @@ impl HttpCaller {
     fn interruption(&self, if_cut_off: IfCutOff) -> impl Future<Output = HttpError> + use<> {
         let mut stopping = self.server().stopping.subscribe();
         let mut cut_off = self.server().cut_off.subscribe();
-        let mut client = self.request.conn_data::<CertifiedClient>().map(|it| it.borrow().clone());
+        let mut client =
+            self.request.conn_data::<CertifiedClient>().map(|client| client.borrow().clone());
         let user = self.request.extensions().get::<HttpUser>().cloned();
         let login = user.zip(self.server().access.authenticate.clone());
         let login = login.map(|login| (login, self.request.clone()));

@@ -26,7 +26,7 @@ impl InputTree {
     pub(super) fn equals_text(&self, text: &str) -> bool {
         match self {
             InputTree::Scalar(Value::String(string)) | InputTree::Text(string) => string == text,
-            InputTree::Scalar(value) => text.parse::<Value>().is_ok_and(|it| it == *value),
+            InputTree::Scalar(value) => text.parse::<Value>().is_ok_and(|parsed| parsed == *value),
             InputTree::Array(_) | InputTree::Object(_) => false,
         }
     }

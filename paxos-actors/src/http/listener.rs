@@ -73,7 +73,8 @@ where
     };
     // Routes of a service get their scheme from this. actix-web has no other constructor.
     let config = move |()| AppConfig::__priv_test_new(is_secure, address.to_string(), address);
-    let app = move || map_config(app().into_factory().map_err(|it| it.error_response()), config);
+    let app =
+        move || map_config(app().into_factory().map_err(|error| error.error_response()), config);
     // The type of the builder depends on that of the stream.
     macro_rules! builder {
         () => {

@@ -45,8 +45,9 @@ impl PathMethods {
             for (method, operation) in operations {
                 let Some(operation) = operation else { continue };
                 let parameters = item.parameters.iter().chain(&operation.parameters).flatten();
-                let headers = parameters.filter(|it| it.parameter_in == ParameterIn::Header);
-                let headers = headers.map(|it| it.name.to_ascii_lowercase()).collect();
+                let headers =
+                    parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Header);
+                let headers = headers.map(|header| header.name.to_ascii_lowercase()).collect();
                 methods.push(PathMethod { template: path.clone(), method, headers });
             }
         }
@@ -56,7 +57,7 @@ impl PathMethods {
     /// Adds those of these methods and paths that have no description.
     pub(super) fn with(mut self, targets: impl Iterator<Item = (Method, String)>) -> Self {
         for (method, template) in targets {
-            if !self.0.iter().any(|it| it.method == method && it.template == template) {
+            if !self.0.iter().any(|route| route.method == method && route.template == template) {
                 self.0.push(PathMethod { template, method, headers: Vec::new() });
             }
         }
@@ -80,13 +81,13 @@ impl PathMethods {
     pub(super) fn own_headers(&self, request: &HttpRequest) -> Option<Vec<&str>> {
         // The router sees this form of the path, in which `%63` is `c`.
         let at_path = self.matching(request.match_info().as_str());
-        let mut described = at_path.filter(|it| it.method == *request.method()).peekable();
+        let mut described = at_path.filter(|route| route.method == *request.method()).peekable();
         described.peek()?;
-        Some(described.flat_map(|it| &it.headers).map(String::as_str).collect())
+        Some(described.flat_map(|route| &route.headers).map(String::as_str).collect())
     }
 
     fn at(&self, path: &str) -> Vec<Method> {
-        self.matching(path).map(|it| it.method.clone()).collect()
+        self.matching(path).map(|route| route.method.clone()).collect()
     }
 
     fn matching(&self, path: &str) -> impl Iterator<Item = &PathMethod> {

@@ -74,7 +74,7 @@ impl Description {
 
 fn complete(operation: &mut Value, is_command: bool, schemas: &Value) {
     let is_read = parameter(operation, "read").is_some();
-    if let Some(schema) = parameter(operation, "read").and_then(|it| it.get_mut("schema"))
+    if let Some(schema) = parameter(operation, "read").and_then(|read| read.get_mut("schema"))
         && is_text(schema)
     {
         *schema = reference("ReadLevel");
@@ -174,7 +174,9 @@ fn common_schemas() -> [(&'static str, Value); 4] {
 
 fn parameter<'a>(operation: &'a mut Value, name: &str) -> Option<&'a mut Value> {
     let mut parameters = operation.get_mut("parameters")?.as_array_mut()?.iter_mut();
-    parameters.find(|it| it["name"].as_str().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+    parameters.find(|parameter| {
+        parameter["name"].as_str().is_some_and(|own| own.eq_ignore_ascii_case(name))
+    })
 }
 
 fn is_text(schema: &Value) -> bool {

@@ -56,7 +56,8 @@ impl Proxy {
             .allow_any_header()
             .expose_headers(["idempotent-replayed", "retry-after", CLUSTER_ID])
             .max_age(PREFLIGHT_MAX_AGE_S);
-        let cors = self.origins.iter().fold(cors, |cors, it| cors.allowed_origin(it.as_str()));
+        let cors =
+            self.origins.iter().fold(cors, |cors, origin| cors.allowed_origin(origin.as_str()));
         Condition::new(!self.origins.is_empty(), cors)
     }
 

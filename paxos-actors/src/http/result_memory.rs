@@ -138,7 +138,9 @@ fn make_room(unread: &mut Vec<Weak<UnreadResult>>, limit: usize) -> bool {
     unread.retain(|result| result.strong_count() > 0);
     let results = || unread.iter().filter_map(Weak::upgrade);
     let has_room = results().map(|result| result.bytes).sum::<usize>() < limit;
-    if !has_room && let Some(oldest) = results().find(|it| it.since.elapsed() >= READ_TIMEOUT) {
+    if !has_room
+        && let Some(oldest) = results().find(|result| result.since.elapsed() >= READ_TIMEOUT)
+    {
         oldest.reader.close();
     }
     has_room

@@ -75,7 +75,8 @@ impl WaitingServer {
         *self.state.reason.lock() = reason;
         *self.state.blocked_at.lock() = Duration::MAX;
         self.state.access.token.reload();
-        if let Some(Err(error)) = self.state.https.as_ref().map(|it| it.replace(credentials)) {
+        if let Some(Err(error)) = self.state.https.as_ref().map(|https| https.replace(credentials))
+        {
             tracing::error!(%error, "the new certificate files cannot be used");
         }
     }

@@ -149,7 +149,10 @@ impl TryFrom<String> for ChecksumSecret {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
         let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
-        bytes.and_then(|it| it.try_into().ok()).map(ChecksumSecret).ok_or("its secret is invalid")
+        bytes
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(ChecksumSecret)
+            .ok_or("its secret is invalid")
     }
 }
 

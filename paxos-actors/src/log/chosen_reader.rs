@@ -94,10 +94,13 @@ impl ChosenReader {
 
     fn cursor(&mut self, reader: LogReaderId, first: Slot) -> Option<SegmentCursor> {
         let known = self.cursors.iter().position(|(owner, _)| *owner == reader);
-        let known = known.and_then(|at| self.cursors.remove(at)).map(|(_, it)| it.rewound(first));
+        let known =
+            known.and_then(|at| self.cursors.remove(at)).map(|(_, cursor)| cursor.rewound(first));
         let segment = self.log.find(first)?;
         let mut cursor = known
-            .filter(|it| it.segment >= segment && (it.next..it.horizon).contains(&first))
+            .filter(|cursor| {
+                cursor.segment >= segment && (cursor.next..cursor.horizon).contains(&first)
+            })
             .unwrap_or_else(|| SegmentCursor::new(segment));
         cursor.skip_to(first);
         Some(cursor)
@@ -195,7 +198,8 @@ impl SegmentCursor {
         if let Record::Trimmed(trimmed) | Record::Head { trimmed, .. } = record {
             self.trimmed = self.trimmed.max(trimmed);
         }
-        if let Some(slot) = slot_of(&record).filter(|it| (self.next..self.horizon).contains(it)) {
+        if let Some(slot) = slot_of(&record).filter(|slot| (self.next..self.horizon).contains(slot))
+        {
             self.ahead_bytes += memory_of(&record);
             self.ahead.entry(slot).or_default().push(record);
         }

@@ -33,7 +33,7 @@ impl ReadCheck {
 
     /// The snapshot, once, if all of it was read and it is damaged.
     pub(super) fn take_damaged(&mut self) -> Option<Manifest> {
-        let read = self.snapshot.take_if(|it| self.offset >= it.bytes)?;
+        let read = self.snapshot.take_if(|snapshot| self.offset >= snapshot.bytes)?;
         (!self.has_valid_header || self.crc != read.crc32c).then_some(read)
     }
 }

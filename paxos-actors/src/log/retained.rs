@@ -172,7 +172,7 @@ impl RetainedLog {
         }
         index.first = index.first.max(Slot::FIRST);
         let log = RetainedLog(Arc::new(Mutex::new(index)));
-        extents.range(first_of_log..).for_each(|(number, it)| log.on_written(*number, *it));
+        extents.range(first_of_log..).for_each(|(number, extent)| log.on_written(*number, *extent));
         log
     }
 
@@ -229,7 +229,7 @@ impl RetainedLog {
     pub(super) fn due_name(&self, number: u32) -> Option<String> {
         let index = self.0.lock();
         let due = index.segments.get(&number);
-        let due = due.filter(|it| it.renamed.is_none() && it.end > index.first)?;
+        let due = due.filter(|segment| segment.renamed.is_none() && segment.end > index.first)?;
         let first = index.end_before(number).max(index.first);
         Some(segment::retained(number, first..due.end, due.bytes))
     }
@@ -307,7 +307,8 @@ impl Index {
             }
             let initial = *hold.initial_backlog.get_or_insert(backlog);
             // A trim releases many segments at once.
-            let log: u64 = self.segments.range(self.first_of_log..).map(|(_, it)| it.bytes).sum();
+            let log: u64 =
+                self.segments.range(self.first_of_log..).map(|(_, segment)| segment.bytes).sum();
             backlog <= (2 * (initial + log)).saturating_add(self.state_bytes)
         });
         self.holds = holds;

@@ -89,7 +89,10 @@ pub(super) fn hidden_release(
     for &number in present.iter().rev().take_while(|number| **number > missing) {
         let bytes = disk.read(&segment::name(number)).ok()?;
         let IntactFrames { frames, holes } = IntactFrames::of(checksum, number, &bytes);
-        if frames.last().is_some_and(|(at, it, _)| it.first <= missing && Some(at) > holes.last()) {
+        if frames
+            .last()
+            .is_some_and(|(at, header, _)| header.first <= missing && Some(at) > holes.last())
+        {
             return None;
         }
         if let Some(&hole) = holes.first() {

@@ -37,7 +37,9 @@ impl SnapshotContent {
         let (Some(manifest), Some(head_bytes)) = (manifest.clone(), head_bytes) else {
             // The length may be damaged. Without this memory, the buffer grows while it is filled.
             bytes
-                .try_reserve_exact(manifest.map_or(0, |it| it.bytes.min(RESERVE_MAX) as usize))
+                .try_reserve_exact(
+                    manifest.map_or(0, |manifest| manifest.bytes.min(RESERVE_MAX) as usize),
+                )
                 .ok();
             from.read_to_end(&mut bytes)?;
             let content = |(end, state)| SnapshotContent { end, state, export_offset: None };

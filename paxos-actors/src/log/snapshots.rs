@@ -371,7 +371,10 @@ impl Snapshots {
 
     /// The file of the newest snapshot, once, if its chunks have shown that it is damaged.
     pub(crate) fn take_damaged(&mut self) -> Option<PathBuf> {
-        let damaged = self.read_check.take_damaged().filter(|it| self.stored.last() == Some(it))?;
+        let damaged = self
+            .read_check
+            .take_damaged()
+            .filter(|snapshot| self.stored.last() == Some(snapshot))?;
         self.damaged = Some(damaged.end);
         Some(self.disk.path().join(name_of(damaged.end)))
     }
@@ -472,7 +475,8 @@ impl Snapshots {
         self.read_check = ReadCheck::default();
         self.backup_copy = None;
         let replaced = self.damaged.take_if(|end| *end <= manifest.end);
-        let damaged: Vec<_> = self.stored.extract_if(.., |it| Some(it.end) == replaced).collect();
+        let damaged: Vec<_> =
+            self.stored.extract_if(.., |snapshot| Some(snapshot.end) == replaced).collect();
         self.stored.push(manifest);
         self.stored.sort_by_key(|stored| stored.end);
         let surplus = self.stored.len().saturating_sub(self.keep);

@@ -27,10 +27,10 @@ impl Staging {
     /// [`ErrorKind::WouldBlock`] if another process has the claim, and those of the file system.
     pub fn claim(folder: &Path, purpose: &str) -> io::Result<Self> {
         let folder = std::path::absolute(folder)?;
-        let missing = folder.ancestors().take_while(|it| !it.exists());
+        let missing = folder.ancestors().take_while(|ancestor| !ancestor.exists());
         let created: Vec<_> = missing.map(Path::to_owned).collect();
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        created.iter().filter_map(|it| it.parent()).try_for_each(sync)?;
+        created.iter().filter_map(|path| path.parent()).try_for_each(sync)?;
         let path = folder.join(format!("{}{purpose}", Self::PREFIX));
         let lock_path = path.with_extension("lock");
         let lock = File::options()
@@ -41,7 +41,9 @@ impl Staging {
             .open(&lock_path)?;
         lock.try_lock()?;
         // The previous holder may have removed the file after this process opened it.
-        if fs::metadata(&lock_path).ok().map(|it| it.ino()) != Some(lock.metadata()?.ino()) {
+        if fs::metadata(&lock_path).ok().map(|metadata| metadata.ino())
+            != Some(lock.metadata()?.ino())
+        {
             return Err(ErrorKind::WouldBlock.into());
         }
         let staging = Staging { folder, path, lock, created };
@@ -57,7 +59,7 @@ impl Staging {
 
     /// A file in the folder that has the name of an unfinished one.
     pub(crate) fn conflict(&self) -> io::Result<Option<PathBuf>> {
-        let mut targets = self.moves(Path::new(""))?.into_iter().map(|it| self.folder.join(it));
+        let mut targets = self.moves(Path::new(""))?.into_iter().map(|name| self.folder.join(name));
         Ok(targets.find(|target| target.symlink_metadata().is_ok()))
     }
 
@@ -114,7 +116,8 @@ impl Staging {
         let recorded = fs::read(self.path.with_extension("lock"))?;
         let moves: Vec<PathBuf> = serde_json::from_slice(&recorded).unwrap_or_default();
         let has_moved = |name: &&PathBuf| matches!(self.path.join(name).try_exists(), Ok(false));
-        let is_inside = |name: &&PathBuf| name.is_relative() && name.iter().all(|it| it != "..");
+        let is_inside =
+            |name: &&PathBuf| name.is_relative() && name.iter().all(|part| part != "..");
         if moves.last().is_some_and(|last| self.path.join(last).exists()) {
             for name in moves.iter().filter(is_inside).filter(has_moved) {
                 remove(&self.folder.join(name))?;
@@ -179,7 +182,7 @@ mod tests {
             assert_eq!(FILES.map(|name| folder.join(name).exists()), [is_complete; 3]);
             assert_eq!(repeated.publish("last").is_err(), is_complete);
             drop(repeated);
-            assert!(FILES.iter().chain(&["shared/foreign"]).all(|it| folder.join(it).exists()));
+            assert!(FILES.iter().chain(&["shared/foreign"]).all(|name| folder.join(name).exists()));
             assert_eq!(fs::read_dir(folder).unwrap().count(), 3);
         }
     }

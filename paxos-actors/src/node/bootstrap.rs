@@ -126,7 +126,7 @@ impl InitOptions {
 impl ExtendedInitOptions {
     /// Checks these options against a membership, and gives it the selected quorums.
     fn apply(&self, membership: Membership) -> Result<Membership, InitError> {
-        let can_lead = |node: NodeId| membership.candidates().any(|it| it == node);
+        let can_lead = |node: NodeId| membership.candidates().any(|candidate| candidate == node);
         if let Some(&node) = self.priorities.keys().find(|node| !can_lead(**node)) {
             return Err(InitError::Priority { node });
         }
@@ -441,7 +441,7 @@ pub fn create_node_folder(
     identity: &DataIdentity,
 ) -> Result<(), InitError> {
     let member = identity.genesis.members.get(&identity.node);
-    create_node_folder_at(folder, authority, identity, member.map_or("", |it| &it.address))
+    create_node_folder_at(folder, authority, identity, member.map_or("", |member| &member.address))
 }
 
 /// Like [`create_node_folder`]. The certificate contains the host of `address`, also if the node is

@@ -27,7 +27,8 @@ pub(super) fn start(data: PathBuf, files: OwnFiles, router: &SharedRouter) {
 }
 
 async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<()> {
-    let running = || router.upgrade().filter(|it| !it.load.stopping.load(Ordering::Relaxed));
+    let running =
+        || router.upgrade().filter(|router| !router.load.stopping.load(Ordering::Relaxed));
     let mut synced_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;

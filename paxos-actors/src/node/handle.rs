@@ -147,7 +147,8 @@ impl NodeHandle {
     /// [`Failure::Stopped`] if the application has stopped it.
     pub async fn failed(&self) -> Arc<Failure> {
         let mut failure = self.0.failure.subscribe();
-        let reported = failure.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let reported =
+            failure.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
         reported.unwrap_or_else(|| Arc::new(Failure::Actor("node")))
     }
 
@@ -196,9 +197,9 @@ pub(super) async fn during_each_leadership<F: Future<Output = ()>>(
 /// Waits until the node leads. `None` if it has stopped.
 async fn next_number(leadership: &mut watch::Receiver<Leadership>) -> Option<u64> {
     leadership.has_changed().ok()?;
-    leadership.wait_for(|it| it.fencing_number.is_some()).await.ok()?.fencing_number
+    leadership.wait_for(|state| state.fencing_number.is_some()).await.ok()?.fencing_number
 }
 
 async fn end_of(number: u64, leadership: &mut watch::Receiver<Leadership>) {
-    leadership.wait_for(|it| it.fencing_number != Some(number)).await.ok();
+    leadership.wait_for(|state| state.fencing_number != Some(number)).await.ok();
 }

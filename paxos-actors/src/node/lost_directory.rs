@@ -118,7 +118,8 @@ impl LostDirectory {
 
     /// Why a new copy of the snapshots and the database would not fit beside the damaged one.
     pub(super) fn lack_of_space(&self, free: u64) -> Option<String> {
-        let folders = self.remains.iter().map(|it| self.path.join(it)).filter(|it| it.is_dir());
+        let folders =
+            self.remains.iter().map(|path| self.path.join(path)).filter(|path| path.is_dir());
         let needed: u64 = folders.map(|folder| bytes_in(&folder)).sum();
         (free < needed).then(|| {
             format!(

@@ -63,7 +63,7 @@ impl LogReplay {
         let Some(database) = self.replica.database() else { return Ok(()) };
         database.take_error().map_or(Ok(()), Err).map_err(failed)?;
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
-        if self.commit_in == 0 || database.usable().is_ok_and(|it| it.wants_commit()) {
+        if self.commit_in == 0 || database.usable().is_ok_and(|database| database.wants_commit()) {
             self.commit().map_err(failed)?;
         }
         Ok(())

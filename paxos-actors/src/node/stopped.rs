@@ -46,7 +46,7 @@ impl StoppedNode {
     pub fn find(path: &Path) -> Option<PathBuf> {
         let above = path.ends_with(SNAPSHOTS).then(|| path.join(".."));
         let mut folders = [path.to_owned(), path.join(DATA)].into_iter().chain(above);
-        folders.find(|it| it.join(IDENTITY).exists() || it.join(SNAPSHOTS).is_dir())
+        folders.find(|folder| folder.join(IDENTITY).exists() || folder.join(SNAPSHOTS).is_dir())
     }
 
     /// Opens a data directory of the service `S`.
@@ -102,7 +102,7 @@ impl StoppedNode {
         };
         let ends = || names.iter().filter_map(|name| snapshot_end(name));
         let intact = ends()
-            .filter(|it| *it <= end)
+            .filter(|candidate| *candidate <= end)
             .rfind(|end| self.check_snapshot(*end).map_err(|why| damage.push(why)).is_ok());
         let known = ends().fold(highest.next(), Slot::max);
         let of_snapshot = || self.replay_from(intact, &log, end, scratch);
@@ -114,7 +114,7 @@ impl StoppedNode {
                     || log.accepted.contains_key(&first)
                     || !log.chosen(first).is_empty();
                 let unusable = |error| damage.push(format!("the export is not used: {error}"));
-                match may_reach.then(of_snapshot).and_then(|it| it.map_err(unusable).ok()) {
+                match may_reach.then(of_snapshot).and_then(|replay| replay.map_err(unusable).ok()) {
                     Some(checked) if checked.next_slot() >= live.next_slot() => (checked, None),
                     _ => self.apply_log(&mut live, &log, end).map(|()| (live, self.database()))?,
                 }

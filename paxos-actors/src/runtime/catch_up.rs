@@ -40,7 +40,8 @@ impl CatchUpMeter {
 
     /// A heartbeat of the leader has arrived. Both slots are the first ones that are missing.
     pub(crate) fn on_heartbeat(&mut self, now: Time, chosen: Slot, applied: Slot) {
-        let is_silent = self.samples.is_none_or(|it| now.since(it[2].0) >= TRANSFER_SILENCE_MAX);
+        let is_silent =
+            self.samples.is_none_or(|samples| now.since(samples[2].0) >= TRANSFER_SILENCE_MAX);
         if self.step == Step::Log || (is_silent && self.step != Step::Import) {
             self.samples.take_if(|_| is_silent);
             self.note(now, Step::Log, 0, chosen.0.saturating_sub(applied.0));
@@ -65,7 +66,7 @@ impl CatchUpMeter {
     pub(crate) fn describe(&self) -> Option<String> {
         let progress = self.progress()?;
         let [done, total] =
-            [progress.bytes_done, progress.bytes].map(|it| it.unwrap_or(0) as f64 / 1e6);
+            [progress.bytes_done, progress.bytes].map(|bytes| bytes.unwrap_or(0) as f64 / 1e6);
         let step = match (progress.step, progress.slots_left) {
             (Step::Copy, _) => format!("it has copied {done:.1} of {total:.1} MB of a snapshot"),
             (Step::Import, _) => {

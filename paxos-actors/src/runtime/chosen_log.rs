@@ -89,7 +89,8 @@ impl ChosenLog {
     /// Serves a read in the actor of the learner. `None`: the node gives no values to anybody.
     pub(crate) fn serve(&self, read: ReadChosen, learner: Option<&dyn Role>) {
         let ReadChosen { reader, first, bytes_max, answer } = read;
-        let Some((in_memory, end)) = learner.and_then(|it| it.chosen_in_memory(first)) else {
+        let Some((in_memory, end)) = learner.and_then(|learner| learner.chosen_in_memory(first))
+        else {
             return answer(ChosenRead::Missing);
         };
         let (mut values, mut bytes) = (Vec::new(), 0);
@@ -107,9 +108,10 @@ impl ChosenLog {
             answer(match read {
                 None => ChosenRead::Busy,
                 Some(read) if read.is_empty() => ChosenRead::Missing,
-                Some(read) => {
-                    ChosenRead::Values { values: read.into_iter().map(|it| it.1).collect(), end }
-                }
+                Some(read) => ChosenRead::Values {
+                    values: read.into_iter().map(|entry| entry.1).collect(),
+                    end,
+                },
             });
         });
         let values_max = (end.0 - first.0).min(VALUES_MAX as u64) as usize;

@@ -114,7 +114,9 @@ impl DatabaseFolder {
         // A crash may have come between the switch and the new format of the directory.
         let has_switched = has_switched || replica.framework_version() >= FrameworkVersion::V3;
         self.stays_outdated.store(!has_switched, Ordering::Relaxed);
-        if has_switched && database_of(&mut *replica).usable().is_ok_and(|it| it.is_outdated()) {
+        if has_switched
+            && database_of(&mut *replica).usable().is_ok_and(|database| database.is_outdated())
+        {
             let converted = service.recover(Some(&replica.snapshot()), genesis)?;
             self.convert(&mut replica, converted)?;
         }
@@ -138,8 +140,9 @@ impl DatabaseFolder {
         let mark = mark_of(self.cluster, &head);
         // By default, a commit includes its sync.
         let _pending = self.begin_sync();
-        let committed =
-            database_of(replica).usable().and_then(|it| it.commit_unsynced(next, &mark));
+        let committed = database_of(replica)
+            .usable()
+            .and_then(|database| database.commit_unsynced(next, &mark));
         let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
         committed.map(|has_room| has_room.then_some(head)).map_err(failed)
     }

@@ -105,7 +105,7 @@ fn lag(router: &Router) -> Option<HealthFinding> {
     let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
     let meter = router.load.catch_up.lock();
-    let step = meter.describe().map_or(String::new(), |it| format!("; {it}"));
+    let step = meter.describe().map_or(String::new(), |step| format!("; {step}"));
     let text = format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
     let mut finding = HealthFinding::new(symptom, Some(router.me), text);
     finding.progress = meter.progress();

@@ -7,7 +7,8 @@ use crate::runtime::router::Router;
 /// Why `node` cannot rejoin, even if all other members work.
 pub(crate) fn obstacle(router: &Router, known: &MembershipStatus, node: NodeId) -> Option<String> {
     let (membership, number) = (&known.configurations.newest().1, node.0);
-    let others: Vec<_> = membership.members.keys().copied().filter(|it| *it != node).collect();
+    let others: Vec<_> =
+        membership.members.keys().copied().filter(|member| *member != node).collect();
     let framework = router.upkeep.status().replica.map(|replica| replica.framework);
     if framework < Some(FrameworkVersion::V3) {
         Some("the cluster has not switched to release 0.3.0: use `members replace`".to_owned())

@@ -214,7 +214,8 @@ impl Committer {
     /// Tells the other actors how much space the database has.
     pub(super) fn measure_space(&self, replica: &mut dyn AnyReplica, router: &Router) -> DiskSpace {
         let database = database_of(replica).usable();
-        let (copies, bytes) = database.map_or((0, None), |it| (it.spare_copies(), it.bytes()));
+        let (copies, bytes) =
+            database.map_or((0, None), |database| (database.spare_copies(), database.bytes()));
         let needed = (copies > 0).then(|| {
             let (files, stored) =
                 (self.folder.bytes(), router.exports().lock().retention.exported_bytes());

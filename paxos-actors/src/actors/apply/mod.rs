@@ -187,7 +187,9 @@ impl Applier {
         self.handled += 1;
         self.router.load.applying.fetch_sub(size, Ordering::Relaxed);
         if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.guard(context, |it, context| it.monitored(|it| step(it, context)));
+            self.guard(context, |applier, context| {
+                applier.monitored(|applier| step(applier, context))
+            });
             // Timers run only when the mailbox is empty.
             if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
@@ -223,8 +225,9 @@ impl Applier {
                 context.run_later(SPACE_RETRY, |actor, _| actor.locked(Self::retry_snapshot));
             }
             ApplyInput::FetchLater(end) => {
-                context
-                    .run_later(SPACE_RETRY, move |actor, _| actor.locked(|it| it.fetch_again(end)));
+                context.run_later(SPACE_RETRY, move |actor, _| {
+                    actor.locked(|applier| applier.fetch_again(end))
+                });
             }
             ApplyInput::Shutdown => {}
         }
@@ -268,7 +271,8 @@ impl Applier {
         }
         self.router.observe(&NodeStep::Applied { slot, value });
         self.watches.add(slot, &events);
-        let commands = outcomes.iter().filter(|it| matches!(it, Outcome::Replied(_))).count();
+        let commands =
+            outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Replied(_))).count();
         self.router.load.throughput.lock().commands += commands as u64;
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
@@ -470,7 +474,9 @@ impl Applier {
         committer.watch_space(&mut *self.replica, &self.router)?;
         match self.held.is_empty() {
             true => self.save_if_due(),
-            false => self.monitored(|it| it.on_input(ApplyInput::Effects(Vec::new()), context)),
+            false => {
+                self.monitored(|applier| applier.on_input(ApplyInput::Effects(Vec::new()), context))
+            }
         }
     }
 
@@ -516,7 +522,9 @@ impl Applier {
         for request in requests {
             let mut denied = Vec::new();
             if !state.reader.has_rule {
-                denied.extend(request.queries.iter().map(|(by, it)| replica.denies_query(by, it)));
+                denied.extend(
+                    request.queries.iter().map(|(by, query)| replica.denies_query(by, query)),
+                );
                 committer.folder.check(replica)?;
             }
             pool.submit(&state, request, &denied);
@@ -591,7 +599,7 @@ impl Applier {
     }
 
     fn start(&mut self, context: &mut Context<ApplyActor>) {
-        self.guard(context, |it, _| it.save_if_due().map(|()| it.report_deadline()));
+        self.guard(context, |applier, _| applier.save_if_due().map(|()| applier.report_deadline()));
         self.router.load.throughput.lock().sample(self.router.clock.now());
         context.run_interval(CLEANUP_INTERVAL, |actor, context| {
             actor.locked(|applier| applier.clean_up(context));
@@ -605,7 +613,7 @@ impl Applier {
         // Ticks continue when a full disk has space again.
         self.guard(context, |applier, context| {
             applier.report_deadline();
-            applier.monitored(|it| it.serve_watchers(Watches::revoked))?;
+            applier.monitored(|applier| applier.serve_watchers(Watches::revoked))?;
             applier.watch_database(context)
         });
     }
@@ -637,7 +645,9 @@ impl Handler<ApplyInput> for ApplyActor {
             return context.stop();
         }
         self.locked(|applier| {
-            applier.on_message(input.size(), context, |it, context| it.on_input(input, context));
+            applier.on_message(input.size(), context, |applier, context| {
+                applier.on_input(input, context)
+            });
         });
     }
 }
@@ -647,7 +657,9 @@ impl Handler<QueryGroup> for ApplyActor {
 
     fn handle(&mut self, queries: QueryGroup, context: &mut Context<Self>) {
         self.locked(|applier| {
-            applier.on_message(queries.size(), context, |it, context| it.query(queries, context));
+            applier.on_message(queries.size(), context, |applier, context| {
+                applier.query(queries, context)
+            });
         });
     }
 }

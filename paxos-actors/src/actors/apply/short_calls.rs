@@ -168,7 +168,7 @@ impl Applier {
     /// Takes the queries, unless they are due, and too many or long.
     fn query_short(&mut self, queries: &mut Option<QueryGroup>) -> Result<bool, ApplyError> {
         let next = self.replica.next();
-        let Some(group) = queries.take_if(|it| it.next > next || self.is_short(it)) else {
+        let Some(group) = queries.take_if(|group| group.next > next || self.is_short(group)) else {
             return Ok(false);
         };
         self.router.load.applying.fetch_sub(group.size(), Ordering::Relaxed);

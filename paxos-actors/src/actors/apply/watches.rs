@@ -244,7 +244,8 @@ impl Watches {
             return (!self.is_ahead(request)).then_some(empty);
         }
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(self.options.page_events);
-        let has_prefix = request.topics.iter().any(|it| matches!(it, TopicFilter::Prefix(_)));
+        let has_prefix =
+            request.topics.iter().any(|filter| matches!(filter, TopicFilter::Prefix(_)));
         let is_hidden =
             |topic: &str| has_prefix && !allows_topic(&request.caller, &mut topic.to_owned(), rule);
         let mut page =
@@ -367,7 +368,7 @@ mod tests {
 
     fn denials(replies: impl IntoIterator<Item = WatchReply>) -> usize {
         let responses: Vec<_> = replies.into_iter().map(|(_, reply)| reply.response).collect();
-        assert!(responses.iter().all(|it| *it == Response::Refused(Refused::Denied)));
+        assert!(responses.iter().all(|response| *response == Response::Refused(Refused::Denied)));
         responses.len()
     }
 

@@ -97,8 +97,9 @@ impl CommandQueue {
     pub(super) fn take_late(&mut self, now: Time) -> Vec<Pending> {
         let Some(took) = self.large_commit.take() else { return Vec::new() };
         let needed = now.after(2 * took);
-        let is_late =
-            |it: &Pending| it.admission == AdmissionKind::Overflow && it.deadline < needed;
+        let is_late = |pending: &Pending| {
+            pending.admission == AdmissionKind::Overflow && pending.deadline < needed
+        };
         if self.large.iter().any(is_late) { self.large.remove(is_late) } else { Vec::new() }
     }
 

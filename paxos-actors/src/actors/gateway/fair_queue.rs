@@ -199,7 +199,7 @@ impl FairQueue {
     }
 
     fn assign_turns(&mut self) {
-        std::mem::take(&mut self.arrived).into_iter().for_each(|it| self.assign_turn(it));
+        std::mem::take(&mut self.arrived).into_iter().for_each(|pending| self.assign_turn(pending));
     }
 
     fn assign_turn(&mut self, pending: Pending) {
@@ -283,7 +283,8 @@ mod tests {
         let first = [queue.pop_front().unwrap(), queue.pop_front().unwrap()];
         first.into_iter().rev().for_each(|pending| queue.push_front(pending));
         assert_eq!(queue.front().map(|pending| pending.id), Some(0));
-        let removed: Vec<_> = queue.remove(|it| it.id == 1).iter().map(|it| it.id).collect();
+        let removed: Vec<_> =
+            queue.remove(|pending| pending.id == 1).iter().map(|pending| pending.id).collect();
         assert_eq!((removed, order(&mut queue)), (vec![1], vec![0, 2, 3]));
     }
 

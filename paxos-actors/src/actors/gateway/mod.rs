@@ -349,7 +349,7 @@ impl GatewayActor {
                 let peers = router.peers.get();
                 let known = peers.map(Peers::known);
                 let membership = known.as_ref().map(|known| &known.configurations.newest().1);
-                let member = membership.and_then(|it| it.members.get(&router.me));
+                let member = membership.and_then(|membership| membership.members.get(&router.me));
                 let report = NodeReport {
                     node: router.me,
                     address,
@@ -358,7 +358,9 @@ impl GatewayActor {
                     status,
                     next,
                     links: peers.map(|peers| peers.links.report()).unwrap_or_default(),
-                    certificate: peers.and_then(|it| it.links.certificate()).unwrap_or_default(),
+                    certificate: peers
+                        .and_then(|peers| peers.links.certificate())
+                        .unwrap_or_default(),
                     service_version: peers.map_or(0, Peers::service_version),
                     clock_ms: clock_ms(),
                     write_us: router.load.write_time().as_micros() as u64,
@@ -404,7 +406,8 @@ impl GatewayActor {
         Box::pin(describe.into_actor(self).map(|status, actor, _| {
             actor.router.load.no_space.store(status.no_space, Ordering::Relaxed);
             let reach = Unavailable::of(&status);
-            let links = || actor.router.peers.get().map(|it| it.links.report()).unwrap_or_default();
+            let links =
+                || actor.router.peers.get().map(|peers| peers.links.report()).unwrap_or_default();
             actor.quorum_log.update(actor.router.clock.now(), &reach, links);
             actor.request_table.set_reach(reach);
             actor.reached = status.reached;

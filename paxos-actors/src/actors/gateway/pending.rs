@@ -76,7 +76,7 @@ impl Pending {
 
     /// If a node asks for its own rejoin, the request gets the identity that marks one in the log.
     pub(super) fn recognise_rejoin(&mut self) {
-        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|it| it.parse().ok())
+        if let Some(node) = self.identity.strip_prefix("peer/").and_then(|id| id.parse().ok())
             && self.call.take_rejoin()
         {
             self.identity = Reconfigure::by_rejoin_of(NodeId(node)).into();

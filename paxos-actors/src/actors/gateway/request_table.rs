@@ -447,7 +447,9 @@ impl RequestTable {
         let mut dropped = self.remove_unrelayed(Pending::is_disconnected);
         // The leader still has the large commands that were relayed. They count until it answers.
         // Otherwise, clients could fill its memory by disconnecting.
-        dropped.extend(self.relays.remove(|it| it.is_disconnected() && !it.is_large_command()));
+        dropped.extend(
+            self.relays.remove(|pending| pending.is_disconnected() && !pending.is_large_command()),
+        );
         self.refuse_removed(dropped);
     }
 
@@ -586,7 +588,7 @@ impl RequestTable {
 
     fn propose(&mut self, now: Time) {
         if self.proposals.is_out_of_space(now) {
-            for pending in self.queues.remove(|it| it.call.is_logged()) {
+            for pending in self.queues.remove(|pending| pending.call.is_logged()) {
                 self.finish(pending, Response::Refused(Refused::NoSpace));
             }
         }
@@ -595,7 +597,9 @@ impl RequestTable {
         }
         if let Some(delay) = &mut self.batch_delay {
             let next = self.batches.next_queue(now, self.queues.commands());
-            if delay.holds(next.iter().flat_map(|queue| queue.iter()).map(|it| it.call.size())) {
+            if delay.holds(
+                next.iter().flat_map(|queue| queue.iter()).map(|pending| pending.call.size()),
+            ) {
                 return;
             }
         }
@@ -623,7 +627,8 @@ impl RequestTable {
             if !self.reads.has_room(level) || (needs_round && self.reads.waits_for_round()) {
                 continue;
             }
-            let requests = self.queues.remove_queries(|it| reads::level(it) == Some(level));
+            let requests =
+                self.queues.remove_queries(|pending| reads::level(pending) == Some(level));
             if !requests.is_empty() {
                 let ticket = self.next_ticket();
                 self.reads.add_group(now, ticket, level, asked_node, requests);
@@ -645,7 +650,8 @@ impl RequestTable {
     /// gateways that each take the other for the leader would relay them back and forth.
     fn relay(&mut self, now: Time, leader: NodeId) {
         let is_stateless = self.remote_replicas.is_some();
-        let queries = self.queues.remove_queries(|it| is_stateless || transfers::is_transfer(it));
+        let queries =
+            self.queues.remove_queries(|pending| is_stateless || transfers::is_transfer(pending));
         let commands = self.queues.commands().take_for_relay(|| self.relays.large_bytes());
         let mut builder = RelayBuilder::default();
         for pending in commands.into_iter().chain(queries).chain(self.queues.take_changes()) {

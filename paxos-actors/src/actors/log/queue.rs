@@ -230,7 +230,7 @@ impl Queue {
 /// Whether this node has learned an empty batch without a vote for it. The guard of membership
 /// changes proposes such batches, and must find out whether the disk of a learner syncs.
 fn is_probe(record: &Record) -> bool {
-    matches!(record, Record::Chosen { value: Some(Value::Commands(it)), .. } if it.bytes.is_empty())
+    matches!(record, Record::Chosen { value: Some(Value::Commands(batch)), .. } if batch.bytes.is_empty())
 }
 
 /// Ignores a full disk. For optional work that can be done later.

@@ -111,7 +111,7 @@ impl AnyService {
 
 /// The number of commands and other operations in a value.
 pub(crate) fn count_operations(value: &Value) -> usize {
-    logged_command::operations(value).map_or(0, |it| it.entries.len())
+    logged_command::operations(value).map_or(0, |operations| operations.entries.len())
 }
 
 /// Why a replica has stopped before the end of a slot. It must not be used again.
@@ -275,8 +275,9 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
             database.locate_error(&place);
         }
         applied.map_err(ApplyError::Panicked)?.map_err(|undecodable| {
-            let mut entries =
-                logged_command::operations(value).into_iter().flat_map(|it| it.entries);
+            let mut entries = logged_command::operations(value)
+                .into_iter()
+                .flat_map(|operations| operations.entries);
             let reason = entries.find_map(|entry| self.explain(entry.operation.command()?));
             reason.map_or(ApplyError::Undecodable(undecodable), ApplyError::Types)
         })

@@ -139,7 +139,7 @@ impl<S: StateMachine> Timed<S> {
 
     /// The rest of a slot runs after a database has failed, but its error names the first call.
     fn note_failure(&mut self) {
-        let database = self.0.external_state().and_then(|it| it.downcast_ref::<Database>());
+        let database = self.0.external_state().and_then(|state| state.downcast_ref::<Database>());
         if database.is_some_and(Database::has_error) {
             panics::keep_call();
         }

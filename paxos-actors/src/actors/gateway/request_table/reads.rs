@@ -261,7 +261,10 @@ impl Group {
     }
 
     fn remove(&mut self, selected: impl Fn(&Pending) -> bool) -> Vec<Pending> {
-        self.pending.iter_mut().filter_map(|place| place.take_if(|it| selected(it))).collect()
+        self.pending
+            .iter_mut()
+            .filter_map(|place| place.take_if(|pending| selected(pending)))
+            .collect()
     }
 
     fn query(&self, ticket: u64, next: Slot) -> QueryGroup {

@@ -72,12 +72,18 @@ impl Relays {
 
     /// The size of the large commands in bytes.
     pub(super) fn large_bytes(&self) -> usize {
-        self.iter().filter(|it| it.is_large_command()).map(|it| it.call.size()).sum()
+        self.iter()
+            .filter(|pending| pending.is_large_command())
+            .map(|pending| pending.call.size())
+            .sum()
     }
 
     /// When a request was first relayed, if it is a large command.
     pub(super) fn large_sent_at(&self, id: u64) -> Option<Time> {
-        self.in_flight.get(&id).filter(|it| it.pending.is_large_command()).map(|it| it.sent)
+        self.in_flight
+            .get(&id)
+            .filter(|relay| relay.pending.is_large_command())
+            .map(|relay| relay.sent)
     }
 
     /// Returns the relays to repeat, with their receivers: a relay or its response may be lost.
