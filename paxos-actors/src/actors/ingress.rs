@@ -83,9 +83,17 @@ impl Ingress {
     ) -> Self {
         let now = router.clock.now();
         let runs = runs.into_iter().map(|(node, run)| (node, written(run, now))).collect();
-        let (runs, heartbeats) = (Mutex::new(runs), Mutex::default());
-        let (votes, refusals) = Default::default();
-        Ingress { router, leader, survey, ancestry, runs, heartbeats, votes, refusals, settings }
+        Ingress {
+            router,
+            leader,
+            survey,
+            ancestry,
+            runs: Mutex::new(runs),
+            heartbeats: Mutex::default(),
+            votes: Default::default(),
+            refusals: Default::default(),
+            settings,
+        }
     }
 
     /// Compares a peer's run with the newest known one. Returns the run if it or its address is
@@ -189,7 +197,8 @@ impl Ingress {
     }
 
     fn limit_votes(&self, messages: &mut Vec<Message>) {
-        let (mut votes, count) = (self.votes.lock(), messages.len());
+        let mut votes = self.votes.lock();
+        let count = messages.len();
         let applied = || Some(self.router.upkeep.status().replica?.next);
         messages.retain(|message| votes.admits(message, applied));
         self.router.load.dropped.fetch_add((count - messages.len()) as u64, Ordering::Relaxed);
@@ -221,8 +230,8 @@ impl Ingress {
         if is_due && self.router.log_capacity() == LogCapacity::Open {
             *written = Written { at: now, synced: run.synced };
             // Nothing waits for this record.
-            let (done, run) = (oneshot::channel().0, Some(run.clone()));
-            self.router.log.do_send(LogInput::RecordRun { node, run, done });
+            let done = oneshot::channel().0;
+            self.router.log.do_send(LogInput::RecordRun { node, run: Some(run.clone()), done });
         }
     }
 }

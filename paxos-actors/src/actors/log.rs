@@ -512,7 +512,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_trimmed_record_removes_segments_from_the_log() {
-        let (cluster, node) = (ClusterId(1), NodeId(1));
+        let cluster = ClusterId(1);
+        let node = NodeId(1);
         let voters = [(node, "h1:1".to_owned())];
         let genesis = Membership::of_voters(voters).unwrap();
         for thread in [true, false] {
@@ -558,7 +559,9 @@ pub(crate) mod tests {
     #[actix_rt::test]
     async fn the_reports_for_heartbeats_do_not_keep_the_log_from_marking_its_last_group() {
         tokio::time::pause();
-        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
+        let cluster = ClusterId(1);
+        let node = NodeId(1);
+        let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Voter };
         format(&mut disk, &identity).unwrap();

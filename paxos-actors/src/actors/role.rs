@@ -36,8 +36,10 @@ impl RoleActor {
     /// Passes the effects that the role returned to the actors that perform them. Effects for the
     /// same actor are sent together.
     fn perform(&mut self) {
-        let (mut sends, mut writes) = (Vec::<Envelope>::new(), Vec::new());
-        let (mut for_state_machine, mut for_gateway) = (Vec::new(), Vec::new());
+        let mut sends = Vec::<Envelope>::new();
+        let mut writes = Vec::new();
+        let mut for_state_machine = Vec::new();
+        let mut for_gateway = Vec::new();
         let mut for_upkeep = Vec::new();
         for effect in self.effects.drain(..) {
             match &effect {
@@ -92,7 +94,8 @@ impl RoleActor {
 
     fn read_log(&self, fetch: LogFetch) {
         let LogFetch { peer, first, values_max, bytes_max, .. } = fetch;
-        let (reader, router) = (LogReaderId::Peer(peer), self.router.clone());
+        let reader = LogReaderId::Peer(peer);
+        let router = self.router.clone();
         let answer = Box::new(move |values: SegmentValues| {
             // The answer may make the peer ask for an export.
             router.update_exports();
@@ -202,7 +205,9 @@ mod tests {
 
     #[actix_rt::test]
     async fn a_client_reads_old_values_from_disk_and_new_ones_from_the_learner() {
-        let (cluster, node, ballot) = (ClusterId(1), NodeId(1), Ballot::ZERO);
+        let cluster = ClusterId(1);
+        let node = NodeId(1);
+        let ballot = Ballot::ZERO;
         let genesis = Membership::of_voters([(node, "h1:1".to_owned())]).unwrap();
         let nothing = Restored::nothing(Configurations::genesis(genesis.clone()));
         let mut disk = MemoryDisk::new().shared();

@@ -334,7 +334,8 @@ impl SnapshotStoreActor {
             let worker = Some(Worker::Inline(Box::new(store)));
             return Ok(SnapshotStoreActor { worker, threads: Vec::new(), router });
         }
-        let (chunk_sender, (reads, queue)) = (store.chunk_sender(), sync_channel(READS_MAX));
+        let chunk_sender = store.chunk_sender();
+        let (reads, queue) = sync_channel(READS_MAX);
         let reader = spawn(&router, "snapshot-chunks", queue, move |job| chunk_sender.run(job))?;
         let (jobs, queue) = channel();
         let writer = spawn(&router, "snapshots", queue, move |job| store.run(job))?;

@@ -119,7 +119,8 @@ impl UpkeepActor {
     }
 
     fn arm(&mut self, context: &mut Context<Self>) {
-        let (clock, due) = (&self.router.clock, self.upkeep.next_deadline());
+        let clock = &self.router.clock;
+        let due = self.upkeep.next_deadline();
         let is_urgent = due <= clock.now().after(URGENT);
         let deadline = if is_urgent { due.min(self.measure_at) } else { self.measure_at };
         self.timer.arm(deadline, clock, context, Self::on_timer);

@@ -382,7 +382,8 @@ fn phi_line(phi: &PhiOptions) -> String {
     if *phi == PhiOptions::default() {
         return String::new();
     }
-    let (threshold, window) = (f64::from(phi.threshold_milli) / 1000.0, phi.window);
+    let threshold = f64::from(phi.threshold_milli) / 1000.0;
+    let window = phi.window;
     let deviation = phi.min_deviation.map_or_else(String::new, |deviation| {
         format!(", min_deviation = {:?}", format_duration(deviation))
     });
@@ -400,10 +401,13 @@ fn check_nodes(
     if raw.is_empty() {
         return Err((0..0, "there are no nodes: add at least one [[node]] section".to_owned()));
     }
-    let (mut nodes, mut addresses) = (BTreeMap::new(), BTreeSet::new());
+    let mut nodes = BTreeMap::new();
+    let mut addresses = BTreeSet::new();
     for RawNode { id, address, .. } in raw {
-        let (id_span, address_span) = (id.span(), address.span());
-        let (id, address) = (id.into_inner(), address.into_inner());
+        let id_span = id.span();
+        let address_span = address.span();
+        let id = id.into_inner();
+        let address = address.into_inner();
         if nodes.len() == NODES_MAX {
             return Err((id_span, format!("there are more than {NODES_MAX} nodes: remove some")));
         }

@@ -171,7 +171,9 @@ mod tests {
 
     #[test]
     fn the_peers_show_whether_a_name_on_loopback_is_intended() {
-        let (local, remote, late) = ("127.0.1.1:2", "192.0.2.2:1", "");
+        let local = "127.0.1.1:2";
+        let remote = "192.0.2.2:1";
+        let late = "";
         for (peers, with_own_name, with_alias) in [
             (&[local, local][..], true, Some(true)),
             (&[local, remote], false, Some(false)),

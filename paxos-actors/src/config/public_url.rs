@@ -54,7 +54,8 @@ impl FromStr for PublicUrl {
         let invalid = || "write a URL such as \"https://example.org/store\", in ASCII".to_owned();
         let (scheme, rest) = text.trim().split_once("://").ok_or_else(invalid)?;
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (scheme, authority) = (scheme.to_ascii_lowercase(), authority.to_ascii_lowercase());
+        let scheme = scheme.to_ascii_lowercase();
+        let authority = authority.to_ascii_lowercase();
         let default_port = match scheme.as_str() {
             "http" => 80,
             "https" => 443,

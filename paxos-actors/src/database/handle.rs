@@ -161,8 +161,15 @@ impl Database {
     }
 
     pub(super) fn new(opener: Opener, typed: TypedCalls) -> Self {
-        let (place, (open, error, refusal)) = (DatabasePlace::Nowhere, Default::default());
-        Database { opener, open, place, error, has_failed: false, refusal, typed }
+        Database {
+            opener,
+            open: None,
+            place: DatabasePlace::Nowhere,
+            error: None,
+            has_failed: false,
+            refusal: None,
+            typed,
+        }
     }
 
     /// See [`DiskStateMachine::reader`].

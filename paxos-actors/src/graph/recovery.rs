@@ -141,7 +141,8 @@ impl State {
         has_switched: bool,
     ) -> Result<Self, StartError> {
         let GraphConfig { service, cluster, me, database: folder, .. } = config;
-        let (me, options) = (*me, &cluster.snapshots);
+        let me = *me;
+        let options = &cluster.snapshots;
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
         let mut snapshots = Snapshots::open(disk, cluster.cluster, keep)?;
@@ -286,11 +287,14 @@ mod tests {
 
     #[test]
     fn only_an_export_may_exceed_the_limit_of_snapshots() {
-        let (me, peer, end) = (NodeId(1), NodeId(2), Slot(9));
+        let me = NodeId(1);
+        let peer = NodeId(2);
+        let end = Slot(9);
         let snapshot = Manifest { end, bytes: 100 << 30, crc32c: 7 };
         let chunk = SnapshotMessage::Chunk { snapshot, offset: 0, bytes: vec![7].into() };
         for has_database in [true, false] {
-            let (mut role, mut effects) = (snapshot_sync(me, 1 << 20, has_database), Vec::new());
+            let mut role = snapshot_sync(me, 1 << 20, has_database);
+            let mut effects = Vec::new();
             let missing = Message::Local(LocalMessage::MissingSlots { peer, end });
             for (from, message) in [(me, missing), (peer, Message::Snapshot(chunk.clone()))] {
                 role.handle(Time(1), Input::Message(from, message), &mut effects);

@@ -98,7 +98,8 @@ impl Graph {
 
         // Network
         let nonce = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
-        let (mut runs, peers) = (log.ancestry().runs.clone(), run.recovered.peers.clone());
+        let mut runs = log.ancestry().runs.clone();
+        let peers = run.recovered.peers.clone();
         runs.push(run.incarnation, nonce, run.recovered.synced());
         let settings = parts::network_details(config);
         let survey = mailboxes.gateway.address().recipient();
@@ -187,7 +188,8 @@ impl Graph {
         }
 
         // Upkeep
-        let (to_gateway, to_log) = (mailboxes.gateway.address(), mailboxes.log.address());
+        let to_gateway = mailboxes.gateway.address();
+        let to_log = mailboxes.log.address();
         let upkeep =
             UpkeepActor::new(upkeep, router.clone(), to_gateway.recipient(), to_log.recipient());
 

@@ -65,7 +65,8 @@ impl HttpAccess {
         settings: &NodeSettings,
         authenticate: Option<Authenticate>,
     ) -> Result<Self, String> {
-        let (token, is_local) = (TokenFile::open(folder)?, address.ip().is_loopback());
+        let token = TokenFile::open(folder)?;
+        let is_local = address.ip().is_loopback();
         let is_required =
             settings.http_requires_token.unwrap_or(settings.http_public_url.is_some());
         if is_local && is_required && authenticate.is_none() {

@@ -177,8 +177,8 @@ fn json_of(request: &HttpRequest) -> Result<Bytes, HttpError> {
     let is_plain = |coding: &[u8]| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity");
     let mut codings = request.headers().get_all(CONTENT_ENCODING);
     if !body.is_empty() && !codings.all(|coding| is_plain(coding.as_bytes())) {
-        let (status, why) =
-            (StatusCode::UNSUPPORTED_MEDIA_TYPE, "is not supported: send plain JSON");
+        let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+        let why = "is not supported: send plain JSON";
         return Err(HttpError::about_header(status, CONTENT_ENCODING.as_str(), why));
     }
     let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);

@@ -77,7 +77,8 @@ async fn read<'a>(
         let busy = |_| HttpError::busy("too many large requests are in progress: try again");
         memory.try_acquire_many(bytes as u32).map_err(busy)
     };
-    let (mut body, mut share) = (BytesMut::new(), reserve(0)?);
+    let mut body = BytesMut::new();
+    let mut share = reserve(0)?;
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(|error| HttpError::invalid(error.to_string()))?;
         let size = body.len() + chunk.len();

@@ -161,7 +161,8 @@ impl HttpCaller {
     /// Releases before [`FrameworkVersion::V3`] include the cache buster. New keys do so too until
     /// the cluster has switched, because a repeat may arrive at a node of such a release.
     fn urls(&self) -> (String, String) {
-        let (whole, short) = (self.request.uri().to_string(), without_cache_buster(&self.request));
+        let whole = self.request.uri().to_string();
+        let short = without_cache_buster(&self.request);
         let has_switched = self.server.router.upkeep.status().required >= FrameworkVersion::V3;
         if has_switched { (short, whole) } else { (whole, short) }
     }

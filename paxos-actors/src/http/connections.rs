@@ -194,7 +194,8 @@ pub(super) mod tests {
 
     #[actix_rt::test]
     async fn busy_connections_stay_and_leave_room_for_a_probe() {
-        let (all, mut busy) = (HttpConnections::new(8), Vec::new());
+        let all = HttpConnections::new(8);
+        let mut busy = Vec::new();
         for _ in 0..6 {
             let (connection, task) = connect(&all).await;
             busy.push((connection.begin_request(false).unwrap(), task));

@@ -60,7 +60,8 @@ where
         > + 'static,
     B: MessageBody + 'static,
 {
-    let (address, is_secure) = (listener.local_addr()?, https.is_some());
+    let address = listener.local_addr()?;
+    let is_secure = https.is_some();
     let server = Server::build()
         .workers(THREADS)
         .max_concurrent_connections(connections.max / THREADS)
@@ -114,7 +115,8 @@ fn counted<F: ServiceFactory<TcpStream, Config = ()>>(
     connections: Arc<HttpConnections>,
 ) -> impl ServiceFactory<TcpStream, Config = ()> {
     apply_fn_factory(service, move |stream, service: &F::Service| {
-        let (served, connections) = (Box::pin(service.call(stream)), connections.clone());
+        let served = Box::pin(service.call(stream));
+        let connections = connections.clone();
         async move {
             connections.serve(|connection| CONNECTION.scope(connection, served)).await;
             Ok::<_, F::Error>(())

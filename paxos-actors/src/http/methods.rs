@@ -112,7 +112,8 @@ pub(super) fn without_stream(response: ServiceResponse) -> ServiceResponse {
 
 /// Answers a request without a handler.
 pub(super) async fn unknown(request: HttpRequest, paths: Data<PathMethods>) -> HttpResponse {
-    let (method, path) = (request.method(), request.path());
+    let method = request.method();
+    let path = request.path();
     let mut methods = paths.at(path);
     let not_found = HttpError::not_found(format!("there is no {method} {path}"));
     if methods.is_empty() || methods.contains(method) {

@@ -105,7 +105,8 @@ impl Metrics {
 
     /// The log, its queues, the state and the sessions.
     fn describe_log(&self, report: &NodeReport) {
-        let (status, load) = (&report.status, &self.router.load);
+        let status = &report.status;
+        let load = &self.router.load;
         let chosen = status.next.0.saturating_sub(1);
         gauge!("paxos_last_chosen_slot").set(chosen as f64);
         counter!("paxos_chosen_slots_total").absolute(chosen);

@@ -49,7 +49,8 @@ impl RouteClosure {
         path: &str,
         handler: impl AsyncFn(HttpCallerOf<S>, A) -> Result<R, HttpError> + Send + Sync + 'static,
     ) -> Self {
-        let (handler, path) = (Arc::new(handler), path.to_owned());
+        let handler = Arc::new(handler);
+        let path = path.to_owned();
         let call = move |caller: HttpCallerOf<S>, input: A| {
             let handler = handler.clone();
             async move { handler(caller, input).await }

@@ -96,7 +96,8 @@ async fn serve(
     state: Arc<WaitingState>,
     stopped: oneshot::Receiver<()>,
 ) -> io::Result<()> {
-    let (https, state) = (state.https.clone(), web::Data::from(state));
+    let https = state.https.clone();
+    let state = web::Data::from(state);
     let app = move || {
         App::new()
             .app_data(state.clone())
@@ -148,7 +149,8 @@ mod tests {
     use crate::http::login::{Authenticate, HttpLogin};
 
     async fn shows_reason(authenticate: Option<Authenticate>, path: &str) -> bool {
-        let (folder, settings) = (tempfile::tempdir().unwrap(), NodeSettings::default());
+        let folder = tempfile::tempdir().unwrap();
+        let settings = NodeSettings::default();
         let address = "127.0.0.1:0".parse().unwrap();
         let access = HttpAccess::new(address, folder.path(), &settings, authenticate).unwrap();
         let state = WaitingState {

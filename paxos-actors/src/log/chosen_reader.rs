@@ -67,7 +67,8 @@ impl ChosenReader {
         values_max: usize,
         bytes_max: usize,
     ) -> Option<Vec<(Ballot, Value)>> {
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
         let Some(mut cursor) = self.cursor(reader, first) else { return Some(values) };
         let mut is_busy = false;
         while values.len() < values_max && bytes < bytes_max && cursor.next < cursor.horizon {
@@ -112,7 +113,8 @@ impl ChosenReader {
         let error = match self.read_block(cursor) {
             Ok(block) if block.iter().take(HEADER).all(|byte| *byte == 0) => {
                 if file.is_complete {
-                    (cursor.segment, cursor.offset) = (cursor.segment + 1, FRAMES_FROM);
+                    cursor.segment += 1;
+                    cursor.offset = FRAMES_FROM;
                 }
                 return Some(file.is_complete);
             }

@@ -85,10 +85,9 @@ impl Preparing {
 impl Directory {
     /// The directory at `path`. It need not exist; [`Disk::list`] returns an error if it does not.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        let (path, open) = (path.into(), VecDeque::new());
         Directory {
-            path,
-            open,
+            path: path.into(),
+            open: VecDeque::new(),
             preparing: None,
             prepared_size: 0,
             written: 0,
@@ -201,7 +200,9 @@ impl Disk for Directory {
         // The first file is needed soon, and nothing else uses the disk yet.
         let sender = Some(sender).filter(|_| self.written > 0);
         let has_large_writes = self.written > self.writes * LARGE_WRITE;
-        (self.prepared_size, self.written, self.writes) = (size, 0, 0);
+        self.prepared_size = size;
+        self.written = 0;
+        self.writes = 0;
         let thread = builder.spawn(move || {
             create_zeros(&path, size, has_large_writes, &pauses).inspect_err(|error| {
                 if is_no_space(error) {
@@ -392,9 +393,11 @@ fn create_zeros(path: &Path, size: u64, may_mark: bool, pauses: &Receiver<()>) -
 /// Pauses between small chunks until the sender of `pauses` is dropped.
 fn write_zeros(mut file: &File, size: u64, pauses: &Receiver<()>) -> io::Result<()> {
     let chunk = vec![0; ZERO_CHUNK.min(size as usize)];
-    let (mut left, mut has_time) = (size, true);
+    let mut left = size;
+    let mut has_time = true;
     while left > 0 {
-        let (begun, max) = (Instant::now(), if has_time { SMALL_CHUNK } else { ZERO_CHUNK });
+        let begun = Instant::now();
+        let max = if has_time { SMALL_CHUNK } else { ZERO_CHUNK };
         let length = left.min(max as u64);
         file.write_all(&chunk[..length as usize])?;
         left -= length;

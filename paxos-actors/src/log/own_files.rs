@@ -224,7 +224,8 @@ mod tests {
 
     /// Also returns the paths of an identity file and a file of a database.
     fn watched() -> (TempDir, OwnFiles, [PathBuf; 2]) {
-        let (folder, own) = (TempDir::new().unwrap(), OwnFiles::default());
+        let folder = TempDir::new().unwrap();
+        let own = OwnFiles::default();
         let paths = [IDENTITY, "database"].map(|name| folder.path().join(name));
         paths.iter().for_each(|path| fs::write(path, "new").unwrap());
         own.add_with_size(&paths[0]).unwrap();
@@ -246,7 +247,8 @@ mod tests {
     #[test]
     fn a_copy_with_an_old_date_differs_from_a_step_of_the_clock() {
         let (_folder, own, [_, database]) = watched();
-        let (file, hour) = (File::open(&database).unwrap(), Duration::from_secs(3600));
+        let file = File::open(&database).unwrap();
+        let hour = Duration::from_secs(3600);
         file.set_modified(SystemTime::now() + hour).unwrap();
         assert!(own.find_change().is_none());
         fs::write(&database, "after the step").unwrap();

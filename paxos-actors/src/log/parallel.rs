@@ -32,7 +32,8 @@ fn map_on<I: Iterator + Send, T: Send>(
 ) -> Vec<T> {
     // Each thread takes a few items at a time. So one that starts late, or not at all, takes fewer.
     let step = (items.size_hint().0 / 64).max(1);
-    let (items, done) = (Mutex::new(items.enumerate()), Mutex::new(Vec::new()));
+    let items = Mutex::new(items.enumerate());
+    let done = Mutex::new(Vec::new());
     let run = || {
         loop {
             let taken: Vec<_> = items.lock().by_ref().take(step).collect();

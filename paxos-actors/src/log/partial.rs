@@ -90,7 +90,8 @@ impl Partial {
                 && let Some((hash, secret)) = rest.split_first_chunk()
                 && let Ok(secret) = secret.try_into().map(ChecksumSecret)
             {
-                let (written, hash) = (u64::from_le_bytes(*written), u64::from_le_bytes(*hash));
+                let written = u64::from_le_bytes(*written);
+                let hash = u64::from_le_bytes(*hash);
                 marks.push((written, hash, place, secret));
             }
         }
@@ -98,7 +99,8 @@ impl Partial {
         // There is no mark for the last chunk: the file then becomes a stored snapshot.
         marks.retain(|(written, ..)| (HEADER as u64..manifest.bytes).contains(written));
         let Some((.., secret)) = marks.first() else { return Ok(None) };
-        let (mut at, mut hash) = (0, RunningHash::new(secret.clone()));
+        let mut at = 0;
+        let mut hash = RunningHash::new(secret.clone());
         let mut found = Partial { manifest, written: 0, hash: hash.clone(), synced: 0 };
         'marks: for (written, marked, place, _) in marks {
             while at < written {
@@ -111,7 +113,8 @@ impl Partial {
                 at += length as u64;
             }
             if hash.value() == marked {
-                (found.written, found.hash) = (at, hash.clone());
+                found.written = at;
+                found.hash = hash.clone();
                 if place == SYNCED {
                     found.synced = at;
                 }

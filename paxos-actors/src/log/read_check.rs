@@ -47,11 +47,13 @@ mod tests {
 
     #[test]
     fn only_a_changed_file_is_damaged_despite_repeated_and_early_chunks() {
-        let (cluster, state) = (ClusterId(7), [5; 68]);
+        let cluster = ClusterId(7);
+        let state = [5; 68];
         let intact = [&header(cluster, Slot(9), &state)[..], &state].concat();
         let manifest = manifest_of(&intact[..HEADER]).unwrap();
         for changed in (0..100).map(Some).chain([None]) {
-            let (mut file, mut check) = (intact.clone(), ReadCheck::default());
+            let mut file = intact.clone();
+            let mut check = ReadCheck::default();
             changed.into_iter().for_each(|at: usize| file[at] ^= 1);
             for chunk in [0..40, 80..100, 40..60, 40..50, 50..80, 80..100] {
                 assert_eq!(check.take_damaged(), None);

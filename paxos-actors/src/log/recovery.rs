@@ -115,7 +115,8 @@ fn checked_frames<'a>(
     bytes: &'a [u8],
 ) -> (Vec<CheckedFrame<'a>>, (usize, FrameError)) {
     // These lengths are unchecked. After a wrong one, the results are ignored.
-    let (mut offsets, mut end) = (Vec::new(), FRAMES_FROM.min(bytes.len()));
+    let mut offsets = Vec::new();
+    let mut end = FRAMES_FROM.min(bytes.len());
     while let Some(size) = frame::size(&bytes[end..])
         && (HEADER + 1..=bytes.len() - end).contains(&size)
     {
@@ -176,7 +177,8 @@ impl Reader {
     ) -> Result<Self, OpenError> {
         let names = disk.list()?;
         let present: Vec<u32> = names.iter().filter_map(|name| segment::number(name)).collect();
-        let (mut bytes, mut read_times) = (Vec::new(), ReadTimes::default());
+        let mut bytes = Vec::new();
+        let mut read_times = ReadTimes::default();
         let first =
             timed(&mut read_times.read, || first_segment(disk, checksum, &present, &mut bytes))?;
         let (released, segments): (Vec<u32>, Vec<u32>) =
@@ -222,7 +224,8 @@ impl Reader {
         timed(&mut self.read_times.read, || disk.read_into(&segment::name(number), &mut bytes))?;
         self.read_times.bytes += bytes.len() as u64;
         let mut report = SegmentReport::of(number, disk.path(), bytes.len());
-        let (decoded, mut total) = (self.read_times.decoded, Duration::ZERO);
+        let decoded = self.read_times.decoded;
+        let mut total = Duration::ZERO;
         let read = timed(&mut total, || self.process(disk, &bytes, &mut report));
         self.read_times.checked += total.saturating_sub(self.read_times.decoded - decoded);
         self.bytes = bytes;
@@ -248,7 +251,8 @@ impl Reader {
         bytes: &[u8],
         report: &mut SegmentReport,
     ) -> Result<usize, OpenError> {
-        let (number, last) = (report.number, report.number == self.last);
+        let number = report.number;
+        let last = report.number == self.last;
         let path = report.path.clone();
         self.unmarked.clear();
         match segment::read_seal(&self.checksum, number, bytes) {
@@ -277,10 +281,11 @@ impl Reader {
                 path: disk.path().join(IDENTITY),
                 reason: "it lacks the key of the log, and may be an earlier copy".to_owned(),
             }),
-            FrameError::Version(found) => {
-                let (found, known) = (found.into(), KEYED_VERSION.into());
-                Err(OpenError::NewerFormat { path, found, known })
-            }
+            FrameError::Version(found) => Err(OpenError::NewerFormat {
+                path,
+                found: found.into(),
+                known: KEYED_VERSION.into(),
+            }),
             _ if clean && !lost => Ok(end),
             trouble if !last || lost || trouble == FrameError::Undecodable => {
                 let trouble = if clean { FrameError::Missing } else { trouble };
@@ -293,7 +298,8 @@ impl Reader {
     /// Processes frames up to the first invalid one.
     fn frames(&mut self, bytes: &[u8], report: &mut SegmentReport) -> (usize, FrameError) {
         let (frames, (end, trouble)) = checked_frames(&self.checksum, report.number, bytes);
-        let (started, decode) = (Instant::now(), self.decode);
+        let started = Instant::now();
+        let decode = self.decode;
         let decoded = parallel::map(end, frames.iter(), |frame| decode(frame.body));
         let rejected = frames.iter().zip(decoded).find_map(|(frame, records)| {
             Some((frame.offset, self.frame(frame, records, report).err()?))
@@ -325,8 +331,11 @@ impl Reader {
         for record in records {
             report.note(&record);
             if self.keep {
-                let (group, record) = (header.group, record.clone());
-                report.found.push(LocatedRecord { offset: offset as u64, group, record });
+                report.found.push(LocatedRecord {
+                    offset: offset as u64,
+                    group: header.group,
+                    record: record.clone(),
+                });
             }
             self.recovered.absorb(record);
         }

@@ -108,20 +108,23 @@ impl RetainedLog {
                 // The reader has lost data, so its former backlog says nothing about its speed.
                 *hold = Hold::default();
             }
-            (hold.first, hold.age) = (first, Duration::ZERO);
+            hold.first = first;
+            hold.age = Duration::ZERO;
         }
     }
 
     /// A peer knows every slot below `next`. Its hold follows it until it has caught up, also while
     /// it reads from another node.
     pub fn on_heartbeat(&self, peer: NodeId, next: Slot) {
-        let (mut index, reader) = (self.0.lock(), LogReaderId::Peer(peer));
+        let mut index = self.0.lock();
+        let reader = LogReaderId::Peer(peer);
         let end = index.end_before(u32::MAX);
         let Some(hold) = index.holds.get_mut(&reader) else { return };
         if next >= hold.goal.replace(end).unwrap_or(end).max(hold.first.next()) {
             index.holds.remove(&reader);
         } else if next > hold.first {
-            (hold.first, hold.age) = (next, Duration::ZERO);
+            hold.first = next;
+            hold.age = Duration::ZERO;
         }
     }
 
@@ -137,7 +140,8 @@ impl RetainedLog {
     /// Sets the size of the state, and how many bytes of the disk must stay free for it.
     pub fn set_state(&self, bytes: u64, needed_bytes: u64) {
         let mut index = self.0.lock();
-        (index.state_bytes, index.needed_bytes) = (bytes, needed_bytes);
+        index.state_bytes = bytes;
+        index.needed_bytes = needed_bytes;
     }
 
     /// Retains this many bytes if the disk allows it, regardless of the state and of holds.
@@ -160,7 +164,8 @@ impl RetainedLog {
                 Some((number, slots, bytes))
                     if oldest.checked_sub(1) == Some(number) && slots.end <= trimmed =>
                 {
-                    (oldest, index.first) = (number, slots.start.min(trimmed));
+                    oldest = number;
+                    index.first = slots.start.min(trimmed);
                     let found = IndexedSegment { end: slots.end, bytes, renamed: Some(name) };
                     index.segments.insert(number, found);
                     index.holds.insert(LogReaderId::BeforeStart, Hold::default());
@@ -190,7 +195,9 @@ impl RetainedLog {
     /// Gives up the slots that are not needed, or that do not fit. `None`: the disk is full.
     pub(super) fn review(&self, trimmed: Slot, first_of_log: u32, free_bytes: Option<u64>) {
         let mut index = self.0.lock();
-        (index.trimmed, index.first_of_log, index.is_review_due) = (trimmed, first_of_log, false);
+        index.trimmed = trimmed;
+        index.first_of_log = first_of_log;
+        index.is_review_due = false;
         index.end_losing_holds();
         let held = index.holds.values().map(|hold| hold.first);
         let wanted = match index.fixed_bytes {
@@ -363,7 +370,8 @@ mod tests {
 
     #[test]
     fn a_transfer_that_never_ends_holds_a_limited_log() {
-        let (log, mut most) = (RetainedLog::default(), 0);
+        let log = RetainedLog::default();
+        let mut most = 0;
         log.set_state(1 << 30, 0);
         for number in 2..50_u32 {
             let highest = Slot(number.into());

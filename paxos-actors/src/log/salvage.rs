@@ -22,8 +22,10 @@ impl<'a> IntactFrames<'a> {
         let zeros = bytes.rchunks(ZEROS.len()).take_while(|chunk| ZEROS.starts_with(chunk));
         let written = &bytes[..bytes.len().saturating_sub(zeros.count() * ZEROS.len())];
         let end = written.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        let (mut frames, mut holes) = (Vec::new(), Vec::new());
-        let (mut offset, mut expected) = (FRAMES_FROM, FRAMES_FROM);
+        let mut frames = Vec::new();
+        let mut holes = Vec::new();
+        let mut offset = FRAMES_FROM;
+        let mut expected = FRAMES_FROM;
         while offset < end {
             if let Ok((header, body)) = frame::parse(checksum, number, bytes, offset) {
                 frames.push((offset, header, body));
@@ -50,7 +52,9 @@ pub(crate) fn salvage(
     let present: Vec<_> = disk.list()?.iter().filter_map(|name| segment::number(name)).collect();
     let folder = disk.path().to_owned();
     let path = |number| folder.join(segment::name(number)).display().to_string();
-    let (mut recovered, mut first, mut last) = (Recovered::default(), 1, 1);
+    let mut recovered = Recovered::default();
+    let mut first = 1;
+    let mut last = 1;
     let mut highest = Slot(0);
     for &number in &present {
         let read = disk.read(&segment::name(number));
@@ -116,7 +120,9 @@ mod tests {
 
     #[test]
     fn a_log_without_votes_shows_its_chosen_slots_after_a_hole() {
-        let (cluster, node, mut disk) = (ClusterId(7), NodeId(2), MemoryDisk::new().shared());
+        let cluster = ClusterId(7);
+        let node = NodeId(2);
+        let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
         format(&mut disk, &identity).unwrap();

@@ -48,13 +48,14 @@ impl SnapshotContent {
         let mut head = Vec::new();
         from.take(head_bytes).read_to_end(&mut head)?;
         let offset = (PREFIX + head.len()) as u64;
-        let (mut length, mut sum) = (offset, crc(cluster, &bytes, &bytes[HEADER..]));
+        let mut length = offset;
+        let mut sum = crc(cluster, &bytes, &bytes[HEADER..]);
         sum = crc32c::crc32c_append(sum, &head);
         loop {
             bytes.clear();
             if from.take(CHUNK as u64).read_to_end(&mut bytes)? == 0 {
-                let (end, export_offset) = (manifest.end, Some(offset));
-                let content = SnapshotContent { end, state: head, export_offset };
+                let content =
+                    SnapshotContent { end: manifest.end, state: head, export_offset: Some(offset) };
                 return Ok(check_sums(&manifest, length, sum).map(|()| content));
             }
             length += bytes.len() as u64;

@@ -99,7 +99,8 @@ impl Staging {
     }
 
     fn move_out(&self, name: &Path) -> io::Result<()> {
-        let (from, to) = (self.path.join(name), self.folder.join(name));
+        let from = self.path.join(name);
+        let to = self.folder.join(name);
         match fs::rename(&from, &to) {
             // An existing subfolder may be a mount.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => {
@@ -178,7 +179,8 @@ mod tests {
             crashed.lock.unlock().unwrap();
             std::mem::forget(crashed);
 
-            let (repeated, is_complete) = (filled(folder), moved == FILES.len());
+            let repeated = filled(folder);
+            let is_complete = moved == FILES.len();
             assert_eq!(FILES.map(|name| folder.join(name).exists()), [is_complete; 3]);
             assert_eq!(repeated.publish("last").is_err(), is_complete);
             drop(repeated);

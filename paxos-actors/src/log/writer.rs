@@ -617,7 +617,8 @@ impl Log {
             self.rename_retained()?;
         }
         let spares_max = self.options.spare_segments as usize;
-        let (mut removals, mut renamed) = (0, false);
+        let mut removals = 0;
+        let mut renamed = false;
         while self.spares.len() > spares_max && removals < removals_max {
             let surplus = self.spares.remove(0);
             self.disk.remove(&surplus)?;

@@ -27,7 +27,8 @@ pub(super) async fn wait(
     limit: Duration,
     mut on_wait: impl FnMut(&StartError),
 ) -> Result<SocketAddr, StartError> {
-    let (began, mut reported) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut reported = String::new();
     loop {
         let may_wait = began.elapsed() < PROVISIONAL_WAIT.min(limit);
         let error = match check_in_thread(config.clone(), may_wait).await {

@@ -469,8 +469,8 @@ fn create_unformatted_folder(
     if folder.exists() {
         return Err(InitError::Folder { path: folder.to_owned() });
     }
-    let (peer, host) =
-        (Identity::peer(identity.cluster, identity.node), HostName::of_address(address));
+    let peer = Identity::peer(identity.cluster, identity.node);
+    let host = HostName::of_address(address);
     authority.issue_with_names(&peer, LEAF_LIFE, host.as_slice())?.save(folder)?;
     Ok(Directory::create(folder.join(DATA))?)
 }

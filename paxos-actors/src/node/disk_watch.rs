@@ -38,7 +38,8 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
         if is_idle {
             synced_at = Instant::now();
         }
-        let (files, lock) = (files.clone(), data.join(LOCK));
+        let files = files.clone();
+        let lock = data.join(LOCK);
         let mut check = spawn_blocking(move || match files.find_change() {
             Some(FileChange { path, change, is_state }) => {
                 Some(Failure::FilesChanged { path, change, is_state })

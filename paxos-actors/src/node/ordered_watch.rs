@@ -73,9 +73,11 @@ mod tests {
     #[tokio::test]
     async fn a_change_and_the_end_wake_subscribers_in_their_order() {
         let (writer, value) = new(0);
-        let (woken, mut tasks) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
+        let woken = Arc::new(Mutex::new(Vec::new()));
+        let mut tasks = JoinSet::new();
         for number in 0..20 {
-            let (mut receiver, woken) = (value.subscribe(), woken.clone());
+            let mut receiver = value.subscribe();
+            let woken = woken.clone();
             tasks.spawn(async move {
                 while receiver.changed().await.is_ok() {
                     woken.lock().push(number);

@@ -64,6 +64,7 @@ async fn watch(
                 )
             }
         }
-        (credentials, warn_at) = (new, Instant::now());
+        credentials = new;
+        warn_at = Instant::now();
     }
 }

@@ -74,7 +74,8 @@ impl LogReplay {
     /// # Errors
     /// If the state cannot be encoded, exported or written.
     pub fn save(mut self, folder: &Path) -> Result<PathBuf, LogReplayError> {
-        let (end, version) = (self.next_slot(), self.version());
+        let end = self.next_slot();
+        let version = self.version();
         let disk = Box::new(Directory::new(folder));
         let mut snapshots = Snapshots::open(disk, self.cluster, 1).map_err(failed)?;
         self.replica.verify_encoding().map_err(failed)?;
@@ -160,7 +161,8 @@ impl LogReplay {
     }
 
     fn commit(&mut self) -> io::Result<Bytes> {
-        let (head, next) = (self.replica.snapshot(), self.next_slot());
+        let head = self.replica.snapshot();
+        let next = self.next_slot();
         self.commit_in = COMMIT_BYTES.max(head.len());
         let database = database_of(&mut *self.replica).usable()?;
         match database.commit_unsynced(next, &mark_of(self.cluster, &head))? {
@@ -178,7 +180,8 @@ fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy_folder(&from, &to)?;
         } else {

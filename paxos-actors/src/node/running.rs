@@ -197,10 +197,9 @@ impl Launch {
         credentials: &'a Credentials,
     ) -> Option<http::ServerConfig<'a>> {
         let NodeConfig { routes, folder, .. } = &self.config;
-        let (address, service) = (self.config.http?, self.calls);
         Some(http::ServerConfig {
-            address,
-            service,
+            address: self.config.http?,
+            service: self.calls,
             routes,
             route_closures: &self.route_closures,
             authenticate: self.authenticate.as_ref(),

@@ -55,7 +55,8 @@ impl StoppedNode {
     /// If its node is running, if it has another service, or if its identity file is unusable.
     pub fn open<S: StateMachine>(data: &Path) -> Result<Self, StartError> {
         let _lock = DirectoryLock::acquire_to_read(data)?;
-        let (mut cluster, mut node) = (ClusterId(0), NodeId(0));
+        let mut cluster = ClusterId(0);
+        let mut node = NodeId(0);
         let (identity, state) = loop {
             match read_identity(&mut Directory::new(data), cluster, node) {
                 Err(OpenError::OtherCluster { found, .. }) => cluster = found,
@@ -139,7 +140,8 @@ impl StoppedNode {
     }
 
     fn open_database(&self, scratch: &Path) -> Option<Result<LogReplay, LogReplayError>> {
-        let (cluster, folder) = (self.identity.cluster, self.database()?);
+        let cluster = self.identity.cluster;
+        let folder = self.database()?;
         Some(LogReplay::of_database(&self.service, cluster, self.genesis(), Some(&folder), scratch))
     }
 
@@ -151,7 +153,8 @@ impl StoppedNode {
         end: Slot,
         scratch: &Path,
     ) -> Result<LogReplay, LogReplayError> {
-        let (service, cluster) = (&self.service, self.identity.cluster);
+        let service = &self.service;
+        let cluster = self.identity.cluster;
         let mut replay = match snapshot {
             Some(end) => LogReplay::of_snapshot(service, cluster, &self.snapshot(end), scratch),
             None => LogReplay::of_database(service, cluster, self.genesis(), None, scratch),

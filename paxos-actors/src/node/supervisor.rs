@@ -108,7 +108,8 @@ impl Supervisor {
     /// Publishes the leader until the node fails or has to stop.
     async fn watch(&self, node: &mut RunningNode) -> Failure {
         let router = node.graph.actors.router.clone();
-        let (mut reports, mut order) = (router.upkeep.status.subscribe(), self.ends.order.clone());
+        let mut reports = router.upkeep.status.subscribe();
+        let mut order = self.ends.order.clone();
         loop {
             let leadership = Leadership::of(&reports.borrow_and_update());
             self.publish(leadership);

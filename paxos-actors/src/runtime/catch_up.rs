@@ -95,7 +95,8 @@ impl CatchUpMeter {
                 Some([_, next, _]) if now.since(next.0) >= RATE_INTERVAL => [next, sample, sample],
                 Some([start, next, _]) => [start, next, sample],
             });
-        (self.step, self.total) = (step, total);
+        self.step = step;
+        self.total = total;
     }
 }
 

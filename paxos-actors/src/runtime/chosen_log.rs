@@ -63,7 +63,8 @@ impl ChosenLog {
     ) {
         let Some(learner) = &self.learner else { return answer(ChosenRead::Missing) };
         self.hold(reader, first);
-        let (bytes_max, answer) = (bytes_max.max(1), Box::new(answer));
+        let bytes_max = bytes_max.max(1);
+        let answer = Box::new(answer);
         if let Err(refused) = learner.try_send(ReadChosen { reader, first, bytes_max, answer }) {
             (refused.into_inner().answer)(ChosenRead::Busy);
         }
@@ -93,7 +94,8 @@ impl ChosenLog {
         else {
             return answer(ChosenRead::Missing);
         };
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
         for value in in_memory.take(VALUES_MAX) {
             values.push(value.clone());
             bytes += value.size();

@@ -136,7 +136,8 @@ impl DatabaseFolder {
         replica: &mut dyn AnyReplica,
     ) -> Result<Option<Bytes>, DatabaseError> {
         self.check(replica)?;
-        let (head, next) = (replica.snapshot(), replica.next());
+        let head = replica.snapshot();
+        let next = replica.next();
         let mark = mark_of(self.cluster, &head);
         // By default, a commit includes its sync.
         let _pending = self.begin_sync();
@@ -165,7 +166,8 @@ impl DatabaseFolder {
         replica: &mut dyn AnyReplica,
         export: &mut dyn BufRead,
     ) -> Result<(), DatabaseError> {
-        let (path, version) = (self.imported(replica.next()), version_of(replica));
+        let path = self.imported(replica.next());
+        let version = version_of(replica);
         let mut import = || {
             remove(&path)?;
             database_of(replica).attach(self.open(&path)?.0);
@@ -188,7 +190,8 @@ impl DatabaseFolder {
     ) -> Result<(), DatabaseError> {
         self.own.forget(&self.data.join(LIVE));
         database_of(&mut **live).close();
-        let (path, old) = (self.data.join(LIVE), self.data.join(format!("{TEMPORARY}old")));
+        let path = self.data.join(LIVE);
+        let old = self.data.join(format!("{TEMPORARY}old"));
         let mut replace = || {
             fs::rename(&path, &old)?;
             fs::rename(self.imported(imported.next()), &path)?;
@@ -270,7 +273,8 @@ impl DatabaseFolder {
         live: &mut BoxedReplica,
         mut converted: BoxedReplica,
     ) -> Result<(), DatabaseError> {
-        let (next, bytes) = (live.next(), self.bytes());
+        let next = live.next();
+        let bytes = self.bytes();
         if !self.has_space_for(bytes) {
             tracing::warn!(bytes, "no space to convert the database, retrying at the next start");
             return Ok(());
@@ -314,7 +318,8 @@ impl DatabaseFolder {
 
     /// Invariant: after a crash at any point, either the old database or its conversion is whole.
     fn complete_conversion(&self) -> io::Result<()> {
-        let (converted, live) = (self.data.join(CONVERTED), self.data.join(LIVE));
+        let converted = self.data.join(CONVERTED);
+        let live = self.data.join(LIVE);
         if converted.try_exists()? {
             sync(&self.data)?;
             remove(&live)?;

@@ -63,8 +63,8 @@ impl Environment {
 
     /// The same with a data directory outside the folder of the node.
     pub(crate) fn of_folders(folder: &Path, data: &Path) -> Result<Self, StartError> {
-        let (credentials, lock) =
-            (Credentials::load(folder)?, require_directory(DirectoryLock::acquire(data))?);
+        let credentials = Credentials::load(folder)?;
+        let lock = require_directory(DirectoryLock::acquire(data))?;
         Ok(Environment {
             credentials,
             disk: Box::new(Directory::of_node(data, lock.files.clone())),

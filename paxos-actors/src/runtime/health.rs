@@ -100,7 +100,8 @@ fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
 
 fn lag(router: &Router) -> Option<HealthFinding> {
     let applied = router.upkeep.status().replica?.next;
-    let (now, known) = (router.clock.now(), router.load.lag.lock());
+    let now = router.clock.now();
+    let known = router.load.lag.lock();
     let lag = Some(known.at(now, applied)).filter(|lag| *lag >= Lag::NOTABLE)?;
     let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";

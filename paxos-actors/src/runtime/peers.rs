@@ -225,7 +225,8 @@ impl Peers {
     /// # Errors
     /// [`PeerRefusal::Removed`], [`PeerRefusal::FormerLife`] and [`PeerRefusal::OldProgram`].
     pub fn check_peer(&self, hello: &Hello) -> Result<(), PeerRefusal> {
-        let (node, supports) = (hello.node, hello.service_version);
+        let node = hello.node;
+        let supports = hello.service_version;
         let membership_status = self.memberships.lock().newest().clone();
         let newest = &membership_status.configurations.newest().1;
         if membership_status.settled && newest.has_removed(node) {

@@ -6,7 +6,8 @@ use crate::runtime::router::Router;
 
 /// Why `node` cannot rejoin, even if all other members work.
 pub(crate) fn obstacle(router: &Router, known: &MembershipStatus, node: NodeId) -> Option<String> {
-    let (membership, number) = (&known.configurations.newest().1, node.0);
+    let membership = &known.configurations.newest().1;
+    let number = node.0;
     let others: Vec<_> =
         membership.members.keys().copied().filter(|member| *member != node).collect();
     let framework = router.upkeep.status().replica.map(|replica| replica.framework);

@@ -467,12 +467,14 @@ mod tests {
     fn values_are_dropped_while_the_log_cannot_accept_them() {
         actix_rt::System::new().block_on(async {
             let router = router();
-            let (me, peer) = (router.me, NodeId(2));
-            let (ballot, slot) = (Ballot::ZERO, Slot(1));
+            let me = router.me;
+            let peer = NodeId(2);
+            let ballot = Ballot::ZERO;
+            let slot = Slot(1);
             let accept = |value| Message::Acceptor(AcceptorMessage::Accept { ballot, slot, value });
-            let (stamp, by, bytes) = (Time(1), Ballot::ZERO, vec![7; 9].into());
+            let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: vec![7; 9].into() };
             let noop = accept(Value::Noop);
-            let accept = accept(Value::Commands(Batch { stamp, by, bytes }));
+            let accept = accept(Value::Commands(batch));
             let confirm = Message::Acceptor(AcceptorMessage::Confirm { ballot, round: 1 });
             let prepare =
                 Message::Acceptor(AcceptorMessage::Prepare { ballot, first: slot, given_up: None });
@@ -482,8 +484,8 @@ mod tests {
                 };
                 receivers(message).iter().filter(dropped_by).copied().collect::<Vec<_>>()
             };
-            let (acceptor, both) =
-                (vec![RoleKind::Acceptor], vec![RoleKind::Acceptor, RoleKind::Learner]);
+            let acceptor = vec![RoleKind::Acceptor];
+            let both = vec![RoleKind::Acceptor, RoleKind::Learner];
 
             for space in [DiskSpace::Enough, DiskSpace::Short] {
                 router.set_space(space);
@@ -530,9 +532,11 @@ mod tests {
     #[actix_rt::test]
     async fn the_queue_of_the_state_machine_is_limited() {
         let received = Arc::<AtomicUsize>::default();
-        let (learner, nobody) = (Learner(received.clone()).start(), Nobody.start());
+        let learner = Learner(received.clone()).start();
+        let nobody = Nobody.start();
         let queries = nobody.clone().recipient();
-        let (apply, snapshot_store) = (nobody.clone().recipient(), nobody.recipient());
+        let apply = nobody.clone().recipient();
+        let snapshot_store = nobody.recipient();
         let router = Router {
             roles: [(RoleKind::Learner, learner.clone().recipient())].into(),
             state: Some(StateActors { apply, queries, snapshot_store }),
@@ -548,8 +552,8 @@ mod tests {
             router.receive(NodeId(2), vec![fetch]);
         };
         let apply = |bytes: usize| {
-            let (stamp, by, bytes) = (Time(0), Ballot::ZERO, vec![0; bytes].into());
-            let value = Value::Commands(Batch { stamp, by, bytes });
+            let batch = Batch { stamp: Time(0), by: Ballot::ZERO, bytes: vec![0; bytes].into() };
+            let value = Value::Commands(batch);
             let effects = vec![Effect::Apply { slot: Slot(1), value }];
             router.send_to_state_machine(ApplyInput::Effects(effects));
         };

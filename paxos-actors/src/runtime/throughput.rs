@@ -49,6 +49,7 @@ impl Throughput {
             rate.latency = self.latencies.checked_div(self.batches);
             self.rate = Some(rate);
         }
-        (self.batches, self.latencies) = (0, Duration::ZERO);
+        self.batches = 0;
+        self.latencies = Duration::ZERO;
     }
 }

@@ -65,7 +65,8 @@ impl Committer {
         log_bytes: u64,
     ) -> Self {
         let comparison_bytes = comparison_bytes(&folder, every_bytes);
-        let (committed, seen) = (log_bytes, log_bytes);
+        let committed = log_bytes;
+        let seen = log_bytes;
         Committer {
             folder,
             commit_bytes,
@@ -111,7 +112,8 @@ impl Committer {
         let _closed = router.view_gate.close();
         router.exports().lock().cancel_view();
         self.folder.replace(live, imported)?;
-        let (folder, log_bytes) = (self.folder.clone(), live.log_bytes().unwrap_or(0));
+        let folder = self.folder.clone();
+        let log_bytes = live.log_bytes().unwrap_or(0);
         let new = Committer::new(folder, self.commit_bytes, self.every_bytes, log_bytes);
         *self = Committer { has_threads: self.has_threads, ..new };
         Ok(())
@@ -131,7 +133,8 @@ impl Committer {
             }
             return Ok(());
         }
-        let (next, log_bytes) = (replica.next(), replica.log_bytes().unwrap_or(0));
+        let next = replica.next();
+        let log_bytes = replica.log_bytes().unwrap_or(0);
         let view_use = self.begin_view(router, next, log_bytes);
         let allows_trim = schedule.due().is_some() || view_use == Some(ViewUse::Export);
         let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1)
@@ -146,7 +149,8 @@ impl Committer {
             }
             if view_use.is_some() {
                 let mut exports = router.exports().lock();
-                (exports.running, exports.failed_at) = (None, Some(router.clock.now()));
+                exports.running = None;
+                exports.failed_at = Some(router.clock.now());
             }
             return Ok(());
         };
@@ -217,8 +221,8 @@ impl Committer {
         let (copies, bytes) =
             database.map_or((0, None), |database| (database.spare_copies(), database.bytes()));
         let needed = (copies > 0).then(|| {
-            let (files, stored) =
-                (self.folder.bytes(), router.exports().lock().retention.exported_bytes());
+            let files = self.folder.bytes();
+            let stored = router.exports().lock().retention.exported_bytes();
             let bytes = bytes.unwrap_or(files);
             // The exports and the temporary files of the database are among the copies.
             let written = self.folder.export_bytes().saturating_sub(stored);
@@ -264,8 +268,10 @@ impl Committer {
 
     fn try_commit(&mut self, replica: &mut dyn AnyReplica) -> Result<Option<Bytes>, DatabaseError> {
         let Some(head) = self.folder.commit(replica)? else { return Ok(None) };
-        (self.committed_next, self.retry_at) = (replica.next(), None);
-        (self.committed, self.head_bytes) = (replica.log_bytes().unwrap_or(0), head.len() as u64);
+        self.committed_next = replica.next();
+        self.retry_at = None;
+        self.committed = replica.log_bytes().unwrap_or(0);
+        self.head_bytes = head.len() as u64;
         Ok(Some(head))
     }
 
@@ -276,7 +282,9 @@ impl Committer {
         router: &SharedRouter,
         then: impl FnOnce(&Router) + Send + 'static,
     ) -> Result<(), DatabaseError> {
-        let (folder, router, next) = (self.folder.clone(), router.clone(), replica.next());
+        let folder = self.folder.clone();
+        let router = router.clone();
+        let next = replica.next();
         let pending = folder.begin_sync();
         let done = move |synced: io::Result<()>| match synced {
             Ok(()) => {

@@ -277,7 +277,8 @@ impl Applier {
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
         self.mark_replayed(&mut outcomes);
-        let (me, run) = (self.router.me, self.router.incarnation);
+        let me = self.router.me;
+        let run = self.router.incarnation;
         let origin = origin.filter(|origin| origin.node == me && origin.incarnation == run);
         Ok(origin.map(|origin| AppliedBatch { origin, outcomes }))
     }
@@ -345,7 +346,8 @@ impl Applier {
     }
 
     fn report_keys(&mut self) {
-        let (usage, now) = (self.replica.key_usage(), self.router.clock.now());
+        let usage = self.replica.key_usage();
+        let now = self.router.clock.now();
         if let Some(warning) = usage.warning().filter(|_| now >= self.key_warning_at) {
             self.key_warning_at = now.after(KEY_WARNING_INTERVAL);
             tracing::warn!("{warning}: `keys set` changes the limits");
@@ -501,7 +503,8 @@ impl Applier {
         let (Some(pool), Some(committer)) = (&mut self.pool, &mut self.committer) else {
             return requests.into_iter().try_for_each(|request| self.answer(&request));
         };
-        let (replica, router) = (&mut *self.replica, &self.router);
+        let replica = &mut *self.replica;
+        let router = &self.router;
         if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
             if committer.lacks_room(router) {
                 return requests.into_iter().try_for_each(|request| self.answer(&request));
@@ -516,7 +519,8 @@ impl Applier {
         };
         let (time, reached) = self.advanced;
         let now = time.after(router.clock.now().since(reached));
-        let (next, encodings) = (replica.next(), replica.summary().encodings);
+        let next = replica.next();
+        let encodings = replica.summary().encodings;
         let version = replica.configurations().at(next).service_version;
         let state = Arc::new(ReadState { reader, next, now, version, encodings });
         for request in requests {
@@ -550,14 +554,16 @@ impl Applier {
     }
 
     fn answer(&mut self, request: &QueryGroup) -> Result<(), ApplyError> {
-        let (ticket, next) = (request.ticket, self.replica.next());
+        let ticket = request.ticket;
+        let next = self.replica.next();
         let mut since = self.router.clock.now();
         if request.until <= since {
             // The gateway has already refused these requests.
             return Ok(());
         }
         self.router.load.answering.store(ticket, Ordering::Relaxed);
-        let (mut answers, last) = (Vec::new(), request.queries.len() - 1);
+        let mut answers = Vec::new();
+        let last = request.queries.len() - 1;
         for (index, (identity, query)) in request.queries.iter().enumerate() {
             self.router.upkeep.begin_step();
             let (time, reached) = self.advanced;

@@ -173,7 +173,8 @@ impl SharedQueries {
         }
         let limit = reader.limits.time.min(rest - ANSWER_TIME.min(rest / 4));
         let mut context = QueryContext::cancelled_by(self.is_closing.clone(), *now, limit);
-        (context.identity, context.version) = (job.identity.clone(), *version);
+        context.identity = job.identity.clone();
+        context.version = *version;
         let answer = self.answer(job, &mut context).unwrap_or_else(|error| {
             match ServiceRefusal::within(&error) {
                 _ if self.is_closing() || error.kind() == ErrorKind::WouldBlock => {}

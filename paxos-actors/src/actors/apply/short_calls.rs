@@ -66,7 +66,8 @@ impl ShortCallActor {
 
     /// Runs a step if this thread may. Both return whether nothing is left for the apply actor.
     fn try_step(&mut self, step: impl FnOnce(&mut Applier) -> Result<bool, ApplyError>) -> bool {
-        let (began, load) = (self.router.clock.now(), &self.router.load);
+        let began = self.router.clock.now();
+        let load = &self.router.load;
         if began < self.paused_until
             || load.applying.load(Ordering::Relaxed) > WAITING_BYTES_MAX
             || load.stopping.load(Ordering::Relaxed)
@@ -137,7 +138,9 @@ impl Applier {
         if self.watches.waiting() > WATCHERS_MAX {
             return Ok(false);
         }
-        let (mut count, mut calls, mut batches) = (0, 0, Vec::new());
+        let mut count = 0;
+        let mut calls = 0;
+        let mut batches = Vec::new();
         while let Some(Effect::Apply { slot, value }) = effects.get(count)
             && self.replica.runs_only_commands(value)
             && !self.snapshot_schedule.is_due()
@@ -180,7 +183,8 @@ impl Applier {
     }
 
     fn are_ready_queries_short(&self) -> bool {
-        let (mut bytes, mut calls) = (0, 0);
+        let mut bytes = 0;
+        let mut calls = 0;
         self.waiting.range(..=self.replica.next()).flat_map(|(_, groups)| groups).all(|group| {
             bytes += group.size();
             calls += group.queries.len();

@@ -168,7 +168,8 @@ impl Watches {
 
     /// Refuses waiting requests that have lost their right. Each call checks the next ones.
     pub fn revoked(&mut self, rule: WatchRule<'_>) -> Vec<WatchReply> {
-        let (mut denied, mut checks) = (Vec::new(), 0);
+        let mut denied = Vec::new();
+        let mut checks = 0;
         for (number, request) in self.waiting.range(std::mem::take(&mut self.next_check)..) {
             if checks >= CHECKS_MAX {
                 self.next_check = *number;
@@ -441,7 +442,8 @@ mod tests {
     #[test]
     fn requests_of_a_closed_connection_are_removed() {
         let mut watches = watches(100);
-        let (closed, open) = (request(1, Position::default()), request(2, Position::default()));
+        let closed = request(1, Position::default());
+        let open = request(2, Position::default());
         let replies = closed.caller.replies.clone();
         assert!(watches.watch(closed, ALL).is_none() && watches.watch(open, ALL).is_none());
         replies.close();

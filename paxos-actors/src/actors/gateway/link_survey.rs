@@ -178,7 +178,8 @@ mod tests {
     #[test]
     fn the_disk_of_a_node_without_a_vote_delays_no_election() {
         let mut survey = NodeSurvey::default();
-        let (fast, slow) = (Duration::from_millis(5), Duration::from_secs(10));
+        let fast = Duration::from_millis(5);
+        let slow = Duration::from_secs(10);
         survey.on_write_time(Time(0), LEADER, fast);
         survey.on_write_time(Time(0), PEER, slow);
         assert_eq!(survey.slowest_write(Time(0), |_| true), Some(slow));

@@ -324,16 +324,22 @@ impl GatewayActor {
         let known = self.router.peers.get().map(Peers::known);
         known.map_or(Response::Refused(Refused::Busy), |membership_status| {
             let (from, membership) = membership_status.configurations.newest().clone();
-            let (genesis, settled) = (self.genesis.clone(), membership_status.settled);
-            let next = self.next;
-            let report = MembersReport { genesis, from, membership, settled, next };
+            let report = MembersReport {
+                genesis: self.genesis.clone(),
+                from,
+                membership,
+                settled: membership_status.settled,
+                next: self.next,
+            };
             Response::Members(Box::new(report))
         })
     }
 
     /// Asks every role of this node for its status, then answers.
     fn report(&self, caller: Arc<Caller>, id: u64, context: &mut Context<Self>) {
-        let (router, address, next) = (self.router.clone(), self.address.clone(), self.next);
+        let router = self.router.clone();
+        let address = self.address.clone();
+        let next = self.next;
         let leader = self.request_table.leader();
         context.spawn(
             async move {
@@ -471,7 +477,8 @@ impl Handler<PooledAnswers> for GatewayActor {
     type Result = ();
 
     fn handle(&mut self, PooledAnswers(answers): PooledAnswers, context: &mut Context<Self>) {
-        let (now, answers) = (self.router.clock.now(), std::mem::take(&mut *answers.lock()));
+        let now = self.router.clock.now();
+        let answers = std::mem::take(&mut *answers.lock());
         answers.into_iter().for_each(|answer| self.request_table.answered_by_pool(now, answer));
         self.run_actions_later(context);
     }

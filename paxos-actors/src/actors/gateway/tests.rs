@@ -657,7 +657,8 @@ fn only_a_node_can_ask_for_a_rejoin_and_only_for_its_own() {
         table.requests(Time(0), caller, vec![ClientRequest { id: 1, timeout_ms: 1000, call }]);
         (table.rejoining_node(), table.waiting())
     };
-    let (rejoin, forced) = (1 << 62, 1 << 63);
+    let rejoin = 1 << 62;
+    let forced = 1 << 63;
     assert_eq!(rejoining("peer/3", 1 | rejoin), (Some(NodeId(3)), 1));
     assert_eq!(rejoining("peer/3", 1), (None, 0));
     assert_eq!(rejoining("peer/3", 1 | rejoin | forced), (None, 0));

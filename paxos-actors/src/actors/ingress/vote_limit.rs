@@ -47,7 +47,8 @@ impl VoteLimit {
         }
         self.first_dropped = None;
         if !(1..UNAPPLIED_MAX).contains(&self.bytes) {
-            (self.bytes, self.since) = (0, *slot);
+            self.bytes = 0;
+            self.since = *slot;
         }
         self.bytes += value.size();
         true
@@ -62,7 +63,8 @@ mod tests {
 
     /// The proposals that pass. Each comes with its slot and with the position of the replica.
     fn admitted(proposals: impl IntoIterator<Item = (u64, Option<u64>)>) -> Vec<u64> {
-        let (ballot, bytes) = (Ballot::ZERO, vec![0; UNAPPLIED_MAX / 2].into());
+        let ballot = Ballot::ZERO;
+        let bytes = vec![0; UNAPPLIED_MAX / 2].into();
         let value = Value::Commands(Batch { stamp: Time(0), by: ballot, bytes });
         let mut limit = VoteLimit::default();
         let admit = |(slot, next): (u64, Option<u64>)| {

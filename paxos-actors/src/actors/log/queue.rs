@@ -282,7 +282,9 @@ mod tests {
 
     #[actix_rt::test]
     async fn a_learner_syncs_the_probe_of_the_guard_but_no_commands() {
-        let (cluster, node, mut disk) = (ClusterId(1), NodeId(1), MemoryDisk::new().shared());
+        let cluster = ClusterId(1);
+        let node = NodeId(1);
+        let mut disk = MemoryDisk::new().shared();
         let genesis = Membership::of_voters([(NodeId(2), "h2:1".to_owned())]).unwrap();
         let identity = DataIdentity { cluster, node, genesis, role: MemberRole::Learner };
         format(&mut disk, &identity).unwrap();

@@ -77,8 +77,8 @@ impl ChunkSender {
         if let Some(chunk) = read {
             let bytes = Bytes::from(chunk);
             let chunk = SnapshotMessage::Chunk { snapshot, offset, bytes };
-            let (from, message) = (self.router.me, Message::Snapshot(chunk));
-            self.router.dispatch([Envelope { from, to, message }]);
+            let message = Message::Snapshot(chunk);
+            self.router.dispatch([Envelope { from: self.router.me, to, message }]);
         }
         Ok(())
     }

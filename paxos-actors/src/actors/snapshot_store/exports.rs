@@ -59,7 +59,8 @@ impl SnapshotStore {
     /// Exports or hashes the view that the apply actor has left.
     pub(super) fn use_view(&mut self, folder: &DatabaseFolder) -> Result<(), Failure> {
         let router = self.router.clone();
-        let (exports, gate) = (router.exports(), &router.view_gate);
+        let exports = router.exports();
+        let gate = &router.view_gate;
         let _in_use = gate.enter();
         let Some((end, head, view)) = exports.lock().view.take() else { return Ok(()) };
         let is_export = exports.lock().running == Some(ViewUse::Export);
@@ -170,7 +171,8 @@ fn check(router: &Router, written_beside: Option<&DatabaseFolder>) -> io::Result
 impl<S: Read> Read for ImportedFile<'_, S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         check(self.router, Some(self.folder))?;
-        let (count, now) = (self.stream.read(buffer)?, self.router.clock.now());
+        let count = self.stream.read(buffer)?;
+        let now = self.router.clock.now();
         self.offset += count as u64;
         self.router.load.catch_up.lock().on_import(now, self.offset, self.total);
         Ok(count)

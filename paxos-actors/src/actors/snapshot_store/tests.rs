@@ -33,12 +33,14 @@ fn snapshots() -> Snapshots {
 #[actix_rt::test]
 async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
     for (rounds, continues) in [([1, 1, 1, 2], true), ([1, 1, 2, 2], false)] {
-        let (peer, mut sent) = (replica(&rounds), snapshots());
+        let peer = replica(&rounds);
+        let mut sent = snapshots();
         sent.save(peer.next(), &peer.snapshot()).unwrap();
         let snapshot = sent.stored()[0].clone();
         let bytes = sent.read_chunk(&snapshot, 0, snapshot.bytes).unwrap().unwrap().into();
 
-        let (router, fetched) = (router(), FetchedStates::default());
+        let router = router();
+        let fetched = FetchedStates::default();
         router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
         let service = AnyService::newest_of::<Sum>();
         let mut store = SnapshotStore::new(

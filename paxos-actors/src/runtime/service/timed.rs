@@ -151,7 +151,8 @@ fn measured<T>(run: impl FnOnce() -> T, name: impl FnOnce() -> String) -> T {
     let done = run();
     let took = coarse_time().saturating_sub(begun);
     if took >= SLOW {
-        let (name, took_ms) = (name(), took.as_millis() as u64);
+        let name = name();
+        let took_ms = took.as_millis() as u64;
         tracing::warn!(
             target: LOG_TARGET,
             took_ms,

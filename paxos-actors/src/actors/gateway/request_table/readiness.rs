@@ -247,7 +247,9 @@ mod tests {
 
     #[test]
     fn one_new_voter_counts_in_advance_while_all_others_work_and_stay() {
-        let (one, two, three) = (voters(1), voters(2), voters(3));
+        let one = voters(1);
+        let two = voters(2);
+        let three = voters(3);
         assert_eq!(refusal(&one, &[Ready], &two), "");
         assert!(refusal(&one, &[Ready], &three).contains("node 3 has yet to start"));
         let replaced = with_voter(&two.without(NodeId(2)).unwrap());
@@ -307,7 +309,8 @@ mod tests {
         let sizes = (3..=7).flat_map(|count| (2..count).map(move |phase1| (count, phase1)));
         for (count, phase1) in sizes {
             let flexible = |mut members: Membership| {
-                let (nodes, phase2) = (members.members.keys().copied(), count + 1 - phase1);
+                let nodes = members.members.keys().copied();
+                let phase2 = count + 1 - phase1;
                 members.quorums = paxos_core::Quorums::flexible(nodes, phase1, phase2).unwrap();
                 members
             };
@@ -323,7 +326,8 @@ mod tests {
 
     #[test]
     fn a_node_that_cannot_lead_keeps_its_vote_and_gets_no_new_one() {
-        let (two, conditions) = (voters(2), [Ready, CannotLead]);
+        let two = voters(2);
+        let conditions = [Ready, CannotLead];
         assert_eq!(refusal(&two, &conditions, &two), "");
         let why = refusal(&two, &conditions, &two.without(NodeId(1)).unwrap());
         assert!(why.contains("no node that can lead, because node 2 cannot"), "{why}");
