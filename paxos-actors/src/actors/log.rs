@@ -525,9 +525,10 @@ pub(crate) mod tests {
             let open = || Log::open(Box::new(disk.clone()), cluster, node, options.clone());
             let log = open().unwrap().0;
             actix_rt::System::new().block_on(async {
-                let writes = match thread {
-                    true => Writes::Thread,
-                    false => Writes::Delayed(Box::new(|| Duration::ZERO)),
+                let writes = if thread {
+                    Writes::Thread
+                } else {
+                    Writes::Delayed(Box::new(|| Duration::ZERO))
                 };
                 let actor = LogActor::new(log, None, writes, router()).unwrap().start();
                 let ballot = Ballot { round: 1, node, incarnation: 1 };

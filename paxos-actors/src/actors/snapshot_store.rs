@@ -242,9 +242,10 @@ impl SnapshotStore {
     fn store_fetched(&mut self, content: SnapshotContent, bytes: u64) -> Result<(), Failure> {
         let SnapshotContent { end, state, export_offset, .. } = content;
         // An unusable snapshot must not replace a usable one.
-        let restored = match export_offset.is_some() == self.database.is_some() {
-            true => (self.service.restore_verified)(&state),
-            false => Err(RestoreError("only one of the programs has a database".to_owned())),
+        let restored = if export_offset.is_some() == self.database.is_some() {
+            (self.service.restore_verified)(&state)
+        } else {
+            Err(RestoreError("only one of the programs has a database".to_owned()))
         };
         drop(state);
         let mut replica = match restored {

@@ -101,9 +101,10 @@ fn is_local_cluster(is_own_name: bool, peers: &[Vec<SocketAddr>]) -> Option<bool
         return Some(false);
     }
     let on_loopback = peers.iter().filter(|found| !found.is_empty()).count();
-    match is_own_name {
-        true => Some(on_loopback > 0 && on_loopback == peers.len()),
-        false => (on_loopback > 0 || peers.is_empty()).then_some(true),
+    if is_own_name {
+        Some(on_loopback > 0 && on_loopback == peers.len())
+    } else {
+        (on_loopback > 0 || peers.is_empty()).then_some(true)
     }
 }
 

@@ -132,9 +132,10 @@ impl Database {
         self.open = None;
         let (database, mark) = self.opener.open(folder.path(), false)?;
         self.open = Some(database);
-        match mark == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
-            true => Ok(()),
-            false => Err(io::Error::other("`open` does not return the mark of the last commit")),
+        if mark == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
+            Ok(())
+        } else {
+            Err(io::Error::other("`open` does not return the mark of the last commit"))
         }
     }
 
@@ -341,9 +342,10 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()> {
         DiskStateMachine::import(self, version, from)?;
-        match from.fill_buf()?.is_empty() {
-            true => Ok(()),
-            false => Err(io::Error::other("`import` has not read the whole export")),
+        if from.fill_buf()?.is_empty() {
+            Ok(())
+        } else {
+            Err(io::Error::other("`import` has not read the whole export"))
         }
     }
 

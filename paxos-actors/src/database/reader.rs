@@ -150,9 +150,10 @@ impl QueryContext {
     ) -> Result<bool, ServiceRefusal> {
         let allows = catch_unwind(AssertUnwindSafe(|| rule(self.caller())))
             .unwrap_or_else(|_| resume_unwind(Box::new("see the log of the node")));
-        match ServiceRefusal::logged("allows", allows) {
-            true => Ok(true),
-            false => self.check_time().map(|()| false),
+        if ServiceRefusal::logged("allows", allows) {
+            Ok(true)
+        } else {
+            self.check_time().map(|()| false)
         }
     }
 

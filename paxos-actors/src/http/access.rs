@@ -146,9 +146,10 @@ impl HttpAccess {
     fn sender(&self, request: &ServiceRequest) -> Result<Option<String>, HttpError> {
         if let Some(client) = request.conn_data::<CertifiedClient>() {
             let mut client = client.borrow_mut();
-            return match client.is_trusted() {
-                true => Ok(Some(client.identity().name())),
-                false => Err(HttpError::revoked()),
+            return if client.is_trusted() {
+                Ok(Some(client.identity().name()))
+            } else {
+                Err(HttpError::revoked())
             };
         }
         let sent = request

@@ -85,9 +85,10 @@ pub(super) fn without_cache_buster(request: &HttpRequest) -> String {
         form_urlencoded::parse(part.as_bytes()).next().is_some_and(|(name, _)| name != CACHE_BUSTER)
     };
     let arguments: Vec<_> = request.query_string().split('&').filter(is_argument).collect();
-    match arguments.is_empty() {
-        true => request.path().to_owned(),
-        false => format!("{}?{}", request.path(), arguments.join("&")),
+    if arguments.is_empty() {
+        request.path().to_owned()
+    } else {
+        format!("{}?{}", request.path(), arguments.join("&"))
     }
 }
 

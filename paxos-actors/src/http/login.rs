@@ -118,9 +118,10 @@ impl FromRequest for NoUser {
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let message = "this path needs a certificate of the cluster or the token of the node";
-        ready(match request.extensions().contains::<HttpUser>() {
-            true => Err(HttpError::forbidden(message.to_owned())),
-            false => Ok(NoUser),
+        ready(if request.extensions().contains::<HttpUser>() {
+            Err(HttpError::forbidden(message.to_owned()))
+        } else {
+            Ok(NoUser)
         })
     }
 }

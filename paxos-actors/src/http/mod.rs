@@ -287,9 +287,10 @@ impl Server {
     /// The URL of the server. If it listens on all interfaces, the URL contains `host`.
     pub(crate) fn url(&self, host: &str) -> String {
         let scheme = if self.is_local() { "http" } else { "https" };
-        match self.address.ip().is_unspecified() {
-            true => format!("{scheme}://{host}:{}", self.address.port()),
-            false => format!("{scheme}://{}", self.address),
+        if self.address.ip().is_unspecified() {
+            format!("{scheme}://{host}:{}", self.address.port())
+        } else {
+            format!("{scheme}://{}", self.address)
         }
     }
 

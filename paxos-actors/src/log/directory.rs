@@ -419,10 +419,7 @@ pub(super) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
         let is_link = fs::symlink_metadata(path).is_ok_and(|found| !found.is_file());
         if is_link { io::Error::other(NOT_REGULAR) } else { error }
     })?;
-    match file.metadata()?.is_file() {
-        true => Ok(file),
-        false => Err(io::Error::other(NOT_REGULAR)),
-    }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other(NOT_REGULAR)) }
 }
 
 /// The error for a symbolic link, a named pipe or another special file.

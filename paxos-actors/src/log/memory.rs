@@ -167,9 +167,10 @@ impl MemoryDisk {
     }
 
     fn check_space(&self, operation: DiskOperation, name: &str) -> Result<(), DiskError> {
-        match self.faults.no_space {
-            true => Err(error(operation, name, io::ErrorKind::StorageFull)),
-            false => Ok(()),
+        if self.faults.no_space {
+            Err(error(operation, name, io::ErrorKind::StorageFull))
+        } else {
+            Ok(())
         }
     }
 

@@ -90,9 +90,10 @@ impl Staging {
         let mut moves = Vec::new();
         for entry in fs::read_dir(self.path.join(below))? {
             let name = below.join(entry?.file_name());
-            match self.path.join(&name).is_dir() && self.folder.join(&name).is_dir() {
-                true => moves.extend(self.moves(&name)?),
-                false => moves.push(name),
+            if self.path.join(&name).is_dir() && self.folder.join(&name).is_dir() {
+                moves.extend(self.moves(&name)?);
+            } else {
+                moves.push(name);
             }
         }
         Ok(moves)

@@ -239,10 +239,12 @@ impl Log {
             Preparation::NoSpace => self.full = true,
             Preparation::Nothing | Preparation::Running => {}
         }
-        match self.full {
-            true if self.end > self.capacity / 4 * 3 => DiskSpace::Full,
-            true => DiskSpace::Short,
-            false => DiskSpace::Enough,
+        if !self.full {
+            DiskSpace::Enough
+        } else if self.end > self.capacity / 4 * 3 {
+            DiskSpace::Full
+        } else {
+            DiskSpace::Short
         }
     }
 
@@ -506,9 +508,10 @@ impl Log {
             _ => false,
         };
         let is_next_there = self.disk.preparation() == Preparation::Ended;
-        match is_next_there || !records.iter().any(has_value) {
-            true => self.capacity,
-            false => self.capacity - self.capacity / RESERVE_ONE_IN,
+        if is_next_there || !records.iter().any(has_value) {
+            self.capacity
+        } else {
+            self.capacity - self.capacity / RESERVE_ONE_IN
         }
     }
 

@@ -196,9 +196,10 @@ impl LostDirectory {
     /// Invariant: the identity moves first, so no node starts on the rest after a crash.
     fn move_to(&self, folder: &Path) -> Result<(), DiskError> {
         let unfinished = self.path.join(UNFINISHED);
-        let mut aside = match unfinished.exists() {
-            true => Directory::new(&unfinished),
-            false => Directory::create(&unfinished)?,
+        let mut aside = if unfinished.exists() {
+            Directory::new(&unfinished)
+        } else {
+            Directory::create(&unfinished)?
         };
         for name in &self.remains {
             let from = self.path.join(name);

@@ -165,9 +165,10 @@ impl LogReplay {
         let next = self.next_slot();
         self.commit_in = COMMIT_BYTES.max(head.len());
         let database = database_of(&mut *self.replica).usable()?;
-        match database.commit_unsynced(next, &mark_of(self.cluster, &head))? {
-            true => Ok(head),
-            false => Err(io::ErrorKind::StorageFull.into()),
+        if database.commit_unsynced(next, &mark_of(self.cluster, &head))? {
+            Ok(head)
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
         }
     }
 }

@@ -81,9 +81,10 @@ impl ChosenLog {
     /// keeps the log after that snapshot.
     pub(crate) fn read_segments(&self, read: ReadSegments) {
         self.hold(read.reader, read.first);
-        match read.first < self.retained.first() {
-            true => (read.answer)(Some(Vec::new())),
-            false => self.disk.do_send(read),
+        if read.first < self.retained.first() {
+            (read.answer)(Some(Vec::new()));
+        } else {
+            self.disk.do_send(read);
         }
     }
 

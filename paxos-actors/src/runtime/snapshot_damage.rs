@@ -31,9 +31,10 @@ impl SnapshotDamage {
 
     pub(crate) fn finding(&self) -> Option<(Symptom, String)> {
         let file = self.file.lock().clone()?;
-        let state = match self.needs_repair() {
-            true => "is damaged: keep the node running until it has saved a new one",
-            false => "was damaged, and it has saved a new one: check its disk, then restart it",
+        let state = if self.needs_repair() {
+            "is damaged: keep the node running until it has saved a new one"
+        } else {
+            "was damaged, and it has saved a new one: check its disk, then restart it"
         };
         Some((Symptom::SnapshotDamaged, format!("its snapshot {} {state}", file.display())))
     }

@@ -428,9 +428,10 @@ impl Applier {
             batches.extend(self.perform_one(effect)?);
         }
         for effect in effects {
-            match self.held.is_empty() && !self.lacks_space() {
-                true => batches.extend(self.perform_one(effect)?),
-                false => self.hold([effect]),
+            if self.held.is_empty() && !self.lacks_space() {
+                batches.extend(self.perform_one(effect)?);
+            } else {
+                self.hold([effect]);
             }
         }
         if self.replica.key_limits() != key_limits {
@@ -474,11 +475,10 @@ impl Applier {
     fn watch_database(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
         let Some(committer) = &mut self.committer else { return Ok(()) };
         committer.watch_space(&mut *self.replica, &self.router)?;
-        match self.held.is_empty() {
-            true => self.save_if_due(),
-            false => {
-                self.monitored(|applier| applier.on_input(ApplyInput::Effects(Vec::new()), context))
-            }
+        if self.held.is_empty() {
+            self.save_if_due()
+        } else {
+            self.monitored(|applier| applier.on_input(ApplyInput::Effects(Vec::new()), context))
         }
     }
 
@@ -581,10 +581,7 @@ impl Applier {
 
     fn answer_ready(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
         let ready = self.take_ready();
-        match ready.is_empty() {
-            true => Ok(()),
-            false => self.answer_all(ready, context),
-        }
+        if ready.is_empty() { Ok(()) } else { self.answer_all(ready, context) }
     }
 
     /// Takes the waiting queries whose slots are applied.

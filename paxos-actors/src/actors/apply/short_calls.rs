@@ -175,9 +175,10 @@ impl Applier {
             return Ok(false);
         };
         self.router.load.applying.fetch_sub(group.size(), Ordering::Relaxed);
-        match group.next > next {
-            true => self.waiting.entry(group.next).or_default().push(group),
-            false => self.answer(&group)?,
+        if group.next > next {
+            self.waiting.entry(group.next).or_default().push(group)
+        } else {
+            self.answer(&group)?
         }
         Ok(true)
     }

@@ -42,10 +42,7 @@ pub(super) struct CommandQueue {
 
 impl CommandQueue {
     fn queue_for(&mut self, pending: &Pending) -> &mut FairQueue {
-        match pending.is_large_command() {
-            true => &mut self.large,
-            false => &mut self.small,
-        }
+        if pending.is_large_command() { &mut self.large } else { &mut self.small }
     }
 
     /// Adds a command.
@@ -78,12 +75,11 @@ impl CommandQueue {
 
     /// A batch was applied, this long after it was proposed.
     pub(super) fn applied(&mut self, now: Time, large: bool, took: Duration) {
-        match large {
-            true => {
-                self.paused_until = now.after((took * PAUSE_FACTOR).min(PAUSE_MAX));
-                self.record_large_commit(took);
-            }
-            false => self.small_until = now.after(SMALL_GAP),
+        if large {
+            self.paused_until = now.after((took * PAUSE_FACTOR).min(PAUSE_MAX));
+            self.record_large_commit(took);
+        } else {
+            self.small_until = now.after(SMALL_GAP);
         }
     }
 

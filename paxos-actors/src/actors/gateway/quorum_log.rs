@@ -69,9 +69,10 @@ impl QuorumLog {
             None => format!("no connection to node {} yet", peer.0),
         });
         let reasons: Vec<_> = reasons.collect();
-        let reasons = match reasons.is_empty() {
-            true => "the other nodes do not answer".to_owned(),
-            false => reasons.join("; "),
+        let reasons = if reasons.is_empty() {
+            "the other nodes do not answer".to_owned()
+        } else {
+            reasons.join("; ")
         };
         Some(format!("{reach}: {reasons}"))
     }

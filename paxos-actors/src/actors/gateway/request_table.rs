@@ -571,9 +571,10 @@ impl RequestTable {
     /// otherwise they stay queued for a relay.
     fn start_transfers(&mut self, now: Time, leader: NodeId) {
         let is_complete = |pending: &Pending| transfers::is_complete(pending, leader);
-        let requests = match leader == self.me {
-            true => self.queues.remove_queries(transfers::is_transfer),
-            false => self.queues.remove_queries(is_complete),
+        let requests = if leader == self.me {
+            self.queues.remove_queries(transfers::is_transfer)
+        } else {
+            self.queues.remove_queries(is_complete)
         };
         for pending in requests {
             match pending.call {
@@ -639,9 +640,10 @@ impl RequestTable {
 
     /// Requests a read index from the roles of this node, or from the leader's gateway.
     fn request_confirmation(&mut self, ticket: u64, level: ReadLevel, leader: NodeId) {
-        self.actions.push(match leader == self.me {
-            true => GatewayAction::Send(LocalMessage::Read { ticket, level }),
-            false => GatewayAction::Relay(leader, reads::index_request(self.me, ticket, level)),
+        self.actions.push(if leader == self.me {
+            GatewayAction::Send(LocalMessage::Read { ticket, level })
+        } else {
+            GatewayAction::Relay(leader, reads::index_request(self.me, ticket, level))
         });
     }
 

@@ -77,9 +77,10 @@ impl Queue {
         self.lease = job.lease.or(self.lease);
         self.forks = job.forks.take().or(self.forks.take());
         self.backups = job.backups.take().or(self.backups.take());
-        match job.retry {
-            true => self.look_for_space(),
-            false => self.jobs.push_back(job),
+        if job.retry {
+            self.look_for_space();
+        } else {
+            self.jobs.push_back(job);
         }
     }
 

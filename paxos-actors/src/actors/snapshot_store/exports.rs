@@ -64,11 +64,10 @@ impl SnapshotStore {
         let _in_use = gate.enter();
         let Some((end, head, view)) = exports.lock().view.take() else { return Ok(()) };
         let is_export = exports.lock().running == Some(ViewUse::Export);
-        let done = match is_export {
-            true => self.save_view(folder, end, &head, view),
-            false => {
-                export(&router, None, end, view, &mut io::sink()).map_err(SnapshotError::Export)
-            }
+        let done = if is_export {
+            self.save_view(folder, end, &head, view)
+        } else {
+            export(&router, None, end, view, &mut io::sink()).map_err(SnapshotError::Export)
         };
         match done {
             Err(SnapshotError::Export(_)) if gate.is_closing() => return Ok(()),
@@ -141,9 +140,10 @@ fn export(
 ) -> io::Result<()> {
     let mut refusal = None;
     let check = || {
-        let checked = match router.view_gate.is_closing() {
-            true => Err(ErrorKind::ConnectionAborted.into()),
-            false => check(router, written_beside),
+        let checked = if router.view_gate.is_closing() {
+            Err(ErrorKind::ConnectionAborted.into())
+        } else {
+            check(router, written_beside)
         };
         checked.inspect_err(|error| refusal = Some(error.kind()))
     };
@@ -162,9 +162,10 @@ fn check(router: &Router, written_beside: Option<&DatabaseFolder>) -> io::Result
     if router.load.stopping.load(Ordering::Relaxed) {
         return Err(io::Error::other("the node stops"));
     }
-    match written_beside.is_none_or(DatabaseFolder::has_space) {
-        true => Ok(()),
-        false => Err(ErrorKind::StorageFull.into()),
+    if written_beside.is_none_or(DatabaseFolder::has_space) {
+        Ok(())
+    } else {
+        Err(ErrorKind::StorageFull.into())
     }
 }
 

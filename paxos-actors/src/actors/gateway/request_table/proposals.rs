@@ -70,9 +70,10 @@ impl ProposalBuilder {
             .map_or(Ok(()), |accepted| accepted.check(command, self.service_version))
             .and_then(|()| (self.check_command)(command, self.service_version))
             .map_err(Refused::Rejected)?;
-        match self.adds_data.is_some_and(|adds_data| adds_data(command)) {
-            true => Err(Refused::NoSpace),
-            false => Ok(()),
+        if self.adds_data.is_some_and(|adds_data| adds_data(command)) {
+            Err(Refused::NoSpace)
+        } else {
+            Ok(())
         }
     }
 
@@ -113,9 +114,12 @@ impl ProposalBuilder {
         origin: Origin,
         rejected: &mut Vec<(Pending, Refused)>,
     ) -> Option<(Proposal, Vec<Option<Pending>>)> {
-        let bytes_max = |next: &Pending| match growth > 1 && next.is_large_command() {
-            true => self.batch_bytes.saturating_mul(growth).min(COMMAND_MAX),
-            false => self.batch_bytes,
+        let bytes_max = |next: &Pending| {
+            if growth > 1 && next.is_large_command() {
+                self.batch_bytes.saturating_mul(growth).min(COMMAND_MAX)
+            } else {
+                self.batch_bytes
+            }
         };
         let mut size = BatchSize::default();
         let fits = |next: &Pending| {

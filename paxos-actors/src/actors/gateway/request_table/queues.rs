@@ -22,9 +22,10 @@ pub(super) struct RequestQueues {
 impl RequestQueues {
     /// Adds a request that has just arrived.
     pub(super) fn admit(&mut self, now: Time, pending: Pending) {
-        match self.pacer.on_request(now, &pending) {
-            true => self.pacer.hold(pending),
-            false => self.push(pending),
+        if self.pacer.on_request(now, &pending) {
+            self.pacer.hold(pending);
+        } else {
+            self.push(pending);
         }
     }
 
@@ -42,20 +43,24 @@ impl RequestQueues {
 
     /// Adds a request at the end of its queue.
     pub(super) fn push(&mut self, pending: Pending) {
-        match pending.call.is_logged() {
-            true if pending.needs_guard() => self.changes.push_back(pending),
-            true => self.commands.push_back(pending),
-            false => self.queries.push_back(pending),
+        if !pending.call.is_logged() {
+            self.queries.push_back(pending);
+        } else if pending.needs_guard() {
+            self.changes.push_back(pending);
+        } else {
+            self.commands.push_back(pending);
         }
     }
 
     /// Returns requests to the front of their queues. They keep their order.
     pub(super) fn requeue(&mut self, requests: Vec<Pending>) {
         for pending in requests.into_iter().rev() {
-            match pending.call.is_logged() {
-                true if pending.needs_guard() => self.changes.push_front(pending),
-                true => self.commands.push_front(pending),
-                false => self.queries.push_front(pending),
+            if !pending.call.is_logged() {
+                self.queries.push_front(pending);
+            } else if pending.needs_guard() {
+                self.changes.push_front(pending);
+            } else {
+                self.commands.push_front(pending);
             }
         }
     }
