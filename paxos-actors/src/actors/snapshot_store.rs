@@ -382,7 +382,9 @@ impl Handler<SnapshotInput> for SnapshotStoreActor {
         if matches!(job, SnapshotInput::Shutdown) {
             return context.stop();
         }
-        if let Some(exports) = self.router.exports.as_ref().filter(|_| is_read(&job)) {
+        if let Some(exports) = &self.router.exports
+            && is_read(&job)
+        {
             exports.lock().served_at = Some(self.router.clock.now());
             if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
                 && snapshot.is_unexported()

@@ -88,7 +88,9 @@ impl UpkeepActor {
 
     fn measure(&mut self, next_in: Duration) {
         self.measure_at = self.router.clock.now().after(next_in);
-        if let Some(peers) = self.router.peers.get().filter(|_| !self.router.clock.is_paused()) {
+        if let Some(peers) = self.router.peers.get()
+            && !self.router.clock.is_paused()
+        {
             self.input(UpkeepInput::Measured(peers.links.measure()));
             self.gateway.do_send(LinksMeasured(self.paths.take()));
             self.repeat_members();

@@ -191,7 +191,9 @@ impl State {
             snapshot_schedule.add(slot, value, replica.configurations());
             snapshot_schedule.align(replica.log_bytes());
             divergence.on_applied(replica.log_digest());
-            if let Some(committer) = committer.as_mut().filter(|_| !is_full) {
+            if let Some(committer) = committer.as_mut()
+                && !is_full
+            {
                 is_full = !committer.commit_if_wanted(&mut *replica)?;
             }
         }

@@ -111,9 +111,9 @@ fn decode_json<T: DeserializeOwned>(
         unknown.get_or_insert_with(|| unknown_field(&path));
     });
     let value = value.and_then(|value| parser.end().map(|()| value));
-    let why = match (value, unknown.filter(|_| is_strict)) {
-        (Ok(value), None) => return Ok(value),
-        (Ok(_), Some(why)) => why,
+    let why = match (value, unknown) {
+        (Ok(_), Some(why)) if is_strict => why,
+        (Ok(value), _) => return Ok(value),
         (Err(error), _) => error.to_string(),
     };
     // The tree is slower. It accepts further forms, and its errors name the field.

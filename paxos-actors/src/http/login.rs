@@ -73,8 +73,9 @@ impl<'a> HttpLogin<'a> {
 
     fn value_of(&self, name: &str) -> Option<&'a str> {
         let mut values = self.request.headers().get_all(name);
+        let first = values.next()?;
         let value =
-            str::from_utf8(values.next()?.as_bytes()).ok().filter(|_| values.next().is_none());
+            if values.next().is_none() { str::from_utf8(first.as_bytes()).ok() } else { None };
         if value.is_none() {
             self.refusal.set(Some(HttpError::invalid(format!("{name} needs one value in UTF-8"))));
         }

@@ -70,7 +70,10 @@ impl Proxy {
             return Some(HttpResponse::PermanentRedirect().insert_header(location).finish());
         }
         let rest = request.uri().path_and_query()?.as_str().strip_prefix(prefix)?;
-        let uri: Uri = rest.parse().ok().filter(|_| rest.starts_with('/'))?;
+        if !rest.starts_with('/') {
+            return None;
+        }
+        let uri: Uri = rest.parse().ok()?;
         request.match_info_mut().get_mut().update(&uri);
         request.head_mut().uri = uri;
         None

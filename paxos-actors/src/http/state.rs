@@ -118,7 +118,7 @@ pub(super) async fn run_upkeep(server: Weak<ServerState>) {
         }
         let error = server.probe(Severity::Unready).await.err();
         failed_rounds = if error.is_some() { failed_rounds + 1 } else { 0 };
-        let cut_off = error.filter(|_| failed_rounds >= CUT_OFF_ROUNDS);
+        let cut_off = if failed_rounds >= CUT_OFF_ROUNDS { error } else { None };
         // Each notification wakes all streams.
         if *server.cut_off.borrow() != cut_off {
             server.cut_off.send_replace(cut_off);

@@ -156,7 +156,10 @@ impl Directory {
         let is_needed = name == IDENTITY
             || segment::number(name).is_some()
             || snapshot_file::end_of(name).is_some();
-        let Some(own) = self.own.as_ref().filter(|_| is_needed) else { return Ok(()) };
+        if !is_needed {
+            return Ok(());
+        }
+        let Some(own) = &self.own else { return Ok(()) };
         let path = self.join(name);
         own.add_with_size(&path).map_err(|source| DiskError::new(DiskOperation::Read, path, source))
     }
@@ -198,7 +201,7 @@ impl Disk for Directory {
         let builder = thread::Builder::new().name("log-prepare".to_owned());
         let (sender, pauses) = channel();
         // The first file is needed soon, and nothing else uses the disk yet.
-        let sender = Some(sender).filter(|_| self.written > 0);
+        let sender = (self.written > 0).then_some(sender);
         let has_large_writes = self.written > self.writes * LARGE_WRITE;
         self.prepared_size = size;
         self.written = 0;
@@ -311,7 +314,9 @@ impl Disk for Directory {
         }
         let written = self.file(name, DiskOperation::Write)?.write_all_at(bytes, offset);
         written.map_err(|source| DiskError::new(DiskOperation::Write, self.join(name), source))?;
-        if let Some(own) = self.own.as_ref().filter(|_| segment::number(name).is_some()) {
+        if let Some(own) = &self.own
+            && segment::number(name).is_some()
+        {
             own.note_frame(&self.join(name), offset, bytes);
         }
         Ok(())

@@ -198,7 +198,9 @@ impl MemoryDisk {
     /// Completes a preparation, which includes a sync.
     fn complete_preparation(&mut self, name: &str) -> Result<(), DiskError> {
         let id = self.id(DiskOperation::Prepare, name)?;
-        if let Some(content) = self.files.get_mut(&id).filter(|_| !self.faults.lying_sync) {
+        if let Some(content) = self.files.get_mut(&id)
+            && !self.faults.lying_sync
+        {
             content.dirty.clear();
             content.unsynced.clear();
         }

@@ -15,7 +15,9 @@ pub(super) struct ReadCheck {
 
 impl ReadCheck {
     pub(super) fn add(&mut self, cluster: ClusterId, of: &Manifest, offset: u64, chunk: &[u8]) {
-        if let Some((header, state)) = chunk.split_at_checked(HEADER).filter(|_| offset == 0) {
+        if let Some((header, state)) = chunk.split_at_checked(HEADER)
+            && offset == 0
+        {
             *self = ReadCheck {
                 snapshot: Some(of.clone()),
                 offset: chunk.len() as u64,

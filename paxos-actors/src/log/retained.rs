@@ -252,8 +252,8 @@ impl RetainedLog {
     /// The first segment that can have a record of this slot, if the slot can be read.
     pub(super) fn find(&self, slot: Slot) -> Option<u32> {
         let index = self.0.lock();
-        let found = index.segments.iter().find(|(_, segment)| segment.end > slot);
-        found.filter(|_| slot >= index.first).map(|(number, _)| *number)
+        let (number, _) = index.segments.iter().find(|(_, segment)| segment.end > slot)?;
+        (slot >= index.first).then_some(*number)
     }
 
     pub(super) fn file(&self, number: u32) -> Option<SegmentFile> {

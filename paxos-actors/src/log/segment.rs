@@ -35,7 +35,7 @@ pub(super) fn name(number: u32) -> String {
 pub(super) fn number(name: &str) -> Option<u32> {
     let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
     let valid = digits.len() == 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| valid)
+    if valid { digits.parse().ok() } else { None }
 }
 
 /// The file name of a released segment that is kept for reuse. No other file ever gets this name,

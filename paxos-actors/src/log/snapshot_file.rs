@@ -138,7 +138,7 @@ pub(crate) fn name_of(end: Slot) -> String {
 pub(crate) fn end_of(name: &str) -> Option<Slot> {
     let digits = name.strip_prefix("snapshot-")?.strip_suffix(".snap")?;
     let valid = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| valid).map(Slot)
+    if valid { digits.parse().ok().map(Slot) } else { None }
 }
 
 pub(super) fn crc_of(header: &[u8]) -> u32 {

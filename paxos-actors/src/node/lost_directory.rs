@@ -76,13 +76,13 @@ impl LostDirectory {
     /// Notes durably that the node is about to ask for this life.
     pub(super) fn note_request(&self, life: Option<Life>) -> Result<(), StartError> {
         let mut directory = Directory::new(&self.path);
-        let noted = match life.filter(|_| self.life.is_some()) {
-            Some(life) => {
+        let noted = match life {
+            Some(life) if self.life.is_some() => {
                 let text = serde_json::to_vec(&life).expect("a life is a number");
                 replace_file(&mut directory, NEXT_REQUEST, REQUEST, &text)
             }
-            None if self.path.join(REQUEST).exists() => directory.remove(REQUEST),
-            None => Ok(()),
+            _ if self.path.join(REQUEST).exists() => directory.remove(REQUEST),
+            _ => Ok(()),
         };
         Ok(noted.map_err(OpenError::Disk)?)
     }

@@ -181,7 +181,7 @@ impl StoppedNode {
             // The record that a slot is chosen is not synced. A sole acceptor needs none.
             let quorums = &replay.replica.configurations().at(slot).quorums;
             let is_alone = quorums.acceptors().eq([self.identity.node]);
-            let vote = || log.accepted.get(&slot).filter(|_| is_alone).cloned();
+            let vote = || if is_alone { log.accepted.get(&slot).cloned() } else { None };
             match chosen.remove(&slot).or_else(vote) {
                 Some((_, value)) if slot < end && self.forks.replays(slot) => {
                     replay.apply(&value)?

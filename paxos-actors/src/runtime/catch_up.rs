@@ -89,12 +89,12 @@ impl CatchUpMeter {
 
     fn note(&mut self, now: Time, step: Step, total: u64, left: u64) {
         let sample = (now, left);
-        self.samples =
-            Some(match self.samples.filter(|_| (self.step, self.total) == (step, total)) {
-                None => [sample; 3],
-                Some([_, next, _]) if now.since(next.0) >= RATE_INTERVAL => [next, sample, sample],
-                Some([start, next, _]) => [start, next, sample],
-            });
+        let earlier = if self.step == step && self.total == total { self.samples } else { None };
+        self.samples = Some(match earlier {
+            None => [sample; 3],
+            Some([_, next, _]) if now.since(next.0) >= RATE_INTERVAL => [next, sample, sample],
+            Some([start, next, _]) => [start, next, sample],
+        });
         self.step = step;
         self.total = total;
     }

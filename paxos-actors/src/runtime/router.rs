@@ -333,7 +333,8 @@ impl Router {
 
     fn state_with_room(&self) -> Option<&StateActors> {
         let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
-        self.state.as_ref().filter(|_| !is_behind && !self.upkeep.status().is_blocked)
+        let state = self.state.as_ref()?;
+        (!is_behind && !self.upkeep.status().is_blocked).then_some(state)
     }
 
     /// Sends an input to the snapshot store.

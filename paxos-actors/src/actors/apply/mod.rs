@@ -348,7 +348,9 @@ impl Applier {
     fn report_keys(&mut self) {
         let usage = self.replica.key_usage();
         let now = self.router.clock.now();
-        if let Some(warning) = usage.warning().filter(|_| now >= self.key_warning_at) {
+        if now >= self.key_warning_at
+            && let Some(warning) = usage.warning()
+        {
             self.key_warning_at = now.after(KEY_WARNING_INTERVAL);
             tracing::warn!("{warning}: `keys set` changes the limits");
         }

@@ -184,7 +184,7 @@ impl GatewayActor {
     fn update_request_table(&mut self, now: Time) {
         self.request_table.set_log_capacity(now, self.router.cluster_capacity());
         let is_short = self.router.load.is_database(DiskSpace::Short);
-        self.request_table.refuse_additions(self.adds_data.filter(|_| is_short));
+        self.request_table.refuse_additions(if is_short { self.adds_data } else { None });
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
         }

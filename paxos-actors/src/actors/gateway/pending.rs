@@ -85,8 +85,8 @@ impl Pending {
 
     /// The node that asks for its rejoin. Like the request of an admin, this is never relayed.
     pub(super) fn rejoining_node(&self) -> Option<NodeId> {
-        Reconfigure::rejoining_node(&self.identity)
-            .filter(|_| self.needs_guard() && !self.is_from_peer())
+        let node = Reconfigure::rejoining_node(&self.identity)?;
+        (self.needs_guard() && !self.is_from_peer()).then_some(node)
     }
 
     /// Whether the gateway of another node has relayed the request.

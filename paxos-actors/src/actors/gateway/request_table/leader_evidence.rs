@@ -90,6 +90,6 @@ impl LeaderEvidence {
     }
 
     fn recent_heartbeat(&self, node: NodeId) -> Option<&Heartbeat> {
-        self.heartbeats.get(&node).filter(|_| self.reached.contains(&node))
+        if self.reached.contains(&node) { self.heartbeats.get(&node) } else { None }
     }
 }

@@ -15,7 +15,9 @@ impl RequestTable {
         self.relays.set_delays(answer_time, leader.relay_lag);
         self.leader.set_network(answer_time, minority);
         // On a slow link, the answers of the leader wait behind large relays.
-        if let Some(node) = self.leader.node().filter(|_| leader.carries_relays) {
+        if let Some(node) = self.leader.node()
+            && leader.carries_relays
+        {
             self.leader.on_response(now, node);
         }
     }
