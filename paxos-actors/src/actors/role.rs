@@ -80,7 +80,9 @@ impl RoleActor {
             }
         }
         self.router.dispatch(sends);
-        for_upkeep.into_iter().for_each(|input| self.router.upkeep.send(input));
+        for input in for_upkeep {
+            self.router.upkeep.send(input);
+        }
         if !writes.is_empty() {
             self.router.log.do_send(LogInput::Persist(writes));
         }

@@ -116,7 +116,9 @@ impl UpkeepActor {
         let mut effects = std::mem::take(&mut self.effects);
         self.upkeep.handle(readings, input, &mut effects);
         self.publish();
-        effects.drain(..).for_each(|effect| self.perform(effect));
+        for effect in effects.drain(..) {
+            self.perform(effect);
+        }
         self.effects = effects;
     }
 

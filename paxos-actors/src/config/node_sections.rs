@@ -22,7 +22,9 @@ impl ClusterFile {
     ) -> Result<(), ClusterFileError> {
         check_new_address(path, address)?;
         edit(path, |nodes| {
-            outdated.iter().for_each(|node| remove(nodes, *node));
+            for node in outdated {
+                remove(nodes, *node);
+            }
             add(nodes, node, address);
         })
     }

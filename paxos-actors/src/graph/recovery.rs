@@ -277,7 +277,11 @@ fn retention(
     let mut retention = Retention::new(config.cluster.snapshots.keep);
     retention.set_files(snapshots.stored());
     let first = learner.chosen(Slot::FIRST).next().map_or(next, |(slot, _)| slot.min(next));
-    [first, next].into_iter().filter(|end| *end > Slot::FIRST).for_each(|end| retention.add(end));
+    for end in [first, next] {
+        if end > Slot::FIRST {
+            retention.add(end);
+        }
+    }
     retention
 }
 

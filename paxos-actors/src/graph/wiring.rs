@@ -199,7 +199,9 @@ impl Graph {
             mailbox.run(RoleActor::new(kind, role, router.clone()));
         }
         router.update_exports();
-        first_messages.into_iter().for_each(|message| router.send_local(message));
+        for message in first_messages {
+            router.send_local(message);
+        }
         mailboxes.log.run(log);
         mailboxes.gateway.run(gateway);
         mailboxes.upkeep.run(upkeep);

@@ -241,8 +241,12 @@ impl Server {
         let description = web::Data::new(Description::new(&description, public_url));
         let app = move || {
             let add = |config: &mut web::ServiceConfig| {
-                routes.iter().for_each(|routes| (routes.add)(config));
-                route_closures.iter().for_each(|route| (route.add)(config));
+                for routes in &routes {
+                    (routes.add)(config);
+                }
+                for route in &route_closures {
+                    (route.add)(config);
+                }
             };
             App::new()
                 .app_data(data.clone())

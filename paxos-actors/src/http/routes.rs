@@ -97,7 +97,9 @@ impl ServiceCalls {
         if self.has_generic_routes {
             description.merge(GenericPaths::openapi());
         }
-        added.iter().for_each(|routes| description.merge((routes.openapi)()));
+        for routes in added {
+            description.merge((routes.openapi)());
+        }
         description.info = Info::new(self.name.to_owned(), self.version.to_string());
         description
     }

@@ -191,7 +191,9 @@ impl SegmentCursor {
 
     fn add_frame(&mut self, checksum: &Checksum, bytes: &[u8]) -> Result<(), FrameError> {
         let (_, body) = frame::parse_start(checksum, self.segment, bytes, self.offset)?;
-        frame::decode(body)?.into_iter().for_each(|record| self.add(record));
+        for record in frame::decode(body)? {
+            self.add(record);
+        }
         self.offset += HEADER + body.len();
         Ok(())
     }
@@ -216,7 +218,9 @@ impl SegmentCursor {
 
     fn take_chosen(&mut self) -> Option<(Ballot, Value)> {
         let mut recovered = Recovered::default();
-        self.ahead.get(&self.next)?.iter().for_each(|record| recovered.absorb(record.clone()));
+        for record in self.ahead.get(&self.next)? {
+            recovered.absorb(record.clone());
+        }
         let chosen = recovered.chosen(self.next).remove(&self.next)?;
         self.skip_to(self.next.next());
         Some(chosen)

@@ -165,7 +165,9 @@ impl Directory {
     }
 
     fn forget(&self, name: &str) {
-        self.own.iter().for_each(|own| own.forget(&self.join(name)));
+        if let Some(own) = &self.own {
+            own.forget(&self.join(name));
+        }
     }
 
     fn finish_preparing(&mut self) -> Option<(String, Result<File, DiskError>)> {

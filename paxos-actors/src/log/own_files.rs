@@ -118,7 +118,9 @@ impl OwnFiles {
         // The log must not wait for the lock while this thread waits for the disk.
         let mut locked = self.lock();
         let files = locked.clone();
-        locked.values_mut().for_each(|file| file.checked_frame = file.last_frame);
+        for file in locked.values_mut() {
+            file.checked_frame = file.last_frame;
+        }
         drop(locked);
         // A start reads only the newest snapshot.
         let newest = files.keys().filter_map(|path| snapshot_end(path)).max();

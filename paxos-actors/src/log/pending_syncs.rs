@@ -27,7 +27,9 @@ impl PendingSyncs {
     /// pause of the whole process.
     pub(crate) fn advance(&self, step: Duration) -> Duration {
         let mut pending = self.lock();
-        pending.values_mut().for_each(|lasted| *lasted += step);
+        for lasted in pending.values_mut() {
+            *lasted += step;
+        }
         pending.values().next().copied().unwrap_or_default()
     }
 

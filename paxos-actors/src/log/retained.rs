@@ -131,7 +131,9 @@ impl RetainedLog {
     /// Call it about once a second. Returns whether a release could have work without an append.
     pub fn pass_time(&self, elapsed: Duration) -> bool {
         let mut index = self.0.lock();
-        index.holds.values_mut().for_each(|hold| hold.age += elapsed);
+        for hold in index.holds.values_mut() {
+            hold.age += elapsed;
+        }
         index.holds.retain(|_, hold| hold.age < HOLD_TIME);
         index.is_review_due = index.first < index.trimmed || index.released().next().is_some();
         index.is_review_due
@@ -177,7 +179,9 @@ impl RetainedLog {
         }
         index.first = index.first.max(Slot::FIRST);
         let log = RetainedLog(Arc::new(Mutex::new(index)));
-        extents.range(first_of_log..).for_each(|(number, extent)| log.on_written(*number, *extent));
+        for (number, extent) in extents.range(first_of_log..) {
+            log.on_written(*number, *extent);
+        }
         log
     }
 

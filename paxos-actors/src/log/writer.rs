@@ -486,7 +486,9 @@ impl Log {
             left = Some(self.segment);
             self.roll()?;
         }
-        records.iter().for_each(|record| apply_to_head(&mut self.state, record));
+        for record in records {
+            apply_to_head(&mut self.state, record);
+        }
         self.group += 1;
         let header = Header { group: self.group, mark: self.synced, first: self.first };
         frame::finish(&mut self.buffer, &self.checksum, self.segment, self.end, header);

@@ -29,7 +29,9 @@ pub(crate) struct Forks {
 
 impl Forks {
     pub(crate) fn new(me: NodeId, check: ForkCheck, log: Recipient<StoreForks>) -> Self {
-        check.forks().for_each(raise_alarm);
+        for fork in check.forks() {
+            raise_alarm(fork);
+        }
         let exists = AtomicBool::new(check.forks().next().is_some());
         Forks { me, check: Mutex::new(check), exists, log }
     }
@@ -103,7 +105,9 @@ impl Forks {
         let result = call(&mut check);
         if check.take_changed() {
             let forks: Vec<_> = check.forks().copied().collect();
-            forks.iter().for_each(raise_alarm);
+            for fork in &forks {
+                raise_alarm(fork);
+            }
             self.exists.store(!forks.is_empty(), Ordering::Relaxed);
             self.log.do_send(StoreForks(forks));
         }

@@ -254,9 +254,9 @@ impl Router {
     /// Sends an input to every role.
     pub(crate) fn send_to_roles(&self, input: ExtendedInput) {
         let input = Arc::new(input);
-        self.extended_roles
-            .values()
-            .for_each(|role| role.do_send(ExtendedRoleInput(input.clone())));
+        for role in self.extended_roles.values() {
+            role.do_send(ExtendedRoleInput(input.clone()));
+        }
     }
 
     /// Passes messages of another node to the roles. If the mailbox of a role is full, its messages
@@ -404,7 +404,9 @@ impl Router {
         self.load.stopping.store(true, Ordering::Relaxed);
         self.gateway.do_send(GatewayInput::Shutdown);
         self.upkeep.mailbox.do_send(ForUpkeep::Shutdown);
-        self.roles.values().for_each(|role| role.do_send(RoleInput::Shutdown));
+        for role in self.roles.values() {
+            role.do_send(RoleInput::Shutdown);
+        }
         if let Some(StateActors { apply, snapshot_store, .. }) = &self.state {
             snapshot_store.do_send(SnapshotInput::Shutdown);
             apply.do_send(ApplyInput::Shutdown);

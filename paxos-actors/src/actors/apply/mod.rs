@@ -303,7 +303,9 @@ impl Applier {
         self.router.observe(&NodeStep::Restored { next });
         self.router.forks.on_restored(replica.lineage(), replica.date());
         self.unreported.restored(replica.log_digest());
-        self.pool.iter_mut().for_each(QueryPool::close);
+        if let Some(pool) = &mut self.pool {
+            pool.close();
+        }
         match &mut self.committer {
             Some(committer) => committer.replace(&mut self.replica, replica, &self.router)?,
             None => self.replica = replica,
@@ -323,7 +325,9 @@ impl Applier {
     fn remove_fetched(&self) {
         let passed = snapshot_store::take_applied(&self.fetched, self.replica.next());
         if let Some(committer) = &self.committer {
-            passed.into_keys().for_each(|end| committer.folder.discard(end));
+            for end in passed.into_keys() {
+                committer.folder.discard(end);
+            }
         }
     }
 

@@ -98,7 +98,10 @@ impl QueryPool {
             query,
         });
         if !self.start_threads(state.reader.limits.threads) {
-            return jobs.for_each(|job| self.shared.run(&job));
+            for job in jobs {
+                self.shared.run(&job);
+            }
+            return;
         }
         let mut queue = self.shared.queue.lock();
         for job in jobs {

@@ -96,7 +96,8 @@ mod tests {
                 index.remove(removed as u64, topics);
             }
             let found: BTreeSet<_> = index.watchers_of(&topic).collect();
-            let matches = |topics: &[TopicFilter]| topics.iter().any(|filter| filter.matches(&topic));
+            let matches =
+                |topics: &[TopicFilter]| topics.iter().any(|filter| filter.matches(&topic));
             let expected = watchers.iter().enumerate().filter(|(watcher, topics)| {
                 *watcher != removed && matches(topics)
             });

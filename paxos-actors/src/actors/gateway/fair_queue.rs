@@ -199,7 +199,9 @@ impl FairQueue {
     }
 
     fn assign_turns(&mut self) {
-        std::mem::take(&mut self.arrived).into_iter().for_each(|pending| self.assign_turn(pending));
+        for pending in std::mem::take(&mut self.arrived) {
+            self.assign_turn(pending);
+        }
     }
 
     fn assign_turn(&mut self, pending: Pending) {

@@ -219,7 +219,9 @@ impl GatewayActor {
         let mut clients: Vec<(Arc<Caller>, Vec<ClientResponse>)> = Vec::new();
         let mut peers: Vec<(NodeId, Vec<ClientResponse>)> = Vec::new();
         let commit_times = self.request_table.commit_times();
-        commit_times.into_iter().for_each(|took| self.router.load.add_commit(took));
+        for took in commit_times {
+            self.router.load.add_commit(took);
+        }
         let mut actions = self.request_table.actions().into_iter();
         self.end_turn_later(context);
         while let Some(action) = actions.next() {
@@ -479,7 +481,9 @@ impl Handler<PooledAnswers> for GatewayActor {
     fn handle(&mut self, PooledAnswers(answers): PooledAnswers, context: &mut Context<Self>) {
         let now = self.router.clock.now();
         let answers = std::mem::take(&mut *answers.lock());
-        answers.into_iter().for_each(|answer| self.request_table.answered_by_pool(now, answer));
+        for answer in answers {
+            self.request_table.answered_by_pool(now, answer);
+        }
         self.run_actions_later(context);
     }
 }
@@ -501,7 +505,9 @@ impl Handler<GatewayInput> for GatewayActor {
             GatewayInput::Relayed(from, relay) => self.request_table.relayed(now, from, relay),
             GatewayInput::LinkChanged(peer, up) => self.request_table.link_changed(now, peer, up),
             GatewayInput::Effects(effects) => {
-                effects.into_iter().for_each(|effect| self.on_effect(now, effect, context));
+                for effect in effects {
+                    self.on_effect(now, effect, context);
+                }
             }
             GatewayInput::Applied(batches, next) => {
                 self.next = next;

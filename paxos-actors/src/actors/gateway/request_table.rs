@@ -218,7 +218,9 @@ impl RequestTable {
 
     /// The thread has run its other tasks, and has polled its sockets.
     pub(crate) fn end_turn(&mut self, now: Time) {
-        self.batch_delay.iter_mut().for_each(BatchDelay::end_turn);
+        if let Some(delay) = &mut self.batch_delay {
+            delay.end_turn();
+        }
         self.unsent = Some(now);
     }
 
@@ -273,7 +275,9 @@ impl RequestTable {
             }
             Relay::Responses(responses) => {
                 self.leader.on_response(now, from);
-                responses.into_iter().for_each(|response| self.on_response(now, response));
+                for response in responses {
+                    self.on_response(now, response);
+                }
             }
         }
         self.unsent = Some(now);
@@ -304,7 +308,9 @@ impl RequestTable {
         match effect {
             Effect::Proposed { ticket, slot } => {
                 self.batches.set_slot(ticket, slot);
-                self.probe.iter_mut().for_each(|probe| probe.add_slot(now, ticket, slot));
+                if let Some(probe) = &mut self.probe {
+                    probe.add_slot(now, ticket, slot);
+                }
             }
             Effect::Refuse { ticket, .. } => {
                 // Nothing was logged. The requests wait for a new leader.

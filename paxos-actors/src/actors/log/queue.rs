@@ -208,7 +208,9 @@ impl Queue {
                 Ok(job) => {
                     self.add(job);
                     loop {
-                        jobs.try_iter().for_each(|job| self.add(job));
+                        for job in jobs.try_iter() {
+                            self.add(job);
+                        }
                         let Some(group) = self.next() else { break };
                         self.write(group)?;
                     }
@@ -231,7 +233,10 @@ impl Queue {
 /// Whether this node has learned an empty batch without a vote for it. The guard of membership
 /// changes proposes such batches, and must find out whether the disk of a learner syncs.
 fn is_probe(record: &Record) -> bool {
-    matches!(record, Record::Chosen { value: Some(Value::Commands(batch)), .. } if batch.bytes.is_empty())
+    matches!(
+        record,
+        Record::Chosen { value: Some(Value::Commands(batch)), .. } if batch.bytes.is_empty()
+    )
 }
 
 /// Ignores a full disk. For optional work that can be done later.

@@ -37,7 +37,9 @@ impl RequestQueues {
     /// Moves the requests for sessions whose turn has come to the commands.
     pub(super) fn release_paced(&mut self, now: Time) {
         while let Some(due) = self.pacer.take_due(now) {
-            due.into_iter().for_each(|pending| self.commands.push_back(pending));
+            for pending in due {
+                self.commands.push_back(pending);
+            }
         }
     }
 
