@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos_core::service::batch::COMMAND_MAX;
 use paxos_core::{Slot, Value, payload};
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 /// About the bytes that the encoding adds to a value.
 const VALUE_HEADER: usize = 32;
@@ -43,7 +44,7 @@ pub(crate) struct LogPageFrame {
 }
 
 /// The condition of a continuous backup. Nodes keep the log for it, and show it in their metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct BackupProgress {
@@ -58,11 +59,29 @@ pub struct BackupProgress {
     /// The number of attempts at a new base that have failed in a row.
     pub failed_bases: u64,
     /// The clock of its host, since 1970; `None` before release 0.4.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<Duration>,
     /// The number under which release 0.3.0 has reported the same folder.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
+}
+
+/// JSON omits the absent fields that release 0.3.0 lacks. The binary codec needs every field.
+impl Serialize for BackupProgress {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let BackupProgress { backup, needs, lag, gaps, failed_bases, clock, replaces } = self;
+        let is_short = serializer.is_human_readable() && clock.is_none() && replaces.is_none();
+        let count = if is_short { 5 } else { 7 };
+        let mut fields = serializer.serialize_struct("BackupProgress", count)?;
+        fields.serialize_field("backup", backup)?;
+        fields.serialize_field("needs", needs)?;
+        fields.serialize_field("lag", lag)?;
+        fields.serialize_field("gaps", gaps)?;
+        fields.serialize_field("failed_bases", failed_bases)?;
+        if !is_short {
+            fields.serialize_field("clock", clock)?;
+            fields.serialize_field("replaces", replaces)?;
+        }
+        fields.end()
+    }
 }
 
 /// What a node knows about a continuous backup.
