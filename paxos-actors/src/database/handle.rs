@@ -18,7 +18,7 @@ use super::state_machine::{DiskStateMachine, SyncCallback};
 /// Distinguishes [`StoredState`] from the snapshot of a service in memory.
 const MAGIC: &[u8] = b"on disk\x01";
 
-/// A database and the mark of its last commit.
+/// A database and the applied position of its last commit.
 pub(crate) type Opened = (Box<dyn AnyDatabase>, Option<Vec<u8>>);
 
 /// A reader of encoded queries.
@@ -65,7 +65,7 @@ enum DatabasePlace {
     Nowhere,
     /// `first_number` is the argument of an `on_restore` that has not reached the database yet.
     Node { first_number: Option<u64> },
-    /// The number of commits is the mark.
+    /// The number of commits is the applied position.
     Temporary { folder: TempDir, commits: u64 },
 }
 
@@ -79,11 +79,11 @@ enum StoredState<'a> {
 
 /// The methods of [`DiskStateMachine`] that need none of its types.
 pub(crate) trait AnyDatabase: Any + Send {
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()>;
+    fn commit(&mut self, position: &[u8]) -> io::Result<()>;
     fn view(&self, version: u32) -> io::Result<View>;
     fn import(&mut self, version: u32, from: &mut dyn BufRead) -> io::Result<()>;
     fn on_restore(&mut self, first_number: u64) -> io::Result<()>;
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool>;
+    fn commit_unsynced(&mut self, next: Slot, position: &[u8]) -> io::Result<bool>;
     fn sync(&mut self, done: SyncCallback);
     fn wants_commit(&self) -> bool;
     fn reclaim(&mut self) -> io::Result<()>;
@@ -100,8 +100,8 @@ impl Opener {
     pub(crate) fn new<D: DiskStateMachine>(config: D::Config) -> Self {
         Opener(Arc::new(move |folder, is_outdated| {
             let open = if is_outdated { D::open_outdated } else { D::open };
-            let (database, mark) = open(&config, folder)?;
-            Ok((Box::new(database), mark))
+            let (database, position) = open(&config, folder)?;
+            Ok((Box::new(database), position))
         }))
     }
 
@@ -126,13 +126,13 @@ impl Database {
     /// again.
     ///
     /// # Errors
-    /// If it does not open, or does not return the mark of its last commit.
+    /// If it does not open, or does not return the applied position of its last commit.
     pub fn crash(&mut self) -> io::Result<()> {
         let DatabasePlace::Temporary { folder, commits } = &self.place else { return Ok(()) };
         self.open = None;
-        let (database, mark) = self.opener.open(folder.path(), false)?;
+        let (database, position) = self.opener.open(folder.path(), false)?;
         self.open = Some(database);
-        if mark == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
+        if position == (*commits > 0).then(|| commits.to_le_bytes().to_vec()) {
             Ok(())
         } else {
             Err(io::Error::other("`open` does not return the mark of the last commit"))
@@ -152,8 +152,8 @@ impl Database {
             return Err(io::Error::other("the database belongs to a node"));
         };
         *commits += 1;
-        let mark = commits.to_le_bytes();
-        self.commit(&mark)?;
+        let position = commits.to_le_bytes();
+        self.commit(&position)?;
         let view = self.view(version)?;
         Ok(|| {
             let mut export = Vec::new();
@@ -221,8 +221,8 @@ impl Database {
         self.refusal.take()
     }
 
-    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        self.usable()?.commit(mark)
+    pub(crate) fn commit(&mut self, position: &[u8]) -> io::Result<()> {
+        self.usable()?.commit(position)
     }
 
     pub(crate) fn view(&mut self, version: u32) -> io::Result<View> {
@@ -331,8 +331,8 @@ impl Database {
 }
 
 impl<D: DiskStateMachine> AnyDatabase for D {
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        DiskStateMachine::commit(self, mark)
+    fn commit(&mut self, position: &[u8]) -> io::Result<()> {
+        DiskStateMachine::commit(self, position)
     }
 
     fn view(&self, version: u32) -> io::Result<View> {
@@ -353,8 +353,8 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         DiskStateMachine::on_restore(self, first_number)
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
-        DiskStateMachine::commit_unsynced(self, next, mark)
+    fn commit_unsynced(&mut self, next: Slot, position: &[u8]) -> io::Result<bool> {
+        DiskStateMachine::commit_unsynced(self, next, position)
     }
 
     fn sync(&mut self, done: SyncCallback) {

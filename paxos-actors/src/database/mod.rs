@@ -5,9 +5,9 @@
 //! and memberships. That is the *head*. A commit stores the head in the database, and an export is
 //! the head followed by the data.
 
+mod applied_position;
 mod error;
 mod handle;
-mod mark;
 mod on_disk;
 pub(crate) mod progress;
 pub(crate) mod reader;
@@ -15,10 +15,10 @@ mod refusal;
 mod retention;
 mod state_machine;
 
+pub(crate) use self::applied_position::{applied_position_of, head_of};
 pub use self::error::{DatabaseDamage, DatabaseError};
 pub use self::handle::Database;
 pub(crate) use self::handle::{AnyDatabase, AnyReader, Opened, Opener, View};
-pub(crate) use self::mark::{head_of, mark_of};
 pub use self::on_disk::OnDisk;
 pub(crate) use self::reader::DeniedQuery;
 pub use self::reader::{DatabaseReader, QueryContext, QueryLimits};

@@ -18,9 +18,9 @@ pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// Items with the same name have the same meaning and the same rules as there.
 ///
 /// All changes go into one open transaction, which only [`commit`](Self::commit) ends. After a
-/// crash or a drop, the database must have exactly the data and the mark of one commit: of the last
-/// one that has returned, or of one that had begun. The node then applies the later commands again,
-/// from its log.
+/// crash or a drop, the database must have exactly the data and the applied position of one commit:
+/// of the last one that has returned, or of one that had begun. The node then applies the later
+/// commands again, from its log.
 ///
 /// An `Err` stops this node, and no client sees it. Return one only for a fault of this machine. A
 /// result that every node would get, such as a violated constraint, is a reply. `apply` and `query`
@@ -63,9 +63,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// The answer to a query.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Opens the database in a folder, or creates it if the folder is empty. Also returns the mark
-    /// of its last commit, if it had one. Two folders can be open at once, and a closed one can be
-    /// renamed.
+    /// Opens the database in a folder, or creates it if the folder is empty. Also returns the
+    /// applied position of its last commit, if it had one. Two folders can be open at once, and a
+    /// closed one can be renamed.
     ///
     /// # Errors
     /// If the database cannot be opened, or is damaged. Only a
@@ -88,8 +88,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// If the database fails.
     fn query(&self, query: Self::Query) -> io::Result<Self::Answer>;
 
-    /// Adds the mark to the open transaction, commits it, and syncs it. The mark replaces the
-    /// previous one. It has the position in the log, the sessions and the idempotency keys.
+    /// Adds the applied position, `mark`, to the open transaction, commits it, and syncs it. The
+    /// applied position replaces the previous one. It has the position in the log, the sessions and
+    /// the idempotency keys.
     ///
     /// # Errors
     /// If the database fails.
@@ -101,8 +102,8 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// If the database fails.
     fn view(&self) -> io::Result<Self::View>;
 
-    /// Writes all data without the mark, in the form of this version of the service. It runs on
-    /// another thread, while commands continue.
+    /// Writes all data without the applied position, in the form of this version of the service.
+    /// It runs on another thread, while commands continue.
     ///
     /// Equal states must give equal bytes, because nodes compare their hashes. So write the entries
     /// in the order of their keys, and not the files of the database.

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use paxos_core::{ClusterId, Slot};
 
 use super::snapshot_file::{
-    CHUNK, EXPORT_MARK, HEADER, PREFIX, check_sums, crc, manifest_of, state_of,
+    CHUNK, EXPORT_PREFIX, HEAD_OFFSET, HEADER, check_sums, crc, manifest_of, state_of,
 };
 
 /// The most bytes that are reserved before they are read.
@@ -31,7 +31,7 @@ impl SnapshotContent {
     /// Those of the reader.
     pub fn read(cluster: ClusterId, from: &mut dyn Read) -> io::Result<Result<Self, &'static str>> {
         let mut bytes = Vec::new();
-        from.take(PREFIX as u64).read_to_end(&mut bytes)?;
+        from.take(HEAD_OFFSET as u64).read_to_end(&mut bytes)?;
         let manifest = bytes.get(..HEADER).and_then(manifest_of);
         let head_bytes = bytes.get(HEADER..).and_then(head_bytes);
         let (Some(manifest), Some(head_bytes)) = (manifest.clone(), head_bytes) else {
@@ -47,7 +47,7 @@ impl SnapshotContent {
         };
         let mut head = Vec::new();
         from.take(head_bytes).read_to_end(&mut head)?;
-        let offset = (PREFIX + head.len()) as u64;
+        let offset = (HEAD_OFFSET + head.len()) as u64;
         let mut length = offset;
         let mut sum = crc(cluster, &bytes, &bytes[HEADER..]);
         sum = crc32c::crc32c_append(sum, &head);
@@ -65,7 +65,7 @@ impl SnapshotContent {
 
     /// Whether a snapshot file begins like one with an export.
     pub(crate) fn has_export(mut file: impl Read) -> bool {
-        let mut start = [0; PREFIX];
+        let mut start = [0; HEAD_OFFSET];
         file.read_exact(&mut start).is_ok() && head_bytes(&start[HEADER..]).is_some()
     }
 }
@@ -73,12 +73,12 @@ impl SnapshotContent {
 /// Splits a whole state into its head and its export, if it has one.
 pub(crate) fn split_export(state: &[u8]) -> Option<(&[u8], &[u8])> {
     let head_bytes = usize::try_from(head_bytes(state)?).ok()?;
-    state[PREFIX - HEADER..].split_at_checked(head_bytes)
+    state[HEAD_OFFSET - HEADER..].split_at_checked(head_bytes)
 }
 
 /// The length of the head, if this state begins like one with an export.
 pub(super) fn head_bytes(state: &[u8]) -> Option<u64> {
-    state.strip_prefix(&EXPORT_MARK)?.first_chunk().copied().map(u64::from_le_bytes)
+    state.strip_prefix(&EXPORT_PREFIX)?.first_chunk().copied().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

@@ -16,10 +16,10 @@ const CRC: std::ops::Range<usize> = 24..28;
 
 /// The state of a snapshot with an export begins with these bytes. They are no valid varint, so no
 /// other state does. The length of the head follows in 8 bytes, then the head, then the export.
-pub(super) const EXPORT_MARK: [u8; 10] = [0xfe; 10];
+pub(super) const EXPORT_PREFIX: [u8; 10] = [0xfe; 10];
 
 /// The size of a snapshot with an export before its head, in bytes.
-pub(super) const PREFIX: usize = HEADER + EXPORT_MARK.len() + 8;
+pub(super) const HEAD_OFFSET: usize = HEADER + EXPORT_PREFIX.len() + 8;
 
 pub(super) const OLDER_RELEASE: &str = "it has the format of release 24bdc03: run `migrate` first";
 pub(super) const NEWER_RELEASE: &str = "it has the format of a newer release: use a newer program";

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use thiserror::Error;
 
 use crate::config::start_error::StartError;
-use crate::database::{head_of, mark_of};
+use crate::database::{applied_position_of, head_of};
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
 use crate::runtime::database_folder::database_of;
 use crate::runtime::service::{AnyService, BoxedReplica};
@@ -109,7 +109,7 @@ impl LogReplay {
                 database.attach(opener.open(replay.folder.path(), false).map_err(failed)?.0);
                 file.seek(SeekFrom::Start(offset)).map_err(failed)?;
                 database.import(version, &mut file).map_err(failed)?;
-                database.commit(&mark_of(cluster, &state)).map_err(failed)?;
+                database.commit(&applied_position_of(cluster, &state)).map_err(failed)?;
             }
             _ => return Err(failed("only one of the programs has a database")),
         }
@@ -140,10 +140,12 @@ impl LogReplay {
         let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
         database.map_or(Ok(()), |from| copy_folder(from, folder.path())).map_err(failed)?;
         let opened = (service.opener)().map(|opener| opener.open(folder.path(), false));
-        let (opened, mark) = opened.transpose().map_err(failed)?.unzip();
-        let head = match mark.as_ref().and_then(Option::as_deref) {
-            Some(mark) => Some(head_of(cluster, mark).ok_or(failed("its position is damaged"))?),
-            // Data without a mark would get its commands twice.
+        let (opened, position) = opened.transpose().map_err(failed)?.unzip();
+        let head = match position.as_ref().and_then(Option::as_deref) {
+            Some(position) => {
+                Some(head_of(cluster, position).ok_or(failed("its position is damaged"))?)
+            }
+            // Data without an applied position would get its commands twice.
             None if database.is_some() => {
                 return Self::of_database(service, cluster, genesis, None, scratch);
             }
@@ -165,7 +167,7 @@ impl LogReplay {
         let next = self.next_slot();
         self.commit_in = COMMIT_BYTES.max(head.len());
         let database = database_of(&mut *self.replica).usable()?;
-        if database.commit_unsynced(next, &mark_of(self.cluster, &head))? {
+        if database.commit_unsynced(next, &applied_position_of(self.cluster, &head))? {
             Ok(head)
         } else {
             Err(io::ErrorKind::StorageFull.into())

@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::legacy;
 use super::replay::LogReplay;
 use crate::config::start_error::StartError;
-use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, mark_of};
+use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;
 use crate::runtime::database_folder::{FreeSpace, database_of, is_database};
@@ -65,7 +65,7 @@ pub fn try_import<S: StateMachine>(
     let database = &mut imported.database;
     database
         .on_restore(Clock::Machine.date().as_micros() as u64)
-        .and_then(|()| database.commit(&mark_of(ClusterId(0), &content.state)))
+        .and_then(|()| database.commit(&applied_position_of(ClusterId(0), &content.state)))
         .map_err(|error| TrialFailure::of(error, scratch))
 }
 

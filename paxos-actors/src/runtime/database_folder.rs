@@ -12,7 +12,9 @@ use bytes::Bytes;
 use paxos_core::{ClusterId, Configurations, FrameworkVersion, RestoreError, Slot};
 
 use crate::config::start_error::StartError;
-use crate::database::{Database, DatabaseError, Opened, Opener, View, head_of, mark_of};
+use crate::database::{
+    Database, DatabaseError, Opened, Opener, View, applied_position_of, head_of,
+};
 use crate::log::{
     DiskSpace, OwnFiles, PendingSync, RetainedLog, SNAPSHOTS, SnapshotContent, Snapshots,
 };
@@ -88,9 +90,10 @@ impl DatabaseFolder {
         completed.map_err(|error| self.failed(error))?;
         let is_missing = matches!(path.try_exists(), Ok(false));
         let opened = self.open_live(trimmed);
-        let (database, mark) = opened.map_err(|error| self.failed(error))?;
+        let (database, position) = opened.map_err(|error| self.failed(error))?;
         let foreign = || DatabaseError::Foreign { path: path.clone() };
-        let head = mark.as_deref().map(|mark| head_of(self.cluster, mark).ok_or_else(foreign));
+        let head =
+            position.as_deref().map(|position| head_of(self.cluster, position).ok_or_else(foreign));
         let mut replica = service.recover(head.transpose()?, genesis.clone())?;
         database_of(&mut *replica).attach(database);
         let is_newer = |end: &Slot| *end > replica.next() && *end >= trimmed;
@@ -138,12 +141,12 @@ impl DatabaseFolder {
         self.check(replica)?;
         let head = replica.snapshot();
         let next = replica.next();
-        let mark = mark_of(self.cluster, &head);
+        let position = applied_position_of(self.cluster, &head);
         // By default, a commit includes its sync.
         let _pending = self.begin_sync();
         let committed = database_of(replica)
             .usable()
-            .and_then(|database| database.commit_unsynced(next, &mark));
+            .and_then(|database| database.commit_unsynced(next, &position));
         let failed = |error| self.failed_in(&format!("the commit before slot {}", next.0), &error);
         committed.map(|has_room| has_room.then_some(head)).map_err(failed)
     }
@@ -172,8 +175,8 @@ impl DatabaseFolder {
             remove(&path)?;
             database_of(replica).attach(self.open(&path)?.0);
             database_of(replica).import(version, export)?;
-            let mark = mark_of(self.cluster, &replica.snapshot());
-            database_of(replica).commit(&mark)?;
+            let position = applied_position_of(self.cluster, &replica.snapshot());
+            database_of(replica).commit(&position)?;
             database_of(replica).close();
             sync(&path)
         };
@@ -336,11 +339,12 @@ impl DatabaseFolder {
     fn open_live(&self, trimmed: Slot) -> io::Result<Opened> {
         let path = self.data.join(LIVE);
         if path.try_exists()? {
-            let (database, mark) = self.open(&path)?;
-            if mark.is_some() || trimmed > Slot::FIRST {
-                return Ok((database, mark));
+            let (database, position) = self.open(&path)?;
+            if position.is_some() || trimmed > Slot::FIRST {
+                return Ok((database, position));
             }
-            // The whole log is applied, so data without a mark would get its commands twice.
+            // The whole log is applied, so data without an applied position would get its commands
+            // twice.
             drop(database);
             fs::rename(&path, self.data.join(format!("{TEMPORARY}old")))?;
             self.remove_temporary()?;

@@ -283,7 +283,7 @@ impl Applier {
         Ok(origin.map(|origin| AppliedBatch { origin, outcomes }))
     }
 
-    /// The gateway of an earlier release would pass the mark on to its client.
+    /// The gateway of an earlier release would pass the prefix on to its client.
     fn mark_replayed(&self, outcomes: &mut [Outcome]) {
         for index in self.replica.replayed() {
             if let Outcome::Replied(reply) = &mut outcomes[*index]

@@ -6,7 +6,7 @@ use paxos_core::{ClusterId, FrameworkVersion, Manifest};
 use super::{SnapshotError, Snapshots};
 use crate::log::disk::DiskError;
 use crate::log::snapshot_content::head_bytes;
-use crate::log::snapshot_file::{EXPORT_MARK, HEADER, PREFIX, crc, header_from, name_of};
+use crate::log::snapshot_file::{EXPORT_PREFIX, HEAD_OFFSET, HEADER, crc, header_from, name_of};
 
 /// The bytes of a file that a conversion reads first. It doubles them until they are enough.
 const FIRST_READ: u64 = 4096;
@@ -78,7 +78,7 @@ impl Snapshots {
             }
             // An export may exceed the memory.
             if let Some(head_bytes) = head_bytes(state) {
-                head_end = head_end.min(head_bytes.saturating_add(PREFIX as u64));
+                head_end = head_end.min(head_bytes.saturating_add(HEAD_OFFSET as u64));
             }
             if length >= head_end {
                 break;
@@ -105,13 +105,13 @@ impl BackupCopy {
         reader: FrameworkVersion,
     ) -> Option<Self> {
         let head_bytes = head_bytes(state);
-        let head_offset = if head_bytes.is_some() { PREFIX - HEADER } else { 0 };
+        let head_offset = if head_bytes.is_some() { HEAD_OFFSET - HEADER } else { 0 };
         let ConvertedStart { bytes, replaced } = convert_start(&state[head_offset..], reader)?;
         let growth = bytes.len() as i64 - replaced as i64;
         let old_start = &state[..head_offset + replaced];
         let mut new_start = Vec::new();
         if let Some(head_bytes) = head_bytes {
-            new_start.extend(EXPORT_MARK);
+            new_start.extend(EXPORT_PREFIX);
             new_start.extend(head_bytes.checked_add_signed(growth)?.to_le_bytes());
         }
         new_start.extend(bytes);

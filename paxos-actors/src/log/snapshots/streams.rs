@@ -9,7 +9,7 @@ use super::{SnapshotError, Snapshots, UNFINISHED};
 use crate::log::disk::{Disk, DiskError, DiskOperation};
 use crate::log::partial;
 use crate::log::snapshot_content::SnapshotContent;
-use crate::log::snapshot_file::{CHUNK, EXPORT_MARK, HEADER, crc_of, header_of, name_of};
+use crate::log::snapshot_file::{CHUNK, EXPORT_PREFIX, HEADER, crc_of, header_of, name_of};
 
 /// Appends to the unfinished snapshot.
 struct StateWriter<'a> {
@@ -41,7 +41,7 @@ impl Snapshots {
         }
         let writer = StateWriter { snapshots, length: 0, crc: 0, error: None };
         let mut to = BufWriter::with_capacity(CHUNK, writer);
-        let exported = [&EXPORT_MARK, &(head.len() as u64).to_le_bytes()[..], head]
+        let exported = [&EXPORT_PREFIX, &(head.len() as u64).to_le_bytes()[..], head]
             .into_iter()
             .try_for_each(|part| to.write_all(part))
             .and_then(|()| export(&mut to))

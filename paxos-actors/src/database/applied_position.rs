@@ -2,13 +2,13 @@
 
 use paxos_core::ClusterId;
 
-pub(crate) fn mark_of(cluster: ClusterId, head: &[u8]) -> Vec<u8> {
+pub(crate) fn applied_position_of(cluster: ClusterId, head: &[u8]) -> Vec<u8> {
     [&checksum(cluster, head), head].concat()
 }
 
-/// `None` if the mark is damaged, or belongs to another cluster.
-pub(crate) fn head_of(cluster: ClusterId, mark: &[u8]) -> Option<&[u8]> {
-    let (stored, head) = mark.split_first_chunk()?;
+/// `None` if the applied position is damaged, or belongs to another cluster.
+pub(crate) fn head_of(cluster: ClusterId, position: &[u8]) -> Option<&[u8]> {
+    let (stored, head) = position.split_first_chunk()?;
     (*stored == checksum(cluster, head)).then_some(head)
 }
 
