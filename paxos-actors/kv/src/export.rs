@@ -29,7 +29,7 @@ impl KvView {
 #[doc(hidden)]
 pub fn count_entries(mut export: &[u8]) -> io::Result<usize> {
     std::iter::from_fn(|| read_entry(&mut export).transpose())
-        .try_fold(0, |count, it| it.map(|_| count + 1))
+        .try_fold(0, |count, entry| entry.map(|_| count + 1))
 }
 
 /// The next key with its value; `None` at the end.

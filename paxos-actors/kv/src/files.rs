@@ -173,7 +173,8 @@ impl TreeFiles {
         if stored.first_chunk().is_some_and(|number| u64::from_le_bytes(*number) < version.id()) {
             return Err(io::Error::other(format!("{} was overwritten", current.display())));
         }
-        let mut paths = version.iter_tables().map(|it| self.tables().join(it.id().to_string()));
+        let mut paths =
+            version.iter_tables().map(|table| self.tables().join(table.id().to_string()));
         paths.find(|path| matches!(path.try_exists(), Ok(false))).map_or(Ok(()), |path| {
             let text = format!("{} was deleted or moved", path.display());
             Err(io::Error::new(ErrorKind::NotFound, text))
@@ -189,7 +190,8 @@ impl TreeFiles {
         batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
         let (mut entries, mut neighbours) = (batch.changes.iter().peekable(), Vec::new());
         while let Some((key, value)) = entries.next() {
-            neighbours.push((stored_key(key), value.as_ref().map(|it| stored_value(key, it))));
+            neighbours
+                .push((stored_key(key), value.as_ref().map(|value| stored_value(key, value))));
             if entries.peek().is_none_or(|(next, _)| !are_unordered(key, next)) {
                 neighbours.sort_unstable();
                 neighbours.drain(..).try_for_each(|(key, value)| write(key, value))?;
@@ -250,8 +252,9 @@ impl TreeFiles {
     fn remove_incomplete(&self) -> io::Result<()> {
         let _alone = self.writing.write();
         let complete = self.complete.lock();
-        let incomplete =
-            system::numbers_in(&self.tables())?.into_iter().filter(|it| !complete.contains(it));
+        let incomplete = system::numbers_in(&self.tables())?
+            .into_iter()
+            .filter(|number| !complete.contains(number));
         incomplete.map(|table| self.tables().join(table.to_string())).try_for_each(fs::remove_file)
     }
 

@@ -70,7 +70,7 @@ impl LayeredState {
             }
             let (layers, sorted) = (&*self.below, BTreeMap::new());
             let entries = TreeEntries { layers, range, stored: None, sorted };
-            sources.push(source(entries.map(|it| it.map(|(key, value)| (key, Some(value))))));
+            sources.push(source(entries.map(|entry| entry.map(|(key, value)| (key, Some(value))))));
         }
         std::iter::from_fn(move || next_of(&mut sources))
     }
@@ -175,7 +175,8 @@ fn source<'a>(
 /// The lowest key of all sources, with the value of the first source that has it.
 fn next_of(sources: &mut [Source<'_>]) -> Option<io::Result<Option<(Slice, Slice)>>> {
     // An error has no key, and so comes first.
-    let keys = sources.iter_mut().map(|it| Some(it.peek()?.as_ref().ok().map(|(key, _)| key)));
+    let keys =
+        sources.iter_mut().map(|source| Some(source.peek()?.as_ref().ok().map(|(key, _)| key)));
     let (_, lowest) = keys.enumerate().filter_map(|(index, key)| Some((key?, index))).min()?;
     let entry = sources[lowest].next()?.map(|(key, value)| {
         for older in &mut sources[lowest + 1..] {

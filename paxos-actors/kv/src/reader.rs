@@ -128,7 +128,10 @@ impl KvReader {
     ) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), ServiceRefusal>> {
         let entries = self.state.range(range).enumerate().filter_map(|(count, entry)| {
             let checked = if count % ENTRIES_PER_CHECK == 0 { self.check_time() } else { Ok(()) };
-            entry.map_err(|error| self.fail(error)).and_then(|it| checked.map(|()| it)).transpose()
+            entry
+                .map_err(|error| self.fail(error))
+                .and_then(|entry| checked.map(|()| entry))
+                .transpose()
         });
         entries.scan(true, |is_intact, entry| {
             let entry = entry.map(|(key, value)| (key.to_vec(), value.to_vec()));

@@ -172,7 +172,7 @@ impl<S: KvService> KvStore<S> {
         let mark = self.mark.take();
         self.tree.add(ChangeBatch {
             changes,
-            bytes: bytes + mark.as_ref().map_or(0, |it| it.len()),
+            bytes: bytes + mark.as_ref().map_or(0, |position| position.len()),
             mark,
         })
     }

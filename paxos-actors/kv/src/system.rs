@@ -54,6 +54,7 @@ pub(crate) fn numbers_in(tables: &Path) -> io::Result<Vec<u64>> {
 /// An ingestion and a compaction each write one table at a time.
 fn sync_newest(tables: &Path) -> io::Result<()> {
     let numbers = numbers_in(tables)?;
-    let files = numbers.iter().rev().take(2).flat_map(|it| File::open(tables.join(it.to_string())));
+    let files =
+        numbers.iter().rev().take(2).flat_map(|number| File::open(tables.join(number.to_string())));
     files.into_iter().try_for_each(|file| file.sync_data())
 }

@@ -225,7 +225,7 @@ impl SharedTree {
     fn fail(&self, error: io::Error) {
         let mut work = self.work.lock();
         work.fault.get_or_insert(Arc::new(error));
-        let waiting: Vec<_> = work.batches.iter_mut().flat_map(|it| it.1.drain(..)).collect();
+        let waiting: Vec<_> = work.batches.iter_mut().flat_map(|batch| batch.1.drain(..)).collect();
         drop(work);
         self.changed.notify_all();
         waiting.into_iter().for_each(|done| done(self.work.lock().check()));
@@ -248,7 +248,7 @@ impl SharedTree {
             let delay = DELAY_MAX.min(DELAY_PER_RUN * runs.saturating_sub(USUAL_RUNS) as u32);
             self.changed.wait_while_for(
                 &mut work,
-                |it| !it.is_closing && !it.cannot_compact,
+                |work| !work.is_closing && !work.cannot_compact,
                 delay,
             );
             let write = || io::Result::Ok(runs < RUNS_MAX && self.ingest(&batch)?);
