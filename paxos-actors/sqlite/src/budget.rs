@@ -84,8 +84,10 @@ impl StepBudget {
             schema_steps: 0,
         };
         let all = std::iter::successors(Some(first), StepBudget::with_longer_values);
-        all.reduce(|it, next| if it.length_max < longest_definition { next } else { it })
-            .unwrap_or(first)
+        all.reduce(
+            |budget, next| if budget.length_max < longest_definition { next } else { budget },
+        )
+        .unwrap_or(first)
     }
 
     /// The same for a run with caches, in a database with this many virtual tables.
@@ -186,7 +188,7 @@ impl StepBudget {
     }
 
     pub(crate) fn compile_ticks_max(budget: Option<&Self>) -> u64 {
-        COMPILE_TICKS_MAX / if budget.is_some_and(|it| !it.is_trial) { 1 } else { 2 }
+        COMPILE_TICKS_MAX / if budget.is_some_and(|budget| !budget.is_trial) { 1 } else { 2 }
     }
 
     /// Invariant: the steps times the length of a value never exceed those of short values.

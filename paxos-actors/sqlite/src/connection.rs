@@ -188,7 +188,10 @@ impl GuardedConnection {
         let mut guard = self.guard.lock();
         guard.spend(0);
         let fault = guard.outcome.fault.as_ref().map(ToString::to_string);
-        fault.as_ref().or(guard.outcome.violation.as_ref()).map_or(Ok(()), |it| Err(violation(it)))
+        fault
+            .as_ref()
+            .or(guard.outcome.violation.as_ref())
+            .map_or(Ok(()), |reason| Err(violation(reason)))
     }
 
     /// Returns the previous schema.
@@ -383,7 +386,7 @@ impl GuardedConnection {
         }
         // SQLite checks the length of a new default only in the rows that an import has written.
         if kind.altered_table.is_some()
-            && statement.expanded_sql().is_some_and(|it| it.len() > VALUE_MIN)
+            && statement.expanded_sql().is_some_and(|sql| sql.len() > VALUE_MIN)
         {
             return Err(format!("ALTER TABLE may have at most {VALUE_MIN} bytes"));
         }
@@ -401,7 +404,8 @@ impl GuardedConnection {
             CallLimit::Steps(_) => VALUE_MAX,
             CallLimit::Time(..) => 8 * VALUE_MAX,
         };
-        let rest = values_of(row).try_fold(max, |rest, it| rest.checked_sub(size_of_value(it)));
+        let rest =
+            values_of(row).try_fold(max, |rest, value| rest.checked_sub(size_of_value(value)));
         rest.map(drop).ok_or_else(|| self.refuse(format!("a row may have at most {max} bytes")))
     }
 
@@ -417,7 +421,8 @@ impl GuardedConnection {
                 let mut hash = hash_value(start, ValueRef::Integer(id));
                 if let Some(row) = lookup.query([id])?.next()? {
                     hash = values_of(row).fold(hash, hash_value);
-                    let indexed = table.indexed_columns().filter_map(|it| row.get_ref(it).ok());
+                    let indexed =
+                        table.indexed_columns().filter_map(|column| row.get_ref(column).ok());
                     let bytes = values_of(row).chain(indexed).map(size_of_value).sum();
                     if !self.guard.lock().on_written(bytes, table.computed_keys()) {
                         return Ok(());

@@ -67,7 +67,7 @@ pub(crate) fn message(error: Error) -> String {
 
 /// An error of the store's own statements.
 pub(crate) fn failed(error: Error) -> io::Error {
-    let codes = error.sqlite_error().map(|it| (it.code, it.extended_code.get()));
+    let codes = error.sqlite_error().map(|error| (error.code, error.extended_code.get()));
     if matches!(codes, Some((ErrorCode::NotADatabase, _) | (_, SQLITE_CORRUPT))) {
         return DatabaseDamage::new(error).into();
     }

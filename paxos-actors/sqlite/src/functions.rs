@@ -64,7 +64,8 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
     connection.create_scalar_function("randomblob", 1, flags, move |call| blob(&shared, call))?;
     let shared = guard.clone();
     connection.create_scalar_function(ADD_TO_DIGEST, -1, flags, move |call| {
-        let (arguments, mut guard) = (|| (0..call.len()).map(|it| call.get_raw(it)), shared.lock());
+        let (arguments, mut guard) =
+            (|| (0..call.len()).map(|index| call.get_raw(index)), shared.lock());
         guard.add_to_digest(arguments().fold(0, hash_value));
         let is_deleted = arguments().nth(1) == Some("DELETE".into());
         let bytes = arguments().skip(3).map(size_of_value).sum();

@@ -56,7 +56,8 @@ impl Readers {
         query: impl FnOnce(&SqlReader<'_>, &QueryContext) -> Result<T, ServiceRefusal>,
     ) -> io::Result<T> {
         let idle = self.idle.lock().pop();
-        let (connection, schema) = idle.map_or_else(|| self.open().map(|it| (it, 0)), Ok)?;
+        let (connection, schema) =
+            idle.map_or_else(|| self.open().map(|connection| (connection, 0)), Ok)?;
         connection.run_own("BEGIN -- paxos_store").map_err(failed)?;
         let position = CommitPosition::read(&connection.raw).map_err(failed)?;
         if position.version == 0 {

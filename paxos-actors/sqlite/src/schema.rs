@@ -165,8 +165,9 @@ impl StoredTable {
         };
         let columns: Vec<(String, u8)> =
             all(connection, &format!("PRAGMA main.table_xinfo({name})"), column)?;
-        let is_free =
-            |alias: &&str| !columns.iter().any(|it| it.0.eq_ignore_ascii_case(&quoted(alias)));
+        let is_free = |alias: &&str| {
+            !columns.iter().any(|column| column.0.eq_ignore_ascii_case(&quoted(alias)))
+        };
         // Only a table without row ids is an index itself.
         let key = match connection.prepare(&format!("PRAGMA main.index_info({name})"))?.exists([])?
         {
@@ -177,7 +178,11 @@ impl StoredTable {
                 .map_or(TableKey::Hidden, TableKey::RowId),
         };
         let those = |kinds: &[u8]| -> Vec<_> {
-            columns.iter().filter(|it| kinds.contains(&it.1)).map(|it| it.0.clone()).collect()
+            columns
+                .iter()
+                .filter(|column| kinds.contains(&column.1))
+                .map(|column| column.0.clone())
+                .collect()
         };
         let (stored, generated) = (those(&[PLAIN]), those(&[VIRTUAL, STORED]));
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
@@ -201,7 +206,7 @@ impl StoredTable {
             }
             let key = |row: &Row<'_>| {
                 let name = row.get::<_, Option<String>>("name")?.map(|name| quoted(&name));
-                let position = self.stored.iter().position(|it| Some(it) == name.as_ref());
+                let position = self.stored.iter().position(|column| Some(column) == name.as_ref());
                 let is_row_id = row.get::<_, i32>("cid")? == -1;
                 Ok((!is_row_id).then_some(position.map_or(IndexKey::Computed, IndexKey::Column)))
             };

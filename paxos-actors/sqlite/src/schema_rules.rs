@@ -82,7 +82,8 @@ fn built_in_names(schema: &Schema) -> Vec<String> {
 
 fn reads_subtypes(sql: &str) -> Option<String> {
     let sql = sql.to_ascii_lowercase();
-    let mut words = sql.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let mut words =
+        sql.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     let found = words.find(|word| {
         let rest = word.strip_prefix("json_").or(word.strip_prefix("jsonb_"));
         rest.is_some_and(|rest| READ_SUBTYPES.contains(&rest))

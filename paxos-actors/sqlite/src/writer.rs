@@ -164,7 +164,8 @@ impl Writer {
             let CallOutcome { digest, ticks, .. } = outcome;
             context
                 .add_to_digest(&[&digest.to_le_bytes(), &rusqlite::version_number().to_le_bytes()]);
-            let repeat: Repeat = Box::new(move |transaction, it| call(transaction, it).map(drop));
+            let repeat: Repeat =
+                Box::new(move |transaction, context| call(transaction, context).map(drop));
             let (context, budget) = (context.save(), budget.map(StepBudget::without_end));
             self.uncommitted.push(UncommittedCall {
                 context,

@@ -124,13 +124,14 @@ impl GuardedConnection {
             let new = table.indexes.iter().filter(|(name, _)| !earlier.indexes.contains_key(*name));
             for key in new.flat_map(|(_, keys)| keys) {
                 let sums = match key {
-                    IndexKey::Column(it) => {
-                        format!("total({}), 0", size_in_sql(&table.stored[*it]))
+                    IndexKey::Column(column) => {
+                        format!("total({}), 0", size_in_sql(&table.stored[*column]))
                     }
                     IndexKey::Computed => "0, count(*)".to_owned(),
                 };
                 let sql = format!("SELECT {sums} FROM main.{}", table.name);
-                let (bytes, keys): (f64, f64) = self.raw.query_row(&sql, [], |it| it.try_into())?;
+                let (bytes, keys): (f64, f64) =
+                    self.raw.query_row(&sql, [], |row| row.try_into())?;
                 if !self.guard.lock().on_written(bytes as usize, keys as usize) {
                     return Ok(());
                 }
@@ -183,12 +184,13 @@ impl GuardedConnection {
         self.forget_statements();
         problem
             .unwrap_or_else(|error| Some(error.to_string()))
-            .map_or(Ok(()), |it| Err(self.refuse(it)))?;
+            .map_or(Ok(()), |reason| Err(self.refuse(reason)))?;
         // An import computes all generated columns, but `ADD COLUMN` does not.
         let schema = self.schema.borrow();
         let table = kind.altered_table.as_ref().and_then(|name| schema.tables.get(name));
         let Some(table) = table.filter(|table| !table.generated.is_empty()) else { return Ok(()) };
-        let counts: Vec<_> = table.generated.iter().map(|it| format!("count({it})")).collect();
+        let counts: Vec<_> =
+            table.generated.iter().map(|column| format!("count({column})")).collect();
         let sql = format!("SELECT {} FROM main.{}", counts.join(","), table.name);
         let prepare = || self.raw.prepare(&sql);
         let (mut statement, _) = self.compile(|| prepare().map(drop), prepare)?;

@@ -133,7 +133,7 @@ unsafe extern "C" fn write_at(file: c_int, bytes: *const c_void, count: usize, a
     if let Some(growth) = FILE_GROWTH.get() {
         // SAFETY: SQLite passes an open file.
         let status = rustix::fs::fstat(unsafe { BorrowedFd::borrow_raw(file) });
-        let size = status.map_or(at, |it| it.st_size);
+        let size = status.map_or(at, |status| status.st_size);
         FILE_GROWTH.set(Some(growth + (at + count as i64 - size).max(0) as u64));
     }
     // SAFETY: SQLite passes what its own function expects.

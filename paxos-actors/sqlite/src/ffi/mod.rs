@@ -210,8 +210,9 @@ unsafe extern "C" fn authorize(
     accessor: *const c_char,
 ) -> c_int {
     // SAFETY: SQLite passes null or a text that outlives this call.
-    let text = |it: *const c_char| (!it.is_null()).then(|| unsafe { CStr::from_ptr(it) });
-    let [first, second] = [first, second].map(|it| text(it).map(CStr::to_string_lossy));
+    let text =
+        |pointer: *const c_char| (!pointer.is_null()).then(|| unsafe { CStr::from_ptr(pointer) });
+    let [first, second] = [first, second].map(|pointer| text(pointer).map(CStr::to_string_lossy));
     let (names_database, is_in_view_or_trigger) = (!database.is_null(), !accessor.is_null());
     let action = SqlAction { code, first, second, names_database, is_in_view_or_trigger };
     // SAFETY: `set_authorizer` has stored this function with the connection.

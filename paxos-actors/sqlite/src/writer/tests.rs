@@ -20,7 +20,7 @@ fn open(folder: &TempDir) -> Writer {
 fn with_table() -> (TempDir, Writer) {
     let folder = tempfile::tempdir().unwrap();
     let mut writer = open(&folder);
-    migrate(&mut writer, |it| it.execute("CREATE TABLE t (x)", &[]));
+    migrate(&mut writer, |transaction| transaction.execute("CREATE TABLE t (x)", &[]));
     assert!(writer.commit(b"").unwrap());
     (folder, writer)
 }
@@ -31,7 +31,10 @@ fn migrate(
 ) {
     let mut events = Vec::new();
     let mut context = Context::new(Slot(1), Time(1), SessionId(1), "", &mut events);
-    writer.run(&mut context, CallSize::Migration, move |it, _| Ok(call(it)?)).unwrap().unwrap();
+    writer
+        .run(&mut context, CallSize::Migration, move |transaction, _| Ok(call(transaction)?))
+        .unwrap()
+        .unwrap();
 }
 
 /// It needs a temporary file.
@@ -43,7 +46,7 @@ fn distinct_rows(reader: &SqlReader<'_>) -> Result<u32, ServiceRefusal> {
 fn a_migration_that_fills_the_disk_stays_in_memory_until_there_is_room() {
     let (folder, mut writer) = with_table();
     FULL_AT.set(1 << 20);
-    migrate(&mut writer, |it| it.execute(FILL, &[]));
+    migrate(&mut writer, |transaction| transaction.execute(FILL, &[]));
     assert!(!writer.commit(b"").unwrap());
     assert_eq!(writer.read(CallGuard::default(), distinct_rows).unwrap().unwrap(), 1000);
     FULL_AT.set(i64::MAX);
@@ -58,12 +61,12 @@ fn a_migration_that_fills_the_disk_stays_in_memory_until_there_is_room() {
 #[test]
 fn the_migration_of_a_large_database_waits_for_room() {
     let (_folder, mut writer) = with_table();
-    migrate(&mut writer, |it| it.execute(FILL, &[]));
+    migrate(&mut writer, |transaction| transaction.execute(FILL, &[]));
     assert!(writer.commit(b"").unwrap());
     let is_first = Cell::new(true);
-    migrate(&mut writer, move |it| {
+    migrate(&mut writer, move |transaction| {
         FULL_AT.set(if is_first.take() { 1 << 20 } else { i64::MAX });
-        it.execute("INSERT INTO t SELECT hex(x) FROM t", &[])
+        transaction.execute("INSERT INTO t SELECT hex(x) FROM t", &[])
     });
     assert!(FULL_AT.get() == i64::MAX && !writer.is_in_memory);
     assert!(writer.commit(b"").unwrap());
@@ -73,9 +76,11 @@ fn the_migration_of_a_large_database_waits_for_room() {
 #[test]
 fn a_hook_reads_the_same_on_a_full_disk() {
     let (_folder, mut writer) = with_table();
-    migrate(&mut writer, |it| it.execute(FILL, &[]));
+    migrate(&mut writer, |transaction| transaction.execute(FILL, &[]));
     assert!(writer.commit(b"").unwrap());
-    migrate(&mut writer, |it| it.execute("INSERT INTO t VALUES ('uncommitted')", &[]));
+    migrate(&mut writer, |transaction| {
+        transaction.execute("INSERT INTO t VALUES ('uncommitted')", &[])
+    });
     FULL_AT.set(1 << 20);
     let error = writer.read(CallGuard::default(), distinct_rows).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
