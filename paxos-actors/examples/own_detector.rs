@@ -41,7 +41,7 @@ impl Detector for LongestSilence {
     }
 
     fn suspicion(&self, peer: NodeId, now: Time) -> f64 {
-        self.0.get(&peer).map_or(0.0, |it| now.since(it.heard).div_duration_f64(it.limit()))
+        self.0.get(&peer).map_or(0.0, |peer| now.since(peer.heard).div_duration_f64(peer.limit()))
     }
 
     fn deadline(&self, peer: NodeId) -> Option<Time> {
@@ -120,7 +120,7 @@ pub async fn run(folder: &Path, addresses: Vec<String>) -> anyhow::Result<String
 /// Waits until a node knows a leader other than `old`.
 async fn leader_at(node: &NodeHandle, old: Option<NodeId>) -> anyhow::Result<NodeId> {
     let mut leadership = node.leadership();
-    let known = leadership.wait_for(|it| it.leader.is_some() && it.leader != old).await?;
+    let known = leadership.wait_for(|state| state.leader.is_some() && state.leader != old).await?;
     Ok(known.leader.expect("it is known"))
 }
 
