@@ -188,7 +188,8 @@ impl TreeFiles {
             None => ingestion.write_tombstone(key),
         };
         batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
-        let (mut entries, mut neighbours) = (batch.changes.iter().peekable(), Vec::new());
+        let mut entries = batch.changes.iter().peekable();
+        let mut neighbours = Vec::new();
         while let Some((key, value)) = entries.next() {
             neighbours
                 .push((stored_key(key), value.as_ref().map(|value| stored_value(key, value))));

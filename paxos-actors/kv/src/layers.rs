@@ -51,7 +51,8 @@ impl LayeredState {
         if let Some(value) = self.in_memory().find_map(|changes| changes.get(key)) {
             return Ok(value.clone());
         }
-        let (Layers { snapshot, keyspace, .. }, stored) = (&*self.below, stored_key(key));
+        let Layers { snapshot, keyspace, .. } = &*self.below;
+        let stored = stored_key(key);
         let value = snapshot.get(keyspace, &stored).map_err(failed)?;
         value.map(|value| Ok(entry_of(&stored, value)?.1)).transpose()
     }
@@ -68,8 +69,8 @@ impl LayeredState {
                 let entries = changes.range(range.clone());
                 sources.push(source(entries.map(|(key, value)| Ok((key.clone(), value.clone())))));
             }
-            let (layers, sorted) = (&*self.below, BTreeMap::new());
-            let entries = TreeEntries { layers, range, stored: None, sorted };
+            let entries =
+                TreeEntries { layers: &self.below, range, stored: None, sorted: BTreeMap::new() };
             sources.push(source(entries.map(|entry| entry.map(|(key, value)| (key, Some(value))))));
         }
         std::iter::from_fn(move || next_of(&mut sources))
@@ -94,7 +95,9 @@ impl TreeEntries<'_> {
 
     /// Collects the lowest keys that begin as this one does.
     fn sort_from(&mut self, first: Slice, value: Slice) -> io::Result<()> {
-        let (mut next, mut bytes, mut lowest_left) = (Some((first.clone(), value)), 0, None);
+        let mut next = Some((first.clone(), value));
+        let mut bytes = 0;
+        let mut lowest_left = None;
         while let Some((key, value)) = next.filter(|(key, _)| are_unordered(key, &first)) {
             if lowest_left.as_ref().is_none_or(|left| key < *left) {
                 bytes += key.len() + value.len();
@@ -110,7 +113,8 @@ impl TreeEntries<'_> {
             next = self.next_stored()?;
         }
         if let Some((last, _)) = self.sorted.last_key_value() {
-            (self.range.0, self.stored) = (Bound::Excluded(last.clone()), None);
+            self.range.0 = Bound::Excluded(last.clone());
+            self.stored = None;
         }
         Ok(())
     }

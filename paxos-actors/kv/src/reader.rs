@@ -101,7 +101,8 @@ impl KvReader {
         range: impl RangeBounds<K>,
         limit: usize,
     ) -> Result<KvPage, ServiceRefusal> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for entry in self.range(range) {
             let (key, value) = entry?;
             if entries.len() == limit || bytes >= PAGE_BYTES {

@@ -113,7 +113,8 @@ impl<S: KvService> KvStore<S> {
         &mut self,
         call: impl FnOnce(&mut KvTransaction) -> Result<T, ServiceRefusal>,
     ) -> io::Result<(Result<T, ServiceRefusal>, Vec<KeyWrite>)> {
-        let (changes, below) = (std::mem::take(&mut self.changes), self.tree.layers());
+        let changes = std::mem::take(&mut self.changes);
+        let below = self.tree.layers();
         let mut transaction =
             KvTransaction::new(KvReader::new(LayeredState { changes, below }, None));
         let result = call(&mut transaction);
@@ -168,7 +169,8 @@ impl<S: KvService> KvStore<S> {
         self.deletions = 0;
         self.first_deletion = None;
         *self.first_unseen.get_mut() = None;
-        let (changes, bytes) = (std::mem::take(&mut self.changes), std::mem::take(&mut self.bytes));
+        let changes = std::mem::take(&mut self.changes);
+        let bytes = std::mem::take(&mut self.bytes);
         let mark = self.mark.take();
         self.tree.add(ChangeBatch {
             changes,

@@ -42,7 +42,8 @@ impl KvTransaction {
         key: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Result<(), ServiceRefusal> {
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         for (what, size, max) in [("key", key.len(), KEY_MAX), ("value", value.len(), VALUE_MAX)] {
             if size > max {
                 return Err(ServiceRefusal::new(format!(

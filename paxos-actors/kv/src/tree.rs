@@ -244,7 +244,8 @@ impl SharedTree {
                 }
                 continue;
             };
-            let (batch, runs) = (batch.clone(), work.shape.runs);
+            let batch = batch.clone();
+            let runs = work.shape.runs;
             let delay = DELAY_MAX.min(DELAY_PER_RUN * runs.saturating_sub(USUAL_RUNS) as u32);
             self.changed.wait_while_for(
                 &mut work,
@@ -285,7 +286,8 @@ impl SharedTree {
     }
 
     fn run_compactions(&self) -> io::Result<()> {
-        let (files, mut rewrite_at) = (&self.files, Instant::now());
+        let files = &self.files;
+        let mut rewrite_at = Instant::now();
         let mut work = self.work.lock();
         while !work.is_closing {
             let shape = work.shape;
@@ -298,7 +300,8 @@ impl SharedTree {
             // An earlier reader would keep the old tables beside the new ones.
             let is_quiet = work.batches.is_empty() && work.earlier.is_empty();
             if (work.wants_rewrite || is_due) && is_quiet && Instant::now() >= rewrite_at {
-                let (began, is_wanted) = (Instant::now(), std::mem::take(&mut work.wants_rewrite));
+                let began = Instant::now();
+                let is_wanted = std::mem::take(&mut work.wants_rewrite);
                 let is_done = MutexGuard::unlocked(&mut work, || {
                     files.rewrite(&shape, deleted, oldest_read)
                 })?;
