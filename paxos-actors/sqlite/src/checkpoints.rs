@@ -82,8 +82,10 @@ impl Checkpointer {
         let path = log_of(file);
         let shared = SharedLog { path, connection: connection.into(), copied, is_copying, fault };
         shared.sync()?;
-        let (shared, (jobs, queue)) = (Arc::new(shared), mpsc::channel());
-        let (log, size) = (shared.clone(), pages.clone());
+        let shared = Arc::new(shared);
+        let (jobs, queue) = mpsc::channel();
+        let log = shared.clone();
+        let size = pages.clone();
         let work = move || log.run_all(&queue, &size);
         let thread = Some(thread::Builder::new().name("checkpoints".to_owned()).spawn(work)?);
         Ok(Checkpointer {

@@ -412,7 +412,8 @@ impl GuardedConnection {
     /// Adds the rows that a statement has written to the digest, and counts their bytes.
     fn digest_rows(&self, changes: u64) -> Result<()> {
         let changed = std::mem::take(&mut self.guard.lock().changed);
-        let (schema, mut sum) = (self.schema.borrow(), changes);
+        let schema = self.schema.borrow();
+        let mut sum = changes;
         for (name, ids) in changed {
             let Some(table) = schema.tables.get(&name) else { continue };
             let mut lookup = self.raw.prepare_cached(&table.lookup)?;

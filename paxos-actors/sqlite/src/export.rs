@@ -41,7 +41,8 @@ impl SqlView {
     }
 
     pub(crate) fn export(&self, to: &mut dyn Write) -> io::Result<()> {
-        let (raw, CommitPosition { version, engine, .. }) = (&self.connection.raw, self.position);
+        let raw = &self.connection.raw;
+        let CommitPosition { version, engine, .. } = self.position;
         write_row(to, &[FORMAT, engine.into(), version.into()].map(ValueRef::Integer))?;
         let schema = Schema::load(raw).map_err(failed)?;
         let objects = format!(

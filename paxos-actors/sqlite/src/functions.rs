@@ -64,8 +64,8 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
     connection.create_scalar_function("randomblob", 1, flags, move |call| blob(&shared, call))?;
     let shared = guard.clone();
     connection.create_scalar_function(ADD_TO_DIGEST, -1, flags, move |call| {
-        let (arguments, mut guard) =
-            (|| (0..call.len()).map(|index| call.get_raw(index)), shared.lock());
+        let arguments = || (0..call.len()).map(|index| call.get_raw(index));
+        let mut guard = shared.lock();
         guard.add_to_digest(arguments().fold(0, hash_value));
         let is_deleted = arguments().nth(1) == Some("DELETE".into());
         let bytes = arguments().skip(3).map(size_of_value).sum();
@@ -93,7 +93,8 @@ fn count_pairs(
         | FunctionFlags::SQLITE_DETERMINISTIC;
     for &(name, count) in functions {
         let select = format!("SELECT {name}({})", vec!["?"; count as usize].join(","));
-        let (guard, plain) = (guard.clone(), plain.clone());
+        let guard = guard.clone();
+        let plain = plain.clone();
         connection.create_scalar_function(name, count, flags, move |call| {
             let arguments = || (0..call.len()).map(|index| call.get_raw(index));
             let mut sizes = arguments().map(|value| size_of_value(value) as u64);
@@ -118,7 +119,8 @@ fn result_max(guard: &CallGuard) -> i32 {
 }
 
 fn blob(guard: &SharedGuard, call: &Context<'_>) -> Result<Vec<u8>> {
-    let (length, mut guard) = (call.get::<f64>(0).unwrap_or(1.0).max(1.0) as u64, guard.lock());
+    let length = call.get::<f64>(0).unwrap_or(1.0).max(1.0) as u64;
+    let mut guard = guard.lock();
     if length > guard.length_max() as u64 {
         guard.refuse_long_value();
     }

@@ -53,7 +53,8 @@ impl PageToken {
 impl<T, F> PageSink<T, F> {
     pub(crate) fn new(after: Option<PageToken>, convert: F) -> Self {
         let page = SqlPage { columns: Vec::new(), rows: Vec::new(), next: None, changes: 0 };
-        let (after, seen) = (after.unwrap_or_default(), PageToken::default());
+        let after = after.unwrap_or_default();
+        let seen = PageToken::default();
         PageSink { after, seen, has_reached: after == seen, bytes: 0, page, convert }
     }
 
@@ -66,7 +67,9 @@ impl<T, F> PageSink<T, F> {
 impl<T, F: FnMut(&Row<'_>) -> Result<T>> ResultSink for PageSink<T, F> {
     fn begin(&mut self, columns: &mut dyn Iterator<Item = &str>) {
         self.page.columns = columns.map(str::to_owned).collect();
-        (self.page.next, self.seen, self.bytes) = (None, PageToken::default(), 0);
+        self.page.next = None;
+        self.seen = PageToken::default();
+        self.bytes = 0;
         self.has_reached = self.after == self.seen;
         self.page.rows.clear();
     }

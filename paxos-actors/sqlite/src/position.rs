@@ -44,7 +44,8 @@ impl CommitPosition {
 
     /// Another SQLite could count other steps, choose other plans and word its errors differently.
     pub(crate) fn check_engine(&self) -> io::Result<()> {
-        let (runs, own) = (self.engine, rusqlite::version_number());
+        let runs = self.engine;
+        let own = rusqlite::version_number();
         match runs == 0 || runs == own {
             true => Ok(()),
             false => Err(io::Error::other(format!(

@@ -54,7 +54,8 @@ pub(crate) fn read_row(from: &mut dyn BufRead) -> io::Result<Vec<StoredValue>> {
 }
 
 fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
-    let ([head], mut folded) = (read_array(from)?, [0; 8]);
+    let [head] = read_array(from)?;
+    let mut folded = [0; 8];
     from.read_exact(&mut folded[..usize::from(head >> 4).min(8)])?;
     let folded = u64::from_le_bytes(folded);
     let number = (folded >> 1) ^ (folded & 1).wrapping_neg();

@@ -184,7 +184,8 @@ impl StoredTable {
                 .map(|column| column.0.clone())
                 .collect()
         };
-        let (stored, generated) = (those(&[PLAIN]), those(&[VIRTUAL, STORED]));
+        let stored = those(&[PLAIN]);
+        let generated = those(&[VIRTUAL, STORED]);
         let row_id = if let TableKey::RowId(alias) = key { alias } else { "NULL" };
         let in_file = [those(&[PLAIN]), those(&[STORED])].concat().join(",");
         let lookup = format!("SELECT {in_file} FROM main.{name} WHERE {row_id} = ? -- {RESERVED}");

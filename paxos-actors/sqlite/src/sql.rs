@@ -84,7 +84,8 @@ impl<'a> SqlReader<'a> {
         parameters: &[&dyn ToSql],
         mut convert: impl FnMut(&Row<'_>) -> Result<T>,
     ) -> Result<Vec<T>> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let has_limit = !matches!(self.connection.guard.lock().limit, CallLimit::Unlimited);
         self.run(sql, parameters, &mut |row: &Row<'_>| {
             bytes += values_of(row).map(size_of_value).sum::<usize>();
@@ -108,7 +109,8 @@ impl<'a> SqlReader<'a> {
         parameters: &[&dyn ToSql],
         convert: impl FnOnce(&Row<'_>) -> Result<T>,
     ) -> Result<T> {
-        let (mut convert, mut first) = (Some(convert), None);
+        let mut convert = Some(convert);
+        let mut first = None;
         self.run(sql, parameters, &mut |row: &Row<'_>| {
             if let Some(convert) = convert.take() {
                 first = Some(convert(row)?);

@@ -95,7 +95,8 @@ impl Writer {
     pub(crate) fn open(file: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
         let connection = GuardedConnection::open(file)?;
         functions::count_patterns(&connection.raw, &connection.guard).map_err(failed)?;
-        let (raw, cache_kib) = (&connection.raw, cache_bytes >> 10);
+        let raw = &connection.raw;
+        let cache_kib = cache_bytes >> 10;
         provide_temporary_folder(raw, file).map_err(failed)?;
         let is_new = file.metadata()?.len() == 0;
         // With `auto_vacuum`, deletions shrink the file, and an import can restore the root pages.
@@ -132,7 +133,8 @@ impl Writer {
     /// Call it outside of a transaction.
     pub(crate) fn load_schema(&mut self) -> io::Result<()> {
         let connection = &self.connection;
-        (self.must_empty_caches, self.has_changed_schema) = (true, true);
+        self.must_empty_caches = true;
+        self.has_changed_schema = true;
         connection.empty_caches().map_err(failed)?;
         triggers::rebuild(&connection.raw, &connection.schema.borrow()).map_err(failed)
     }
@@ -166,11 +168,10 @@ impl Writer {
                 .add_to_digest(&[&digest.to_le_bytes(), &rusqlite::version_number().to_le_bytes()]);
             let repeat: Repeat =
                 Box::new(move |transaction, context| call(transaction, context).map(drop));
-            let (context, budget) = (context.save(), budget.map(StepBudget::without_end));
             self.uncommitted.push(UncommittedCall {
-                context,
+                context: context.save(),
                 version: self.position.version,
-                budget,
+                budget: budget.map(StepBudget::without_end),
                 repeat,
                 digest,
             });
@@ -256,7 +257,9 @@ impl Writer {
             written => written?,
         }
         self.uncommitted.clear();
-        (self.ticks, self.has_repeated, self.has_changed_schema) = (0, false, false);
+        self.ticks = 0;
+        self.has_repeated = false;
+        self.has_changed_schema = false;
         self.has_long_call = false;
         if self.is_in_memory {
             self.set_in_memory(false)?;
@@ -408,7 +411,8 @@ impl Writer {
         let present_version = self.position.version;
         let repeated = calls.iter().try_for_each(|call| self.repeat(call));
         self.must_empty_caches |= !calls.is_empty();
-        (self.uncommitted, self.position.version) = (calls, present_version);
+        self.uncommitted = calls;
+        self.position.version = present_version;
         repeated
     }
 

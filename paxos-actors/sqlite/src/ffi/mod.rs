@@ -116,7 +116,9 @@ pub(crate) fn set_authorizer(connection: &Connection, allows: Authorizer) {
 
 /// Whether a commit would fail now, because of a deferred foreign key.
 pub(crate) fn violates_deferred_key(connection: &Connection) -> bool {
-    let (mut current, mut highest, kind) = (0, 0, sys::SQLITE_DBSTATUS_DEFERRED_FKS);
+    let mut current = 0;
+    let mut highest = 0;
+    let kind = sys::SQLITE_DBSTATUS_DEFERRED_FKS;
     // SAFETY: the connection is open, and both pointers are valid.
     unsafe { sys::sqlite3_db_status(connection.handle(), kind, &mut current, &mut highest, 0) };
     current != 0
@@ -133,8 +135,11 @@ pub(crate) fn count_instructions<'a>(
     connection: &Connection,
     sql: &'a str,
 ) -> rusqlite::Result<(u64, &'a str)> {
-    let (text, length) = (sql.as_ptr().cast::<c_char>(), sql.len() as c_int);
-    let (mut statement, mut rest, mut count) = (ptr::null_mut(), text, 0);
+    let text = sql.as_ptr().cast::<c_char>();
+    let length = sql.len() as c_int;
+    let mut statement = ptr::null_mut();
+    let mut rest = text;
+    let mut count = 0;
     // SAFETY: the connection is open, and the text has this length. The statement is used only if
     // it exists, and finalizing none is allowed.
     let code = unsafe {
@@ -213,8 +218,13 @@ unsafe extern "C" fn authorize(
     let text =
         |pointer: *const c_char| (!pointer.is_null()).then(|| unsafe { CStr::from_ptr(pointer) });
     let [first, second] = [first, second].map(|pointer| text(pointer).map(CStr::to_string_lossy));
-    let (names_database, is_in_view_or_trigger) = (!database.is_null(), !accessor.is_null());
-    let action = SqlAction { code, first, second, names_database, is_in_view_or_trigger };
+    let action = SqlAction {
+        code,
+        first,
+        second,
+        names_database: !database.is_null(),
+        is_in_view_or_trigger: !accessor.is_null(),
+    };
     // SAFETY: `set_authorizer` has stored this function with the connection.
     let allows = unsafe { &*authorizer.cast::<Authorizer>() };
     if allows(&action) { sys::SQLITE_OK } else { sys::SQLITE_DENY }
