@@ -84,7 +84,8 @@ pub async fn run(folder: &Path, addresses: Vec<String>) -> anyhow::Result<String
     let frozen = Arc::new(AtomicU64::new(0));
     let mut nodes = BTreeMap::new();
     for node in file.nodes.into_keys() {
-        let (changes, frozen) = (changes.clone(), frozen.clone());
+        let changes = changes.clone();
+        let frozen = frozen.clone();
         let builder = Node::<Nothing>::builder(folder.join("cluster.toml"), node)
             .detector(LongestSilence::default())
             .observer(move |step| {
