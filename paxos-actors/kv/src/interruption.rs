@@ -33,9 +33,10 @@ impl Interruption {
 
 impl CompactionFilter for Interruption {
     fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
-        match self.is_requested() {
-            true => Err(io::Error::from(ErrorKind::Interrupted).into()),
-            false => Ok(Verdict::Keep),
+        if self.is_requested() {
+            Err(io::Error::from(ErrorKind::Interrupted).into())
+        } else {
+            Ok(Verdict::Keep)
         }
     }
 }

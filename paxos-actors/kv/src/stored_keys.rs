@@ -27,9 +27,10 @@ pub(crate) fn are_unordered(a: &[u8], b: &[u8]) -> bool {
 }
 
 pub(crate) fn stored_key(key: &[u8]) -> Slice {
-    match is_long(key) {
-        true => [ENTRY, &key[..PREFIX_MAX], digest(&SHA256, key).as_ref()].concat().into(),
-        false => [ENTRY, key].concat().into(),
+    if is_long(key) {
+        [ENTRY, &key[..PREFIX_MAX], digest(&SHA256, key).as_ref()].concat().into()
+    } else {
+        [ENTRY, key].concat().into()
     }
 }
 

@@ -125,9 +125,10 @@ impl Tree {
 
     /// Waits until all batches are durable. Fails if the disk is full.
     pub(crate) fn await_durable(&self) -> io::Result<()> {
-        match self.shared.wait_for_batches(0)?.batches.is_empty() {
-            true => Ok(()),
-            false => Err(ErrorKind::StorageFull.into()),
+        if self.shared.wait_for_batches(0)?.batches.is_empty() {
+            Ok(())
+        } else {
+            Err(ErrorKind::StorageFull.into())
         }
     }
 
