@@ -69,9 +69,10 @@ pub(crate) fn install(connection: &Connection, guard: &SharedGuard) -> Result<()
         guard.add_to_digest(arguments().fold(0, hash_value));
         let is_deleted = arguments().nth(1) == Some("DELETE".into());
         let bytes = arguments().skip(3).map(size_of_value).sum();
-        match is_deleted || guard.on_written(bytes, call.get::<u32>(2)? as usize) {
-            true => Ok(Null),
-            false => Err(failed("the command writes too much".to_owned())),
+        if is_deleted || guard.on_written(bytes, call.get::<u32>(2)? as usize) {
+            Ok(Null)
+        } else {
+            Err(failed("the command writes too much".to_owned()))
         }
     })
 }

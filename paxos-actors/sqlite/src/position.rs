@@ -46,12 +46,13 @@ impl CommitPosition {
     pub(crate) fn check_engine(&self) -> io::Result<()> {
         let runs = self.engine;
         let own = rusqlite::version_number();
-        match runs == 0 || runs == own {
-            true => Ok(()),
-            false => Err(io::Error::other(format!(
+        if runs == 0 || runs == own {
+            Ok(())
+        } else {
+            Err(io::Error::other(format!(
                 "this cluster runs its commands with SQLite {runs}, and this program has {own}: \
                  start the earlier program, or restore a backup with this one"
-            ))),
+            )))
         }
     }
 }

@@ -61,9 +61,10 @@ fn read_value(from: &mut dyn BufRead) -> io::Result<StoredValue> {
     let number = (folded >> 1) ^ (folded & 1).wrapping_neg();
     let mut read_bytes = || {
         let mut bytes = Vec::new();
-        match Read::take(&mut *from, number).read_to_end(&mut bytes)? as u64 == number {
-            true => Ok(bytes),
-            false => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+        if Read::take(&mut *from, number).read_to_end(&mut bytes)? as u64 == number {
+            Ok(bytes)
+        } else {
+            Err(io::Error::from(io::ErrorKind::UnexpectedEof))
         }
     };
     match head & 0xf {

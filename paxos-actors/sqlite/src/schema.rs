@@ -169,13 +169,13 @@ impl StoredTable {
             !columns.iter().any(|column| column.0.eq_ignore_ascii_case(&quoted(alias)))
         };
         // Only a table without row ids is an index itself.
-        let key = match connection.prepare(&format!("PRAGMA main.index_info({name})"))?.exists([])?
-        {
-            true => TableKey::WithoutRowId,
-            false => ["rowid", "_rowid_", "oid"]
+        let key = if connection.prepare(&format!("PRAGMA main.index_info({name})"))?.exists([])? {
+            TableKey::WithoutRowId
+        } else {
+            ["rowid", "_rowid_", "oid"]
                 .into_iter()
                 .find(is_free)
-                .map_or(TableKey::Hidden, TableKey::RowId),
+                .map_or(TableKey::Hidden, TableKey::RowId)
         };
         let those = |kinds: &[u8]| -> Vec<_> {
             columns

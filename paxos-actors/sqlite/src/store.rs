@@ -253,9 +253,10 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     }
 
     fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        match self.commit_unsynced(Slot(0), mark)? {
-            true => self.checkpointer.sync(),
-            false => Err(io::ErrorKind::StorageFull.into()),
+        if self.commit_unsynced(Slot(0), mark)? {
+            self.checkpointer.sync()
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
         }
     }
 

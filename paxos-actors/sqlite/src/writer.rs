@@ -321,9 +321,10 @@ impl Writer {
 
     /// Call it outside of a transaction. SQLite drops its temporary triggers here.
     fn set_in_memory(&mut self, is_in_memory: bool) -> io::Result<()> {
-        let settings = match is_in_memory {
-            true => "PRAGMA cache_spill = OFF; PRAGMA temp_store = MEMORY",
-            false => "PRAGMA cache_spill = ON; PRAGMA temp_store = DEFAULT",
+        let settings = if is_in_memory {
+            "PRAGMA cache_spill = OFF; PRAGMA temp_store = MEMORY"
+        } else {
+            "PRAGMA cache_spill = ON; PRAGMA temp_store = DEFAULT"
         };
         self.connection.raw.execute_batch(settings).map_err(failed)?;
         self.is_in_memory = is_in_memory;
@@ -420,19 +421,21 @@ impl Writer {
         let UncommittedCall { context, version, budget, repeat, digest } = call;
         self.position.version = *version;
         let (result, outcome) = context.repeat(|context| self.attempt(context, *budget, repeat))?;
-        match result.is_ok() && outcome.digest == *digest {
-            true => Ok(()),
-            false => Err(io::Error::other(
+        if result.is_ok() && outcome.digest == *digest {
+            Ok(())
+        } else {
+            Err(io::Error::other(
                 "an earlier call has another effect when it is repeated after a rollback: the \
                  service is not deterministic",
-            )),
+            ))
         }
     }
 
     fn refresh_caches(&mut self) -> io::Result<()> {
-        match std::mem::take(&mut self.must_empty_caches) {
-            true => self.connection.empty_caches().map_err(failed),
-            false => Ok(()),
+        if std::mem::take(&mut self.must_empty_caches) {
+            self.connection.empty_caches().map_err(failed)
+        } else {
+            Ok(())
         }
     }
 
