@@ -220,7 +220,7 @@ impl CallGuard {
             ));
             return false;
         }
-        let running = Some(&self.kind).filter(|_| self.phase == CallPhase::Running);
+        let running = (self.phase == CallPhase::Running).then_some(&self.kind);
         authorizer::check_action(action, running).map_err(|reason| self.refuse(reason)).is_ok()
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn problem(
     for (kind, name, sql) in
         all(connection, objects, |row| <(String, String, String)>::try_from(row))?
     {
-        let table = schema.tables.get(&name).filter(|_| kind == "table");
+        let table = if kind == "table" { schema.tables.get(&name) } else { None };
         if name.to_ascii_lowercase().starts_with("pragma_") {
             return refuse("a name may not begin with pragma_: SQLite uses such tables itself");
         }

@@ -21,8 +21,11 @@ impl GuardedConnection {
     /// Whether a row has lost its parent, because this call has dropped a table.
     pub(crate) fn has_orphans(&self) -> Result<bool> {
         let dropped = std::mem::take(&mut self.guard.lock().outcome.dropped_tables);
+        if dropped.is_empty() {
+            return Ok(false);
+        }
         let schema = self.schema.borrow();
-        for table in schema.tables.values().filter(|_| !dropped.is_empty()) {
+        for table in schema.tables.values() {
             if table.parents.iter().any(|parent| dropped.contains(&parent.to_ascii_lowercase())) {
                 let sql = format!("PRAGMA main.foreign_key_check({})", table.name);
                 let mut check =

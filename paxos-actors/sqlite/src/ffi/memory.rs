@@ -104,10 +104,10 @@ unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     if bytes >= NO_MEMORY_FROM.get() {
         return noted(ptr::null_mut());
     }
-    match ALLOCATOR.get().filter(|_| may_grow(bytes)) {
+    match ALLOCATOR.get() {
         // SAFETY: SQLite passes what its allocator expects.
-        Some(own) => noted(unsafe { (own.allocate)(bytes) }),
-        None => ptr::null_mut(),
+        Some(own) if may_grow(bytes) => noted(unsafe { (own.allocate)(bytes) }),
+        _ => ptr::null_mut(),
     }
 }
 
