@@ -187,7 +187,9 @@ impl TreeFiles {
             Some(value) => ingestion.write(key, value),
             None => ingestion.write_tombstone(key),
         };
-        batch.mark.iter().try_for_each(|mark| write(MARK.into(), Some(mark.clone())))?;
+        if let Some(mark) = &batch.mark {
+            write(MARK.into(), Some(mark.clone()))?;
+        }
         let mut entries = batch.changes.iter().peekable();
         let mut neighbours = Vec::new();
         while let Some((key, value)) = entries.next() {

@@ -124,7 +124,9 @@ impl<S: KvService> KvStore<S> {
         }
         let writes = std::mem::take(&mut transaction.writes);
         self.changes = transaction.into_changes();
-        writes.iter().for_each(|write| self.count(write));
+        for write in &writes {
+            self.count(write);
+        }
         Ok((result, writes))
     }
 

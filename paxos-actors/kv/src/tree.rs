@@ -229,7 +229,9 @@ impl SharedTree {
         let waiting: Vec<_> = work.batches.iter_mut().flat_map(|batch| batch.1.drain(..)).collect();
         drop(work);
         self.changed.notify_all();
-        waiting.into_iter().for_each(|done| done(self.work.lock().check()));
+        for done in waiting {
+            done(self.work.lock().check());
+        }
     }
 
     fn write_batches(&self) -> io::Result<()> {
@@ -265,7 +267,9 @@ impl SharedTree {
             work.has_new_table = true;
             self.publish(&mut work);
             MutexGuard::unlocked(&mut work, || {
-                waiting.into_iter().flatten().for_each(|done| done(Ok(())));
+                for done in waiting.into_iter().flatten() {
+                    done(Ok(()));
+                }
                 drop(batch);
             });
         }
