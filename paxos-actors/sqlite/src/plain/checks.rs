@@ -62,7 +62,11 @@ pub(super) fn check_rows(
         }
         for check in [broken_rows, orphans, last_row_id] {
             match check(source, &quoted(&object.name)).map_err(message) {
-                Ok(reasons) => reasons.iter().for_each(|reason| problems.add(object, reason)),
+                Ok(reasons) => {
+                    for reason in &reasons {
+                        problems.add(object, reason);
+                    }
+                }
                 // An unknown function, collation or module is listed already.
                 Err(reason) if !has_valid_schema && is_about_unknown_name(&reason) => {}
                 Err(reason) => problems.add(object, reason),
