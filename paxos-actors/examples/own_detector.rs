@@ -54,7 +54,9 @@ impl Detector for LongestSilence {
     }
 
     fn discount_pause(&mut self, late: Duration, now: Time) {
-        self.0.values_mut().for_each(|peer| peer.heard = peer.heard.after(late).min(now));
+        for peer in self.0.values_mut() {
+            peer.heard = peer.heard.after(late).min(now);
+        }
     }
 
     fn retain(&mut self, peers: &BTreeSet<NodeId>) {
