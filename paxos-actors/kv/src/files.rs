@@ -1,7 +1,7 @@
 //! The calls of fjall that write the files of the tree.
 //!
-//! Invariant: the tree gets the changes since its last mark together with the next mark, in one
-//! atomic ingestion. So it has the data of exactly one commit after any crash.
+//! Invariant: the tree gets the changes since its last applied position together with the next
+//! one, in one atomic ingestion. So it has the data of exactly one commit after any crash.
 //!
 //! fjall's own threads do not run. They end at the first error, and a full disk must be survivable.
 
@@ -18,7 +18,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::interruption::Interruption;
 use crate::layers::{Changes, Layers, failed};
-use crate::stored_keys::{MARK, are_unordered, stored_key, stored_value};
+use crate::stored_keys::{APPLIED_POSITION, are_unordered, stored_key, stored_value};
 use crate::system;
 
 /// A compaction begins at this many tables in the first level.
@@ -41,7 +41,7 @@ pub(crate) struct ChangeBatch {
     pub(crate) changes: Changes,
     pub(crate) bytes: usize,
     /// `None` within an import.
-    pub(crate) mark: Option<Slice>,
+    pub(crate) applied_position: Option<Slice>,
 }
 
 /// Reading these figures may wait for the sync of a new version of the tree.
@@ -187,8 +187,8 @@ impl TreeFiles {
             Some(value) => ingestion.write(key, value),
             None => ingestion.write_tombstone(key),
         };
-        if let Some(mark) = &batch.mark {
-            write(MARK.into(), Some(mark.clone()))?;
+        if let Some(applied_position) = &batch.applied_position {
+            write(APPLIED_POSITION.into(), Some(applied_position.clone()))?;
         }
         let mut entries = batch.changes.iter().peekable();
         let mut neighbours = Vec::new();

@@ -44,8 +44,8 @@ pub struct KvStore<S> {
     first_deletion: Option<Instant>,
     /// The time of the first change of which the tree has had no preview.
     first_unseen: Mutex<Option<Instant>>,
-    /// The mark of the last commit, unless the tree has been given it.
-    mark: Option<Slice>,
+    /// The applied position of the last commit, unless the tree has been given it.
+    applied_position: Option<Slice>,
     /// Whether a rewrite of the tree could free space.
     has_garbage: bool,
     queries: QueryLimits,
@@ -165,7 +165,7 @@ impl<S: KvService> KvStore<S> {
 
     /// Gives the changes to the tree. Call it directly after a commit, or within an import.
     fn freeze(&mut self) -> io::Result<()> {
-        if self.mark.is_none() && self.changes.is_empty() {
+        if self.applied_position.is_none() && self.changes.is_empty() {
             return Ok(());
         }
         self.deletions = 0;
@@ -173,11 +173,11 @@ impl<S: KvService> KvStore<S> {
         *self.first_unseen.get_mut() = None;
         let changes = std::mem::take(&mut self.changes);
         let bytes = std::mem::take(&mut self.bytes);
-        let mark = self.mark.take();
+        let applied_position = self.applied_position.take();
         self.tree.add(ChangeBatch {
             changes,
-            bytes: bytes + mark.as_ref().map_or(0, |position| position.len()),
-            mark,
+            bytes: bytes + applied_position.as_ref().map_or(0, |position| position.len()),
+            applied_position,
         })
     }
 
@@ -224,20 +224,20 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     type Answer = S::Answer;
 
     fn open(config: &KvConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let (tree, mark) = Tree::open(&folder.join(TREE), config.cache_bytes)?;
+        let (tree, applied_position) = Tree::open(&folder.join(TREE), config.cache_bytes)?;
         let store = KvStore {
             changes: Changes::new(),
             bytes: 0,
             deletions: 0,
             first_deletion: None,
             first_unseen: Mutex::default(),
-            mark: None,
+            applied_position: None,
             has_garbage: true,
             queries: config.queries,
             tree,
             service: PhantomData,
         };
-        Ok((store, mark))
+        Ok((store, applied_position))
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
@@ -280,14 +280,14 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
         }))
     }
 
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        self.mark = Some(mark.into());
+    fn commit(&mut self, applied_position: &[u8]) -> io::Result<()> {
+        self.applied_position = Some(applied_position.into());
         self.freeze()?;
         self.tree.await_durable()
     }
 
-    fn commit_unsynced(&mut self, _: Slot, mark: &[u8]) -> io::Result<bool> {
-        self.mark = Some(mark.into());
+    fn commit_unsynced(&mut self, _: Slot, applied_position: &[u8]) -> io::Result<bool> {
+        self.applied_position = Some(applied_position.into());
         let committed = if self.wants_commit() { self.freeze() } else { self.tree.check() };
         committed.map(|()| true)
     }

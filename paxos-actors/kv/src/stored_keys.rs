@@ -10,8 +10,8 @@ use std::ops::Bound;
 use fjall::Slice;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
-/// The key of the mark. It is in the same table as the data of its commit.
-pub(crate) const MARK: &[u8] = &[0];
+/// The key of the applied position. It is in the same table as the data of its commit.
+pub(crate) const APPLIED_POSITION: &[u8] = &[0];
 
 const ENTRY: &[u8] = &[1];
 

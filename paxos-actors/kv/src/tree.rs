@@ -14,7 +14,7 @@ use paxos_actors::database::SyncCallback;
 use crate::deleted_bytes::{DeletedBytes, NOTABLE_BYTES, deleted_by};
 use crate::files::{ChangeBatch, TreeFiles, TreeShape};
 use crate::layers::{Changes, Layers, failed};
-use crate::stored_keys::MARK;
+use crate::stored_keys::APPLIED_POSITION;
 use crate::system;
 
 /// Commands wait while more changes than this are on their way to the tree.
@@ -71,11 +71,12 @@ struct TreeWork {
 }
 
 impl Tree {
-    /// Also returns the mark.
+    /// Also returns the applied position.
     pub(crate) fn open(folder: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
         let files = TreeFiles::open(folder, cache_bytes)?;
         let layers = files.layers(Vec::new());
-        let mark = layers.snapshot.get(&layers.keyspace, MARK).map_err(failed)?;
+        let applied_position =
+            layers.snapshot.get(&layers.keyspace, APPLIED_POSITION).map_err(failed)?;
         let work = TreeWork {
             batches: VecDeque::new(),
             layers: Arc::new(layers),
@@ -95,7 +96,7 @@ impl Tree {
         let mut tree = Tree { shared: Arc::new(shared), threads: Vec::new() };
         tree.spawn("tables", SharedTree::write_batches)?;
         tree.spawn("compactions", SharedTree::run_compactions)?;
-        Ok((tree, mark.map(|mark| mark.to_vec())))
+        Ok((tree, applied_position.map(|bytes| bytes.to_vec())))
     }
 
     /// All batches so far, over the tree.
