@@ -34,12 +34,15 @@ impl CommitPosition {
         })
     }
 
-    pub(crate) fn write(&self, connection: &Connection, mark: &[u8]) -> Result<()> {
+    pub(crate) fn write(&self, connection: &Connection, applied_position: &[u8]) -> Result<()> {
         let update =
             "UPDATE paxos_store SET (next, version, engine, schema_changes) = (?, ?, ?, ?)";
         let values = params![self.next.0 as i64, self.version, self.engine, self.schema_changes];
         connection.prepare_cached(update)?.execute(values)?;
-        connection.prepare_cached("UPDATE paxos_store_mark SET mark = ?")?.execute([mark]).map(drop)
+        connection
+            .prepare_cached("UPDATE paxos_store_mark SET mark = ?")?
+            .execute([applied_position])
+            .map(drop)
     }
 
     /// Another SQLite could count other steps, choose other plans and word its errors differently.
@@ -58,7 +61,7 @@ impl CommitPosition {
 }
 
 /// Also creates the tables in a new database.
-pub(crate) fn read_mark(connection: &Connection) -> Result<Option<Vec<u8>>> {
+pub(crate) fn read_applied_position(connection: &Connection) -> Result<Option<Vec<u8>>> {
     if !connection.prepare("SELECT 1 FROM sqlite_master")?.exists([])? {
         connection.execute_batch(TABLES)?;
     }

@@ -174,7 +174,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
 
     fn open(config: &SqlConfig, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         let file = folder.join(FILE);
-        let (mut writer, mark) = Writer::open(&file, config.cache_bytes)?;
+        let (mut writer, applied_position) = Writer::open(&file, config.cache_bytes)?;
         let checkpointer = Checkpointer::start(&file, &mut writer.connection.raw)?;
         let crowded_commits = checkpointer.crowded_commits.clone();
         let store = SqlStore {
@@ -188,7 +188,7 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
             queries: config.queries,
             service: PhantomData,
         };
-        Ok((store, mark))
+        Ok((store, applied_position))
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> io::Result<S::Reply> {
@@ -252,20 +252,20 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
         self.writer.borrow().has_uncommitted() || self.version() != self.committed_version
     }
 
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        if self.commit_unsynced(Slot(0), mark)? {
+    fn commit(&mut self, applied_position: &[u8]) -> io::Result<()> {
+        if self.commit_unsynced(Slot(0), applied_position)? {
             self.checkpointer.sync()
         } else {
             Err(io::ErrorKind::StorageFull.into())
         }
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
+    fn commit_unsynced(&mut self, next: Slot, applied_position: &[u8]) -> io::Result<bool> {
         let writer = self.writer.get_mut();
         let _work = writer.has_long_call.then(|| LongWork::on(&self.readers.file));
         writer.position.next = next;
         let should_shrink = self.unused.take_notable();
-        if !writer.commit(mark)? {
+        if !writer.commit(applied_position)? {
             return Ok(false);
         }
         self.committed_version = writer.position.version;

@@ -91,7 +91,7 @@ struct UncommittedCall {
 }
 
 impl Writer {
-    /// Also returns the mark.
+    /// Also returns the applied position.
     pub(crate) fn open(file: &Path, cache_bytes: u64) -> io::Result<(Self, Option<Vec<u8>>)> {
         let connection = GuardedConnection::open(file)?;
         functions::count_patterns(&connection.raw, &connection.guard).map_err(failed)?;
@@ -107,7 +107,7 @@ impl Writer {
             if is_new { format } else { "PRAGMA journal_mode = WAL;" }
         ))
         .map_err(failed)?;
-        let mark = position::read_mark(raw).map_err(failed)?;
+        let applied_position = position::read_applied_position(raw).map_err(failed)?;
         let position = CommitPosition::read(raw).map_err(failed)?;
         position.check_engine()?;
         ffi::meter_full_text(raw).map_err(failed)?;
@@ -127,7 +127,7 @@ impl Writer {
             file: file.to_owned(),
         };
         writer.load_schema()?;
-        Ok((writer, mark))
+        Ok((writer, applied_position))
     }
 
     /// Call it outside of a transaction.
@@ -248,9 +248,9 @@ impl Writer {
     }
 
     /// Returns false if the disk has no room. All calls then stay uncommitted.
-    pub(crate) fn commit(&mut self, mark: &[u8]) -> io::Result<bool> {
+    pub(crate) fn commit(&mut self, applied_position: &[u8]) -> io::Result<bool> {
         self.position.check_engine()?;
-        match self.write_commit(mark) {
+        match self.write_commit(applied_position) {
             Err(error) if error.kind() == ErrorKind::StorageFull => {
                 return self.move_to_memory().map(|()| false);
             }
@@ -302,11 +302,11 @@ impl Writer {
         self.connection.raw.execute_batch(&pragma).map_err(failed)
     }
 
-    fn write_commit(&mut self, mark: &[u8]) -> io::Result<()> {
+    fn write_commit(&mut self, applied_position: &[u8]) -> io::Result<()> {
         self.begin()?;
         self.position.engine = rusqlite::version_number();
         self.position.schema_changes += i64::from(self.has_changed_schema);
-        self.position.write(&self.connection.raw, mark).map_err(failed)?;
+        self.position.write(&self.connection.raw, applied_position).map_err(failed)?;
         self.connection.run_own("COMMIT -- paxos_store").map_err(failed)
     }
 
