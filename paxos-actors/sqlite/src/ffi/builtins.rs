@@ -34,7 +34,7 @@ pub(super) fn meter_functions() -> Option<()> {
     let mut originals = BTreeMap::new();
     for (definition, class) in definitions {
         // SAFETY: the definition is a variable of SQLite, and no statement runs.
-        let original = unsafe { std::mem::replace(&mut (*definition).call, call) };
+        let original = unsafe { private::replace_call(definition, call) };
         originals.insert(definition.addr(), (original, class));
     }
     ORIGINALS.set(originals).ok()

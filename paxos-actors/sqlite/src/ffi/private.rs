@@ -39,7 +39,7 @@ pub(super) struct FunctionDefinition {
     _arguments: i16,
     _flags: u32,
     _links: [*mut c_void; 2],
-    pub(super) call: BuiltinCall,
+    call: BuiltinCall,
     _other_calls: [*mut c_void; 3],
     name: *const c_char,
 }
@@ -124,6 +124,18 @@ pub(super) fn is_known_build() -> bool {
         let is_used = |option: &&CStr| sys::sqlite3_compileoption_used(option.as_ptr()) != 0;
         CStr::from_ptr(sys::sqlite3_sourceid()) == SOURCE_ID && !OTHER_LAYOUTS.iter().any(is_used)
     }
+}
+
+/// Puts `call` in the place of a built-in function. Returns the original.
+///
+/// # Safety
+/// The definition is a variable of SQLite, and no statement runs.
+pub(super) unsafe fn replace_call(
+    definition: *mut FunctionDefinition,
+    call: BuiltinCall,
+) -> BuiltinCall {
+    // SAFETY: the caller ensures that the definition is valid and not in use.
+    unsafe { std::mem::replace(&mut (*definition).call, call) }
 }
 
 /// The first function that a statement calls. A built-in one lives as long as the process.

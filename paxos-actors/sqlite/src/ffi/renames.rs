@@ -33,7 +33,7 @@ pub(super) fn limit_renames() -> Option<()> {
     for (name, sql) in FUNCTIONS {
         let definition = private::named_function_in(&connection, sql, name)?;
         // SAFETY: the definition is a variable of SQLite, and no statement runs.
-        let original = unsafe { std::mem::replace(&mut (*definition).call, call) };
+        let original = unsafe { private::replace_call(definition, call) };
         originals.insert(definition.addr(), original);
     }
     ORIGINALS.set(originals).ok()
