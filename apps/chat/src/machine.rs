@@ -348,7 +348,7 @@ impl Chat {
             let others =
                 self.rooms.iter().filter(|(other, room)| room.is_deleted() && *other != name);
             if let Some(least) =
-                others.min_by_key(|(_, room)| room.last()).map(|(it, _)| it.clone())
+                others.min_by_key(|(_, room)| room.last()).map(|(name, _)| name.clone())
             {
                 self.rooms.remove(&least);
             }

@@ -254,8 +254,8 @@ async fn messages(
         let limit = query.limit.unwrap_or(50).min(PAGE_MESSAGES_MAX as u64);
         let read = history(caller.client(), &room, (span, limit), query.read).await?;
         let stored = read.answer.messages.iter();
-        let wanted = stored.filter(|it| query.before.is_none_or(|before| it.id < before));
-        let messages = wanted.map(|it| JsonMessage::of(&room, it)).collect();
+        let wanted = stored.filter(|message| query.before.is_none_or(|before| message.id < before));
+        let messages = wanted.map(|message| JsonMessage::of(&room, message)).collect();
         let mut first = read.answer.first;
         if read.answer.may_have_gaps() {
             let stored = digest(caller.client(), &room, 0, query.read).await?.answer.first;

@@ -174,7 +174,8 @@ fn read(mut text: impl BufRead, mut give: impl FnMut(Input) -> bool) {
         let incomplete = if has_ended { 0 } else { incomplete_character(&bytes) };
         let rest = bytes.split_off(bytes.len() - incomplete);
         // UTF-16 without a byte order mark is valid UTF-8, with NUL in every other byte.
-        let Some(part) = std::str::from_utf8(&bytes).ok().filter(|it| !it.contains('\0')) else {
+        let Some(part) = std::str::from_utf8(&bytes).ok().filter(|part| !part.contains('\0'))
+        else {
             give(Err(Fault::usage(format!(
                 "line {number} of stdin is no text in UTF-8, so nothing more is sent: convert it, \
                  for example with `iconv -f latin1 -t utf-8` or `iconv -f utf-16 -t utf-8`"

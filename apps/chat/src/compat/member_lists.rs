@@ -69,6 +69,6 @@ pub(crate) fn as_room(list: &MemberList) -> Room {
 
 fn as_list(room: &Room) -> Option<MemberList> {
     let (topic, creator) = room.messages().next()?.author.split_once('\n')?;
-    let identities = room.messages().map(|it| it.text.clone()).collect();
+    let identities = room.messages().map(|message| message.text.clone()).collect();
     Some(MemberList { topic: topic.to_owned(), creator: creator.to_owned(), identities })
 }

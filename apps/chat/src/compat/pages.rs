@@ -11,7 +11,8 @@ pub(crate) fn page(room: &Room, span: Span, limit: u64) -> RoomPage {
     if let (Span::After(after), CONSECUTIVE_LIMIT) = (span, limit)
         && let Some(start) = page.messages.first().map(|oldest| oldest.id)
     {
-        let consecutive = page.messages.iter().zip(start..).take_while(|(it, id)| it.id == *id);
+        let consecutive =
+            page.messages.iter().zip(start..).take_while(|(message, id)| message.id == *id);
         page.messages.truncate(consecutive.count());
         if start - 1 > after {
             page.first = start;

@@ -74,7 +74,8 @@ fn use_room(version: u32, chat: &mut ChatService, room: &str, count: u64) -> Mes
 fn without_tea(version: u32) -> ChatService {
     let mut chat = ChatService::default();
     use_room(version, &mut chat, "tea", 3);
-    (0..DELETED_ROOMS_MAX).for_each(|it| _ = use_room(version, &mut chat, &it.to_string(), 4));
+    (0..DELETED_ROOMS_MAX)
+        .for_each(|number| _ = use_room(version, &mut chat, &number.to_string(), 4));
     assert!(chat.0.rooms.len() == DELETED_ROOMS_MAX && !chat.0.rooms.contains_key("tea"));
     chat
 }
@@ -121,7 +122,7 @@ fn no_order_of_deletions_lets_an_id_return() {
 #[test]
 fn the_bound_covers_a_forgotten_room_beside_a_lower_one() {
     let mut chat = ChatService::default();
-    (0..DELETED_ROOMS_MAX).for_each(|it| _ = use_room(2, &mut chat, &it.to_string(), 2));
+    (0..DELETED_ROOMS_MAX).for_each(|number| _ = use_room(2, &mut chat, &number.to_string(), 2));
     // The room that is being deleted stays, although it has the lowest id.
     use_room(2, &mut chat, "low", 1);
     assert_eq!(apply_in(3, &mut chat, say("0")).first, 3);

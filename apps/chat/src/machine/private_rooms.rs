@@ -100,7 +100,8 @@ impl Chat {
     }
 
     fn is_public(&self, room: &str) -> bool {
-        !self.members.contains_key(room) && self.rooms.get(room).is_some_and(|it| !it.is_deleted())
+        !self.members.contains_key(room)
+            && self.rooms.get(room).is_some_and(|room| !room.is_deleted())
     }
 
     fn may_watch(&self, caller: AccessContext<'_>, topic: &str) -> bool {

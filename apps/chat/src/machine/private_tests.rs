@@ -109,7 +109,7 @@ fn members_cannot_make_a_late_message_public() {
 #[test]
 fn a_private_room_counts_for_its_creator_even_after_it_has_left() {
     let mut chat = Local::<ChatService>::new();
-    for room in (0..ROOMS_PER_CREATOR_MAX).map(|it| it.to_string()) {
+    for room in (0..ROOMS_PER_CREATOR_MAX).map(|number| number.to_string()) {
         chat.execute(invite(&room, BOB)).unwrap();
         chat.execute(remove(&room, ADA)).unwrap();
     }
@@ -134,7 +134,8 @@ fn a_room_that_has_ended_shows_nothing_to_the_next_users_of_its_name() {
 fn members_and_private_rooms_have_limits() {
     let (mut chat, room) = (Local::<ChatService>::new(), "x".repeat(NAME_MAX));
     let member = |number: usize| format!("client/{number:0MEMBER_NAME_MAX$}");
-    (1..MEMBERS_MAX).for_each(|it| assert!(chat.execute(invite(&room, &member(it))).is_ok()));
+    (1..MEMBERS_MAX)
+        .for_each(|number| assert!(chat.execute(invite(&room, &member(number))).is_ok()));
     assert_eq!(chat.execute(invite(&room, BOB)), Err(ChatError::Count { count: 501 }));
     assert!(chat.execute(invite(&room, ADA)).is_ok());
     let Answer::History(list) = chat.query(history(&list_name(&room))) else { panic!("no page") };
@@ -144,7 +145,7 @@ fn members_and_private_rooms_have_limits() {
         assert!(parse_member(invalid).is_err());
     }
     chat.execute(say(&room)).unwrap();
-    for name in (1..PRIVATE_ROOMS_MAX).map(|it| it.to_string()) {
+    for name in (1..PRIVATE_ROOMS_MAX).map(|number| number.to_string()) {
         let creator = format!("client/{name}");
         chat.execute_as(&creator, invite(&name, &creator)).unwrap();
         chat.execute_as(&creator, say(&name)).unwrap();
