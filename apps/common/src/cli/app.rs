@@ -113,7 +113,7 @@ fn parse(command: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Err
 /// An empty variable counts as not set, as in a file of variables that is not filled in.
 fn without_empty_variables(command: Command) -> Command {
     let is_empty =
-        |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|it| it.is_empty());
+        |arg: &Arg| arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     command
         .mut_args(|arg| if is_empty(&arg) { arg.env(None) } else { arg })
         .mut_subcommands(without_empty_variables)

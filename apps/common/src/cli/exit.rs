@@ -122,7 +122,8 @@ fn exit_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Exit> {
     let code = code.or_else(|| cause.downcast_ref().map(WatchError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(StartError::exit_code));
     let code = code.or_else(|| cause.downcast_ref().map(InitError::exit_code));
-    let code = code.or_else(|| cause.downcast_ref().map(|it: &Arc<Failure>| it.exit_code()));
+    let code =
+        code.or_else(|| cause.downcast_ref().map(|failure: &Arc<Failure>| failure.exit_code()));
     if let Some(code) = code.or_else(|| cause.downcast_ref().map(Failure::exit_code)) {
         return Some(Exit::of_code(code));
     }

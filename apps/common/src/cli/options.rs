@@ -121,8 +121,8 @@ impl NodeOptions {
     /// These options as a part of a command line.
     pub(crate) fn words(&self) -> String {
         let mut words = format!("--cluster {} --node {}", self.at.path().display(), self.node);
-        words.extend(self.identity.iter().map(|it| format!(" --identity {}", it.display())));
-        words.extend(self.data_dir.iter().map(|it| format!(" --data-dir {}", it.display())));
+        words.extend(self.identity.iter().map(|path| format!(" --identity {}", path.display())));
+        words.extend(self.data_dir.iter().map(|path| format!(" --data-dir {}", path.display())));
         words
     }
 }

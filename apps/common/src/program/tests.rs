@@ -50,7 +50,7 @@ fn an_own_subcommand_replaces_a_built_in_one() {
 fn help_lists_own_subcommands_first() {
     let help = Program::<Flock>::new().command::<Own>().render_help().to_string();
     let places = ["count", "query", "dev", "command", "init"]
-        .map(|it| help.find(&format!("\n  {it} ")).unwrap());
+        .map(|name| help.find(&format!("\n  {name} ")).unwrap());
     assert!(places.is_sorted(), "{help}");
 }
 

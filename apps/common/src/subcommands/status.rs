@@ -51,7 +51,7 @@ impl StatusCommand {
             output.message(format_args!("node {}: {why}", line.node));
         }
         if status.nodes.iter().any(|line| line.up) {
-            let passes = result.without.map_or(health.is_healthy(), |it| it.can_stop);
+            let passes = result.without.map_or(health.is_healthy(), |verdict| verdict.can_stop);
             return Ok(match status.leader {
                 None if self.check => Exit::NoQuorum,
                 Some(_) if self.check && !passes => Exit::CheckFailed,
@@ -76,7 +76,8 @@ impl StatusCommand {
             return Ok(None);
         }
         if let Some(members) = health.status.leader.and(health.members.as_ref())
-            && let Some(NodeId(node)) = nodes.iter().find(|it| **it >= members.membership.next_id)
+            && let Some(NodeId(node)) =
+                nodes.iter().find(|node| **node >= members.membership.next_id)
         {
             return Err(Fault::usage(format!("there is no node {node}: see `members list`")));
         }
@@ -154,8 +155,9 @@ impl<'a> StatusResult<'a> {
 
     /// A line for each finding that the table lacks, and what the cluster survives.
     fn health(&self) -> Vec<String> {
-        let is_new =
-            |it: &&HealthFinding| !matches!(it.symptom, Symptom::Down | Symptom::Certificate);
+        let is_new = |finding: &&HealthFinding| {
+            !matches!(finding.symptom, Symptom::Down | Symptom::Certificate)
+        };
         let mut lines: Vec<_> =
             self.findings.iter().filter(is_new).map(ToString::to_string).collect();
         if self.leader.is_some() {

@@ -60,7 +60,8 @@ impl BackupManifest {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         // A newer release may have other fields, so the version comes first.
         let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
-        if let Some(version) = json["version"].as_u64().filter(|it| *it > VERSION.into()) {
+        if let Some(version) = json["version"].as_u64().filter(|version| *version > VERSION.into())
+        {
             let why = format!("it has version {version} of a newer release: use a newer program");
             return Err(of_other_release(path, &why));
         }
@@ -158,7 +159,8 @@ pub(super) fn check_is_empty(folder: &Path, except: &[&str]) -> Result<(), Fault
             || except.contains(&name)
     };
     let is_empty = |mut entries: fs::ReadDir| {
-        entries.all(|entry| entry.is_ok_and(|it| is_ignored(&it.file_name().to_string_lossy())))
+        entries
+            .all(|entry| entry.is_ok_and(|entry| is_ignored(&entry.file_name().to_string_lossy())))
     };
     if !folder.exists() || fs::read_dir(folder).is_ok_and(is_empty) {
         return Ok(());

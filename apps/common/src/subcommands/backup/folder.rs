@@ -68,7 +68,7 @@ impl FolderLabel {
         })?;
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
         let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
-        if let Some(version) = json["version"].as_u64().filter(|it| *it > VERSION) {
+        if let Some(version) = json["version"].as_u64().filter(|version| *version > VERSION) {
             return Err(unusable(format!("has version {version}: use a newer program")));
         }
         serde_json::from_slice(text).map_err(|why| damaged(path, why))
@@ -145,7 +145,7 @@ impl BackupFolder {
     pub(super) fn read_log(&self, first: Slot) -> SlotFile {
         let mut bytes = Vec::new();
         let read =
-            self.open_log(first).and_then(|it| it.take(LOG_BYTES_MAX).read_to_end(&mut bytes));
+            self.open_log(first).and_then(|file| file.take(LOG_BYTES_MAX).read_to_end(&mut bytes));
         let mut file = SlotFile::decode(self.label.cluster, first, &bytes);
         if let Err(error) = read {
             file.flaw = Some(FileFlaw::Unreadable(error.to_string()));
@@ -180,7 +180,7 @@ impl BackupFolder {
     pub(super) fn gaps(&self) -> Vec<Range<Slot>> {
         let (mut covered, mut gaps) = (self.bases.first().copied(), Vec::new());
         for (&first, &end) in &self.logs {
-            gaps.extend(covered.filter(|it| *it < first).map(|covered| covered..first));
+            gaps.extend(covered.filter(|covered| *covered < first).map(|covered| covered..first));
             covered = end.and(end.max(covered));
         }
         gaps

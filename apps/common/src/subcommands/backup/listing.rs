@@ -38,7 +38,8 @@ pub(super) fn list_commands<S: StateMachine>(
     let mut problems = Vec::new();
     while let Some(&end) = folder.bases.range(next..).next() {
         next = end.next();
-        let Ok((cursor, base)) = folder.read_base(end).map_err(|it| problems.push(it.to_string()))
+        let Ok((cursor, base)) =
+            folder.read_base(end).map_err(|error| problems.push(error.to_string()))
         else {
             continue;
         };

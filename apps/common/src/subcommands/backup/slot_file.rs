@@ -196,7 +196,7 @@ mod tests {
             let mut bytes = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
             let (mut all, mut ends) = (Vec::new(), Vec::new());
             for batches in frames {
-                let batch = |it: Vec<u8>| Batch { stamp: Time(1), by, bytes: it.into() };
+                let batch = |bytes: Vec<u8>| Batch { stamp: Time(1), by, bytes: bytes.into() };
                 let values: Vec<_> = batches.into_iter().map(batch).map(Value::Commands).collect();
                 bytes.extend(SlotFile::encode(first.plus(all.len() as u64), &values, None));
                 all.extend(values);

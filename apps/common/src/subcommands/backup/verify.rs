@@ -82,7 +82,8 @@ impl Verdict {
             Ok(cursor)
         };
         let bases = folder.bases.iter().map(read_base);
-        let bases = bases.filter_map(|it| it.map_err(|why| problems.insert(why.to_string())).ok());
+        let bases =
+            bases.filter_map(|base| base.map_err(|why| problems.insert(why.to_string())).ok());
         let mut bases = Vec::from_iter(bases).into_iter().peekable();
         let (mut ranges, mut unread) = (Vec::new(), folder.logs.clone());
         while let Some(base) = bases.next() {

@@ -85,7 +85,8 @@ impl Picture<'_> {
 
     /// The most severe findings. The table shows the nodes that are down.
     fn findings(&self) -> Vec<Line<'static>> {
-        let findings = self.overview.findings.iter().filter(|it| it.symptom != Symptom::Down);
+        let findings =
+            self.overview.findings.iter().filter(|finding| finding.symptom != Symptom::Down);
         findings.take(FINDINGS_SHOWN).map(|finding| Line::from(finding.to_string())).collect()
     }
 

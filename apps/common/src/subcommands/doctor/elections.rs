@@ -25,7 +25,7 @@ enum LeadershipEnd {
 
 pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<Problem> {
     let ends = recent_ends(survey);
-    let count = |end| ends.values().filter(|it| **it == end).count();
+    let count = |end| ends.values().filter(|other| **other == end).count();
     let resigned = count(LeadershipEnd::Resigned);
     let lost = resigned + count(LeadershipEnd::Suspected);
     if lost < LOSSES_MIN {

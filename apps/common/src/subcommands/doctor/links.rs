@@ -34,11 +34,17 @@ pub(super) fn lossy_links(survey: &ClusterSurvey) -> Vec<Problem> {
             shares.join(" and ")
         );
         let tolerant = format!("\"{}\"", CongestionControl::default());
-        if node.network.settings.get("congestion_control").is_some_and(|it| *it != tolerant) {
+        if node
+            .network
+            .settings
+            .get("congestion_control")
+            .is_some_and(|control| *control != tolerant)
+        {
             text += &format!(", and set `congestion_control = {tolerant}` in its settings.toml");
         }
         if survey.leader().is_some_and(|(leader, _)| leader == *id)
-            && let Some(better) = survey.candidates().find(|it| is_proven_without_loss(survey, *it))
+            && let Some(better) =
+                survey.candidates().find(|candidate| is_proven_without_loss(survey, *candidate))
         {
             text += &format!(". For a leader without loss, {}", move_leader(survey, better));
         }
@@ -85,7 +91,8 @@ fn loss_ppm(survey: &ClusterSurvey, from: NodeId, to: NodeId) -> Option<u32> {
 /// A node forgets its leader changes at a restart, so the first one shows for how long it has run.
 fn is_proven_without_loss(survey: &ClusterSurvey, node: NodeId) -> bool {
     let SurveyedNode { changes, clock_ms, .. } = &survey.nodes[&node];
-    let is_new = changes.first().is_some_and(|it| clock_ms.saturating_sub(it.at_ms) < PROOF_MS);
+    let is_new =
+        changes.first().is_some_and(|change| clock_ms.saturating_sub(change.at_ms) < PROOF_MS);
     let loss = |peer: NodeId| loss_ppm(survey, node, peer).or(loss_ppm(survey, peer, node));
     !is_new && survey.nodes.keys().all(|peer| loss(*peer).is_none())
 }

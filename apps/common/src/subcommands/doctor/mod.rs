@@ -103,8 +103,9 @@ impl DoctorCommand {
         // `explain` says more about a node that is down.
         let is_silent = |node| by_node.get(&node).is_some_and(|answer| answer.report.is_err());
         let findings = health.findings.iter();
-        let findings =
-            findings.filter(|it| it.symptom != Symptom::Down || !it.node.is_some_and(is_silent));
+        let findings = findings.filter(|finding| {
+            finding.symptom != Symptom::Down || !finding.node.is_some_and(is_silent)
+        });
         problems.extend(findings.map(Problem::from));
         problems.extend(problems_of_cluster(by_node, membership.as_ref()));
         problems.extend(answers.survey(cluster).iter().flat_map(problems_of_survey));
@@ -113,10 +114,11 @@ impl DoctorCommand {
             if let Err(error) = &answer.report
                 && health.refusals(*node).is_empty()
             {
-                let member = membership.as_ref().and_then(|it| it.members.get(node));
-                let known = [cluster.address(*node), member.map(|it| it.address.as_str())];
+                let member =
+                    membership.as_ref().and_then(|membership| membership.members.get(node));
+                let known = [cluster.address(*node), member.map(|member| member.address.as_str())];
                 let answers_at = by_node.values().find_map(|other| other.address_of(*node));
-                let can_start = !of_files.iter().any(|it| it.is_about_data_of(*node));
+                let can_start = !of_files.iter().any(|problem| problem.is_about_data_of(*node));
                 let why = network::explain(*node, known, answers_at, error, *round_trip, can_start);
                 problems.push(why);
             }
@@ -207,8 +209,9 @@ impl Answers {
             nodes.insert(report.node, node);
         }
         let versions = nodes.keys().filter_map(|node| self.versions.of(*node));
-        let has_switched =
-            versions.map(|it| it.cluster_framework).any(|it| it >= FrameworkVersion::V2);
+        let has_switched = versions
+            .map(|versions| versions.cluster_framework)
+            .any(|version| version >= FrameworkVersion::V2);
         Some(ClusterSurvey { nodes, membership, has_switched })
     }
 }

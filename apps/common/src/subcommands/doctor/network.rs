@@ -63,15 +63,17 @@ pub(super) fn explain(
     }
     let known: Vec<_> = known.into_iter().flatten().map(resolve).collect();
     let answers_at = answers_at.and_then(|address| resolve(address).pop());
-    let is_current = |host: &&Vec<_>| answers_at.map_or(!host.is_empty(), |it| host.contains(&it));
+    let is_current =
+        |host: &&Vec<_>| answers_at.map_or(!host.is_empty(), |address| host.contains(&address));
     let current = known.iter().find(is_current);
     let targets = current.map_or(answers_at.as_slice(), Vec::as_slice);
-    let limit = round_trip.map_or(UNMEASURED_PROBE_TIMEOUT, |it| PROBE_TIMEOUT.max(2 * it));
+    let limit =
+        round_trip.map_or(UNMEASURED_PROBE_TIMEOUT, |round_trip| PROBE_TIMEOUT.max(2 * round_trip));
     let Some((host, target)) = probe_all(targets, limit) else { return unexplained };
     let text = match host {
         Host::SmallMtu => DialError::SmallMtu(target).to_string(),
         // The node may listen on only one address of its name.
-        Host::PortClosed if answers_at.is_none_or(|it| it == target) => match can_start {
+        Host::PortClosed if answers_at.is_none_or(|address| address == target) => match can_start {
             true => DialError::Closed { address: target }.to_string(),
             false => format!("no program listens on UDP port {target}: see its data below"),
         },

@@ -76,7 +76,7 @@ impl ClusterSurvey {
     pub(super) fn candidates(&self) -> impl Iterator<Item = NodeId> {
         self.membership
             .candidates()
-            .filter(|node| self.nodes.get(node).is_some_and(|it| it.has_proposer))
+            .filter(|node| self.nodes.get(node).is_some_and(|report| report.has_proposer))
     }
 
     /// The measurement of one direction; zeros if there is none.
