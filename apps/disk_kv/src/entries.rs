@@ -49,7 +49,9 @@ impl KvService for Entries {
         query: StoreQuery,
     ) -> Result<Self::Answer, ServiceRefusal> {
         match query {
-            StoreQuery::Get { key } => Ok(Vec::from_iter(text(keys, &key)?.map(|it| (key, it)))),
+            StoreQuery::Get { key } => {
+                Ok(Vec::from_iter(text(keys, &key)?.map(|value| (key, value))))
+            }
             StoreQuery::Range { from, to, limit } => {
                 let range = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
                 let texts = |(key, value)| Ok((String::from_utf8(key)?, String::from_utf8(value)?));
