@@ -41,7 +41,9 @@ impl Detector for SmoothedSilence {
     }
 
     fn suspicion(&self, peer: NodeId, now: Time) -> f64 {
-        self.peers.get(&peer).map_or(0.0, |it| now.since(it.heard).div_duration_f64(self.limit(it)))
+        self.peers
+            .get(&peer)
+            .map_or(0.0, |state| now.since(state.heard).div_duration_f64(self.limit(state)))
     }
 
     fn deadline(&self, peer: NodeId) -> Option<Time> {

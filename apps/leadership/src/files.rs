@@ -53,7 +53,7 @@ pub fn line<'a>(columns: impl IntoIterator<Item = (&'a str, String)>) -> CsvLine
 pub fn read(path: &Path, mebibytes: u64) -> Result<Vec<u8>, Fault> {
     let mut bytes = Vec::new();
     let read =
-        File::open(path).and_then(|it| it.take((mebibytes << 20) + 1).read_to_end(&mut bytes));
+        File::open(path).and_then(|file| file.take((mebibytes << 20) + 1).read_to_end(&mut bytes));
     match read {
         Ok(length) if length as u64 <= mebibytes << 20 => Ok(bytes),
         Ok(_) => Err(invalid(path, &format!("it has more than {mebibytes} MiB"))),
@@ -68,9 +68,9 @@ pub fn invalid(path: &Path, what: &str) -> Fault {
 
 /// The text with control and direction characters escaped.
 pub fn printable(text: &str) -> String {
-    let escape = |it: char| match it {
-        '"' | '\'' | '\\' => it.to_string(),
-        _ => it.escape_debug().to_string(),
+    let escape = |character: char| match character {
+        '"' | '\'' | '\\' => character.to_string(),
+        _ => character.escape_debug().to_string(),
     };
     text.chars().map(escape).collect()
 }

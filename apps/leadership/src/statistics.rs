@@ -102,7 +102,8 @@ fn variance_of_mean(sample: &[f64]) -> f64 {
 
 fn around(value: f64, variance: f64, count: usize) -> Estimate {
     let student = StudentsT::new(0.0, 1.0, count as f64 - 1.0);
-    let half = student.map_or(f64::INFINITY, |it| it.inverse_cdf(0.975) * variance.sqrt());
+    let half =
+        student.map_or(f64::INFINITY, |student| student.inverse_cdf(0.975) * variance.sqrt());
     Estimate { value, low: value - half, high: value + half }
 }
 

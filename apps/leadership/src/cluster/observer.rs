@@ -167,7 +167,8 @@ impl Observations {
     }
 
     fn leads(&self, node: NodeId) -> bool {
-        self.leader.is_some_and(|it| it.node == node && self.leaders.get(&node) == Some(&it))
+        self.leader
+            .is_some_and(|ballot| ballot.node == node && self.leaders.get(&node) == Some(&ballot))
     }
 
     fn is_healthy(&self, node: NodeId, now: Duration) -> bool {

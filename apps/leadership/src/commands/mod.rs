@@ -64,8 +64,9 @@ impl DetectorOption {
     fn select(&self, families: &[Family]) -> Result<Vec<Family>, Fault> {
         let named = self.detectors.iter().map(|name| family(name.trim(), families));
         let named: Vec<_> = named.collect::<Result<_, _>>()?;
-        let is_selected =
-            |it: &&Family| named.is_empty() || named.contains(it) || **it == Family::Adaptive;
+        let is_selected = |family: &&Family| {
+            named.is_empty() || named.contains(family) || **family == Family::Adaptive
+        };
         Ok(families.iter().filter(is_selected).cloned().collect())
     }
 }

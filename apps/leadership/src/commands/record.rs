@@ -60,8 +60,9 @@ impl RecordTrace {
         }
         let nodes: Vec<_> = config.nodes.keys().copied().collect();
         let mut recording = Recording::new(self.open()?);
-        let done =
-            self.common.with_client(async |it| self.record(it, &nodes, &mut recording).await);
+        let done = self
+            .common
+            .with_client(async |client| self.record(client, &nodes, &mut recording).await);
         if recording.count == 0 {
             self.out.iter().for_each(|path| drop(std::fs::remove_file(path)));
             done?;

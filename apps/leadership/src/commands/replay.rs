@@ -74,8 +74,9 @@ impl Replay {
             let [points, figure] = FILES;
             folder.write_csv(points, sweep.lines())?;
             let title = "Mistakes against detection time";
-            let svg =
-                chart::panels(&[&sweep], |area, it| draw_mistakes(area, title, it, &families));
+            let svg = chart::panels(&[&sweep], |area, sweep| {
+                draw_mistakes(area, title, sweep, &families)
+            });
             folder.write(figure, svg?)?;
         }
         let text = ReplayText { trace: &trace, sweep: &sweep, per_hour: self.mistakes_per_hour };

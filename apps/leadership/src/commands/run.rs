@@ -53,7 +53,7 @@ pub struct RunTrial {
     seed: u64,
     /// The order of campaigns [default: ranked]
     #[arg(long, value_name = "ORDER")]
-    #[arg(value_parser = one_of(ORDERS.map(|it| (it, it.name(), "")).into()))]
+    #[arg(value_parser = one_of(ORDERS.map(|order| (order, order.name(), "")).into()))]
     campaigns: Option<CampaignOrder>,
     /// The silence after which a leader is suspected, in milliseconds: 63 to 20000
     #[arg(long, value_name = "MS", default_value_t = 250, alias = "bears-ms")]

@@ -24,8 +24,9 @@ pub fn outages(summaries: &[CellSummary]) -> anyhow::Result<String> {
 
 /// The parts of the outages after the leader has failed: one bar per policy in each scenario.
 pub fn outage_parts(summaries: &[CellSummary]) -> anyhow::Result<String> {
-    let shown =
-        |it: &&CellSummary| it.scenario.has_faulty_leader() && it.tuned.tolerates == MATCHED;
+    let shown = |summary: &&CellSummary| {
+        summary.scenario.has_faulty_leader() && summary.tuned.tolerates == MATCHED
+    };
     let mut shown: Vec<_> = summaries.iter().filter(shown).collect();
     shown.sort_by_key(|summary| summary.scenario);
     let bar = |summary: &CellSummary| Bar {
@@ -43,7 +44,11 @@ pub fn false_changes(summaries: &[CellSummary]) -> anyhow::Result<String> {
 }
 
 fn draw_outages(area: &Area<'_>, summaries: &[CellSummary]) -> Drawn {
-    let shown = || summaries.iter().filter(|it| it.tuned.tolerates == MATCHED && it.has_outage());
+    let shown = || {
+        summaries
+            .iter()
+            .filter(|summary| summary.tuned.tolerates == MATCHED && summary.has_outage())
+    };
     let tops = shown().map(|summary| summary.p95.high);
     let bottoms = shown().map(|summary| summary.median.low.max(1.0));
     let (low, high) = (bottoms.fold(f64::MAX, f64::min), tops.fold(1.0, f64::max));

@@ -72,21 +72,21 @@ fn answers(summaries: &[CellSummary]) -> Vec<String> {
         |scenario: Scenario| summaries.iter().filter(move |summary| is_in_table(summary, scenario));
     let mut fastest: Vec<_> = of(Scenario::LeaderCrash).collect();
     fastest.sort_by(|one, other| one.median.value.total_cmp(&other.median.value));
-    let outages = fastest
-        .iter()
-        .map(|it| format!("{} {:.0} ms", it.tuned.policy.full_name(), it.median.value));
-    let shares = fastest.iter().map(|it| {
-        let part = |index: usize| it.parts[index].map_or(0.0, |part| part.value);
-        let share = part(0) / (0..5).map(part).sum::<f64>().max(1.0);
-        format!("{} {:.0} %", it.tuned.policy.full_name(), 100.0 * share)
+    let outages = fastest.iter().map(|summary| {
+        format!("{} {:.0} ms", summary.tuned.policy.full_name(), summary.median.value)
     });
-    let detections = of(Scenario::VaryingDelay).filter_map(|it| {
-        let detection = it.parts[0]?.value;
-        Some(format!("{} {detection:.0} ms", it.tuned.policy.full_name()))
+    let shares = fastest.iter().map(|summary| {
+        let part = |index: usize| summary.parts[index].map_or(0.0, |part| part.value);
+        let share = part(0) / (0..5).map(part).sum::<f64>().max(1.0);
+        format!("{} {:.0} %", summary.tuned.policy.full_name(), 100.0 * share)
+    });
+    let detections = of(Scenario::VaryingDelay).filter_map(|summary| {
+        let detection = summary.parts[0]?.value;
+        Some(format!("{} {detection:.0} ms", summary.tuned.policy.full_name()))
     });
     let replaces = ElectionPolicy::ALL.into_iter().filter_map(|policy| {
-        let replaced = |it: &&CellSummary| {
-            it.tuned == TunedPolicy::matched(policy) && it.false_changes.value > 0.0
+        let replaced = |summary: &&CellSummary| {
+            summary.tuned == TunedPolicy::matched(policy) && summary.false_changes.value > 0.0
         };
         let scenarios = summaries.iter().filter(replaced).count();
         let policy = policy.full_name();
@@ -167,11 +167,11 @@ pub fn run_lines(cells: &[Cell]) -> Vec<CsvLine> {
             ("led_first", outcome.led_first.to_string()),
             ("outage_ms", millis(outcome.longest_outage).to_string()),
             ("censored", outcome.censored.to_string()),
-            ("detection_ms", optional(outcome.outage.map(|it| it.detection))),
-            ("lease_ms", optional(outcome.outage.map(|it| it.lease))),
-            ("election_ms", optional(outcome.outage.map(|it| it.election))),
-            ("commit_ms", optional(outcome.outage.map(|it| it.commit))),
-            ("client_ms", optional(outcome.outage.map(|it| it.client))),
+            ("detection_ms", optional(outcome.outage.map(|outage| outage.detection))),
+            ("lease_ms", optional(outcome.outage.map(|outage| outage.lease))),
+            ("election_ms", optional(outcome.outage.map(|outage| outage.election))),
+            ("commit_ms", optional(outcome.outage.map(|outage| outage.commit))),
+            ("client_ms", optional(outcome.outage.map(|outage| outage.client))),
             ("changes", outcome.changes.to_string()),
             ("false_changes", outcome.false_changes.to_string()),
             ("false_suspicions", outcome.false_suspicions.to_string()),

@@ -21,7 +21,7 @@ pub fn recommended(sweep: &Sweep, per_hour: f64) -> Option<&Quality> {
     let mut settings = sweep.curves.iter().filter_map(|curve| safe_setting(sweep, curve, per_hour));
     let first = settings.next()?;
     let fastest = settings.min_by(|one, other| one.detection_ms.total_cmp(&other.detection_ms));
-    Some(fastest.filter(|it| it.detection_ms <= GAIN * first.detection_ms).unwrap_or(first))
+    Some(fastest.filter(|point| point.detection_ms <= GAIN * first.detection_ms).unwrap_or(first))
 }
 
 /// The policy with a detector of a sweep. A detector of a user leaves `suspect_after` open, so it
@@ -51,8 +51,10 @@ fn safe_setting<'a>(sweep: &Sweep, curve: &'a Curve, per_hour: f64) -> Option<&'
         true => millis(default_limit(fastest.detector.interval)),
         false => INTERVALS_MIN * interval,
     };
-    curve.points.iter().filter(|it| it.detector.value >= fastest.detector.value).find(|point| {
-        let limit = point.detector.limit().map_or(point.detection_ms + interval / 2.0, millis);
-        limit >= least
-    })
+    curve.points.iter().filter(|point| point.detector.value >= fastest.detector.value).find(
+        |point| {
+            let limit = point.detector.limit().map_or(point.detection_ms + interval / 2.0, millis);
+            limit >= least
+        },
+    )
 }

@@ -16,8 +16,10 @@ pub fn draw_mistakes(area: &Area<'_>, title: &str, sweep: &Sweep, families: &[Fa
     let rate = |point: &Quality| (point.count() as f64 / point.hours()).max(floor);
     let points = || sweep.curves.iter().flat_map(|curve| &curve.points);
     let top = points().map(rate).fold(20.0 * floor, f64::max);
-    let slowest =
-        points().filter(|it| it.count() > 0).map(|it| it.detection_ms).fold(0.0, f64::max);
+    let slowest = points()
+        .filter(|point| point.count() > 0)
+        .map(|point| point.detection_ms)
+        .fold(0.0, f64::max);
     let right = 1.5 * slowest.clamp(sweep.detection_ms, 4.0 * sweep.detection_ms).max(1.0);
     let (bottom, top) = (floor / 2.0, top * 2.0);
     let mut chart =

@@ -129,8 +129,11 @@ mod tests {
             let arrived = sent + round_trip / 2;
             Probe { sequence, sent, arrived, round_trip: Some(round_trip), timeout: None }
         };
-        PackedTrace::new(vec![(0..=100).filter(|it| !lost.contains(it)).map(probe).collect()], None)
-            .unwrap()
+        PackedTrace::new(
+            vec![(0..=100).filter(|sequence| !lost.contains(sequence)).map(probe).collect()],
+            None,
+        )
+        .unwrap()
     }
 
     fn quality(family: Family, trace: &PackedTrace) -> Quality {

@@ -54,7 +54,7 @@ impl Sweep {
         let points = jobs.map(noun, &tasks, |tuned| Quality::of(tuned.clone(), trace));
         let curves = jobs.map(noun, &families, |family| {
             let points: Vec<_> =
-                points.iter().filter(|it| it.detector.family == **family).cloned().collect();
+                points.iter().filter(|point| point.detector.family == **family).cloned().collect();
             let matched = match default.detector.family == **family {
                 true => default.clone(),
                 false => nearest(&points, default.detection_ms, trace),
@@ -85,7 +85,7 @@ impl Sweep {
                 ("mistakes_per_hour", format!("{:.4}", rate.value)),
                 ("mistakes_per_hour_low", format!("{:.4}", rate.low)),
                 ("mistakes_per_hour_high", format!("{:.4}", rate.high)),
-                ("mistake_ms", point.mistake_ms().map(|it| format!("{it:.3}")).unwrap_or_default()),
+                ("mistake_ms", point.mistake_ms().map(|ms| format!("{ms:.3}")).unwrap_or_default()),
                 ("query_accuracy", format!("{:.9}", point.accuracy())),
             ])
         };
@@ -104,7 +104,7 @@ impl Curve {
     /// The fastest point from which on all have at most this many mistakes per hour, with 95 %
     /// confidence. If the trace is too short to show that, the points must have no mistake.
     pub fn fastest_within(&self, per_hour: f64) -> Option<&Quality> {
-        let is_good = |it: &&Quality| it.count() == 0 || it.rate().high <= per_hour;
+        let is_good = |point: &&Quality| point.count() == 0 || point.rate().high <= per_hour;
         self.points.iter().rev().take_while(is_good).last()
     }
 
@@ -129,7 +129,7 @@ fn values(family: &Family, trace: &PackedTrace) -> Vec<Tuned> {
         share => low + (high - low) * share,
     };
     let mut values: Vec<_> =
-        (0..VALUES).map(|it| family.tuned(value(it), trace.interval)).collect();
+        (0..VALUES).map(|step| family.tuned(value(step), trace.interval)).collect();
     values.dedup();
     values
 }

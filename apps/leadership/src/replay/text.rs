@@ -154,7 +154,7 @@ fn write_table<'a>(
             point.detector.setting(),
             format!("{:.0} ms", point.detection_ms),
             point.rate().as_rate(),
-            point.mistake_ms().map_or("-".to_owned(), |it| format!("{} ms", rounded(it))),
+            point.mistake_ms().map_or("-".to_owned(), |ms| format!("{} ms", rounded(ms))),
             format!("{:.6}", point.accuracy()),
         ]
     });

@@ -64,11 +64,12 @@ fn best_detector<'a>(results: &'a NetworkResults<'_>) -> &'a Curve {
     let is_sound = |curve: &&Curve| {
         results.sweep.is_matched(curve)
             && slower_in_clusters(results, curve).is_none()
-            && results.policy(curve.family(), Ranked).is_some_and(|it| it.unfinished() == 0)
+            && results.policy(curve.family(), Ranked).is_some_and(|runs| runs.unfinished() == 0)
     };
     let sound = || results.sweep.curves.iter().filter(is_sound);
-    let safer =
-        sound().filter(|curve| against_default(results, curve).is_some_and(|it| it.value < 0.0));
+    let safer = sound().filter(|curve| {
+        against_default(results, curve).is_some_and(|difference| difference.value < 0.0)
+    });
     let is_faster = |curve: &&Curve| {
         curve.matched.count() <= results.sweep.curves[0].matched.count()
             && faster_in_clusters(results, curve).is_some()
@@ -83,8 +84,9 @@ fn against_default(results: &NetworkResults<'_>, curve: &Curve) -> Option<Estima
     let default = &results.sweep.curves[0].matched;
     let [faster, slower] = &curve.neighbours;
     let all = [&curve.matched, faster, slower]
-        .map(|it| difference_of_rates(&it.mistakes, &default.mistakes, default.hours()));
-    let is_clear = all.iter().all(|it| it.low > 0.0) || all.iter().all(|it| it.high < 0.0);
+        .map(|point| difference_of_rates(&point.mistakes, &default.mistakes, default.hours()));
+    let is_clear = all.iter().all(|difference| difference.low > 0.0)
+        || all.iter().all(|difference| difference.high < 0.0);
     (is_clear && *curve.family() != Family::Adaptive).then_some(all[0])
 }
 
@@ -102,7 +104,9 @@ fn slower_in_clusters(results: &NetworkResults<'_>, curve: &Curve) -> Option<Est
 /// The gain, if it is clearly more than a twentieth of the detection time.
 fn faster_in_clusters(results: &NetworkResults<'_>, curve: &Curve) -> Option<Estimate> {
     let excess = outage_excess(results, curve);
-    excess.filter(|it| it.high < -results.sweep.detection_ms / 20.0).map(Estimate::magnitude)
+    excess
+        .filter(|excess| excess.high < -results.sweep.detection_ms / 20.0)
+        .map(Estimate::magnitude)
 }
 
 /// Completes "the outage is ... with the other".
@@ -139,7 +143,8 @@ fn mistakes(results: &NetworkResults<'_>) -> String {
         let (hours, rate) = (rounded(default.hours()), default.rate().as_rate());
         return format!("{start}, none makes a mistake in {hours} h: {rate} per hour.");
     }
-    let rates = curves().map(|it| format!("{} {}", it.family(), it.matched.rate().as_rate()));
+    let rates =
+        curves().map(|curve| format!("{} {}", curve.family(), curve.matched.rate().as_rate()));
     let differences = curves().filter_map(|curve| {
         let difference = against_default(results, curve)?;
         let side = if difference.value < 0.0 { "fewer" } else { "more" };
@@ -157,7 +162,9 @@ fn mistakes(results: &NetworkResults<'_>) -> String {
 
 fn outages(results: &NetworkResults<'_>) -> Option<String> {
     let curves = results.sweep.curves.iter().filter(|curve| results.sweep.is_matched(curve));
-    let curves = curves.filter(|it| against_default(results, it).is_none_or(|it| it.value < 0.0));
+    let curves = curves.filter(|curve| {
+        against_default(results, curve).is_none_or(|difference| difference.value < 0.0)
+    });
     let gains = curves.filter_map(|curve| {
         Some(format!("{} ms with {}", faster_in_clusters(results, curve)?, curve.family()))
     });

@@ -35,7 +35,8 @@ pub fn mistakes(study: &Study<'_>) -> anyhow::Result<String> {
 
 pub fn outage_parts(study: &Study<'_>) -> anyhow::Result<String> {
     chart::panels(&study.networks, |area, results| {
-        let bar = |it: &PolicyResults| Bar { title: it.policy.to_string(), parts: it.parts() };
+        let bar =
+            |runs: &PolicyResults| Bar { title: runs.policy.to_string(), parts: runs.parts() };
         let bars: Vec<_> = results.policies.iter().map(bar).collect();
         chart::draw_bars(area, &results.network.name, Outage::PARTS, &bars)
     })
@@ -49,8 +50,9 @@ pub fn outage_distribution(study: &Study<'_>) -> anyhow::Result<String> {
 
 /// The network with the detectors that [`suspicion`] shows.
 pub fn suspicion_network<'a>(study: &'a Study<'_>) -> &'a NetworkResults<'a> {
-    let is_noisy =
-        |it: &&NetworkResults<'_>| it.network.links.values().any(|link| link.noise.is_some());
+    let is_noisy = |results: &&NetworkResults<'_>| {
+        results.network.links.values().any(|link| link.noise.is_some())
+    };
     study.networks.iter().find(is_noisy).unwrap_or(&study.networks[0])
 }
 

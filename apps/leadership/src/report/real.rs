@@ -53,7 +53,9 @@ pub fn compare(study: &Study<'_>) -> csv::Result<Vec<RealComparison>> {
     let has_default_lease =
         Duration::from_millis(study.plan.settings.lease_ms) == Membership::LEASE;
     let mut comparisons = Vec::new();
-    for (results, order) in study.networks.iter().flat_map(|it| ORDERS.map(|order| (it, order))) {
+    for (results, order) in
+        study.networks.iter().flat_map(|results| ORDERS.map(|order| (results, order)))
+    {
         let NetworkModel { name, links, .. } = results.network;
         if has_default_lease
             && NetworkModel::preset(name, 3).is_some_and(|preset| preset.links == *links)

@@ -37,7 +37,7 @@ impl NetworkResults<'_> {
     pub fn policy(&self, family: &Family, order: CampaignOrder) -> Option<&PolicyResults> {
         self.policies
             .iter()
-            .find(|it| it.policy.detector.family == *family && it.policy.order == order)
+            .find(|runs| runs.policy.detector.family == *family && runs.policy.order == order)
     }
 
     /// `None` for the oracle.
@@ -65,7 +65,7 @@ impl PolicyResults {
     /// The mean of each part of the outages that ended, in milliseconds.
     pub fn parts(&self) -> [f64; 5] {
         let outages: Vec<Outage> =
-            self.of(Scenario::LeaderCrash).filter_map(|it| it.outage).collect();
+            self.of(Scenario::LeaderCrash).filter_map(|outcome| outcome.outage).collect();
         std::array::from_fn(|part| {
             let sum: f64 = outages.iter().map(|outage| millis(outage.parts()[part])).sum();
             sum / outages.len().max(1) as f64

@@ -46,7 +46,9 @@ pub fn policies(results: &NetworkResults<'_>) -> Table {
 
 /// One row for each further scenario, and one column for each policy that has met them.
 pub fn scenarios(results: &NetworkResults<'_>, scenarios: &[Scenario]) -> Table {
-    let has_runs = |runs: &&PolicyResults| scenarios.iter().any(|it| runs.of(*it).next().is_some());
+    let has_runs = |runs: &&PolicyResults| {
+        scenarios.iter().any(|scenario| runs.of(*scenario).next().is_some())
+    };
     let policies = || results.policies.iter().filter(has_runs);
     let cell = |runs: &PolicyResults, scenario: Scenario| {
         let waits: Vec<_> = runs.of(scenario).map(|run| millis(run.longest_wait)).collect();

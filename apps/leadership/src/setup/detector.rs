@@ -106,7 +106,8 @@ impl OwnDetector {
         values: RangeInclusive<f64>,
         build: impl Fn(f64, Duration) -> D + Send + Sync + 'static,
     ) -> Self {
-        let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-';
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         assert!(
             (1..=24).contains(&name.len())
                 && name.bytes().all(is_allowed)
@@ -165,7 +166,8 @@ impl Tuned {
             Family::Oracle => String::new(),
             Family::Phi => {
                 let PhiOptions { threshold_milli, min_deviation, .. } = self.phi();
-                let deviation = min_deviation.map(|it| format!(", deviation {:.0} ms", millis(it)));
+                let deviation = min_deviation
+                    .map(|deviation| format!(", deviation {:.0} ms", millis(deviation)));
                 let threshold = f64::from(threshold_milli) / 1000.0;
                 format!("threshold {threshold:.1}{}", deviation.unwrap_or_default())
             }

@@ -121,8 +121,9 @@ impl fmt::Display for NetworkModel {
             write!(f, " in bursts of {} ms", self.span(|link| millis(link.burst)))?;
         }
         if self.links.values().any(|link| link.noise.is_some()) {
-            let stall = self.span(|link| link.noise.map_or(0.0, |it| millis(it.stall)));
-            let share = self.span(|link| link.noise.map_or(0.0, |it| it.share_ppm as f64 / 1e4));
+            let stall = self.span(|link| link.noise.map_or(0.0, |noise| millis(noise.stall)));
+            let share =
+                self.span(|link| link.noise.map_or(0.0, |noise| noise.share_ppm as f64 / 1e4));
             write!(f, ", stalls of {stall} ms on average in {share} % of the minutes")?;
         }
         Ok(())
@@ -181,7 +182,9 @@ mod tests {
     #[test]
     fn values_without_a_unit_are_refused() {
         assert_eq!(["0", "0.05%", "1,5 %"].map(parse_loss), [Ok(0), Ok(500), Ok(15_000)]);
-        assert!(["0.1", "31%", "-1%", "NaN%", "0.00001%"].iter().all(|it| parse_loss(it).is_err()));
+        assert!(
+            ["0.1", "31%", "-1%", "NaN%", "0.00001%"].iter().all(|text| parse_loss(text).is_err())
+        );
         assert_eq!(parse_time("0.5ms"), Ok(MS / 2));
         assert!(["40", "2s", "-1ms"].iter().all(|text| parse_time(text).is_err()));
     }

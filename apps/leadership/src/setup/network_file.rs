@@ -40,7 +40,7 @@ pub fn parse(name: &str, text: &str, nodes: Option<u64>) -> Result<NetworkModel,
 
 fn read(name: &str, text: &str, nodes: Option<u64>) -> Result<NetworkModel, Mistake> {
     let malformed =
-        |it: toml::de::Error| (it.span().unwrap_or(0..0), it.message().trim().to_owned());
+        |error: toml::de::Error| (error.span().unwrap_or(0..0), error.message().trim().to_owned());
     let file: Section = toml::from_str(text).map_err(malformed)?;
     if let Some(between) = &file.between {
         return Err((between.span(), "`between` belongs in a [[link]]".to_owned()));
@@ -77,7 +77,7 @@ impl Section {
             return Ok(of_option.unwrap_or(highest.clamp(*NODES.start(), *NODES.end())));
         };
         let what = match *nodes.get_ref() {
-            count if of_option.is_some_and(|it| it != count) => {
+            count if of_option.is_some_and(|given| given != count) => {
                 "--nodes has another value".to_owned()
             }
             count if NODES.contains(&count) => return Ok(count),

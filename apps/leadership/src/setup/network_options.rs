@@ -130,13 +130,14 @@ impl NetworkOptions {
 /// The name of a file without its ending, as it can stand in a figure and in a CSV file.
 fn name_of(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-    let words = stem.split(|it: char| !it.is_alphanumeric()).filter(|word| !word.is_empty());
+    let words =
+        stem.split(|character: char| !character.is_alphanumeric()).filter(|word| !word.is_empty());
     let name: String = words.collect::<Vec<_>>().join("-").chars().take(32).collect();
     if name.is_empty() { "yours".to_owned() } else { name }
 }
 
 fn shell_word(word: &str) -> String {
-    match word.chars().all(|it| it.is_alphanumeric() || "-_./".contains(it)) {
+    match word.chars().all(|character| character.is_alphanumeric() || "-_./".contains(character)) {
         true => word.to_owned(),
         false => format!("'{}'", files::printable(word).replace('\'', "'\\''")),
     }

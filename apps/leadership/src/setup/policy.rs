@@ -81,7 +81,7 @@ impl Policy {
         if policy == ElectionPolicy::Phi {
             let threshold = f64::from(phi.threshold_milli) / 1000.0;
             let deviation = phi.min_deviation.map(format_duration);
-            let deviation = deviation.map(|it| format!(", min_deviation = \"{it}\""));
+            let deviation = deviation.map(|deviation| format!(", min_deviation = \"{deviation}\""));
             let deviation = deviation.unwrap_or_default();
             writeln!(text, "phi = {{ threshold = {threshold:?}{deviation} }}").ok();
         }
@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn a_node_reads_the_lines_of_every_policy_as_that_policy() {
         for interval in [1, 7, 50, 60_000].map(Duration::from_millis) {
-            for (family, order) in Family::BUILT_IN.iter().flat_map(|it| ORDERS.map(|to| (it, to)))
+            for (family, order) in
+                Family::BUILT_IN.iter().flat_map(|family| ORDERS.map(|to| (family, to)))
             {
                 let values = family.values(interval, Duration::from_secs(1));
                 for value in [*values.start(), *values.end()] {
