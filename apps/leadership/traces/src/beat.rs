@@ -34,7 +34,7 @@ pub(crate) struct Micros(u32);
 
 impl Micros {
     pub(crate) fn new(micros: Option<i64>) -> Self {
-        Micros(micros.map_or(u32::MAX, |it| it.clamp(0, i64::from(u32::MAX) - 1) as u32))
+        Micros(micros.map_or(u32::MAX, |micros| micros.clamp(0, i64::from(u32::MAX) - 1) as u32))
     }
 
     pub(crate) fn value(self) -> Option<i64> {

@@ -91,7 +91,7 @@ impl<'a> TimeOfDay<'a> {
     /// The time around the first colon of a text. A part of an IPv6 address is none.
     pub(crate) fn find(text: &'a str) -> Option<Self> {
         let (left, right) = text.split_once(':')?;
-        let before = left.trim_end_matches(|it: char| it.is_ascii_digit());
+        let before = left.trim_end_matches(|character: char| character.is_ascii_digit());
         let hour = &left[before.len()..];
         let (minute, rest) = split_digits(right);
         let (second, rest) = match rest.strip_prefix(':').map(split_digits) {
@@ -104,15 +104,19 @@ impl<'a> TimeOfDay<'a> {
             }
             _ => ("", rest),
         };
-        let is_address = before.ends_with(|it: char| it.is_ascii_hexdigit() || it == '.')
-            || rest.strip_prefix(':').is_some_and(|it| it.starts_with(|it: char| it != ' '));
+        let is_address = before
+            .ends_with(|character: char| character.is_ascii_hexdigit() || character == '.')
+            || rest
+                .strip_prefix(':')
+                .is_some_and(|tail| tail.starts_with(|character: char| character != ' '));
         if is_address || hour.len() > 2 || minute.len() != 2 || second.unwrap_or("00").len() != 2 {
             return None;
         }
         let below = |text: &str, end: i64| text.parse::<i64>().ok().filter(|number| *number < end);
         let (is_afternoon, after) = half_of_day(before, rest);
         let hour = below(hour, 24)?;
-        let hour = is_afternoon.map_or(hour, |it| hour % 12 + 12 * i64::from(it || hour > 12));
+        let hour = is_afternoon
+            .map_or(hour, |is_afternoon| hour % 12 + 12 * i64::from(is_afternoon || hour > 12));
         let digits = fraction.bytes().chain([b'0'; 6]).take(6);
         let micros = (60 * hour + below(minute, 60)?) * MINUTE
             + below(second.unwrap_or("0"), 61)? * 1_000_000
@@ -124,11 +128,14 @@ impl<'a> TimeOfDay<'a> {
 
 /// The start of the day that a text names, in microseconds since the epoch.
 pub(crate) fn midnight(text: &str, order: DateOrder) -> Option<i64> {
-    let numbers = text.split(|it: char| !it.is_ascii_digit()).filter(|it| !it.is_empty());
-    let numbers: Vec<i16> = numbers.take(4).map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    let numbers = text
+        .split(|character: char| !character.is_ascii_digit())
+        .filter(|digits| !digits.is_empty());
+    let numbers: Vec<i16> =
+        numbers.take(4).map(|digits| digits.parse().ok()).collect::<Option<_>>()?;
     let named = || {
-        let number = |word: &str| MONTHS.iter().position(|it| fields::is_among(word, &[it]));
-        let mut words = text.rsplit(|it: char| !it.is_alphabetic());
+        let number = |word: &str| MONTHS.iter().position(|month| fields::is_among(word, &[month]));
+        let mut words = text.rsplit(|character: char| !character.is_alphabetic());
         words.find_map(|word| number(word.get(..3)?)).map(|place| place as i16 + 1)
     };
     let (year, month, day) = match (numbers.as_slice(), order) {

@@ -134,8 +134,8 @@ fn keep_newest(series: &mut [Beat], counts: &mut TraceCounts) -> usize {
 
 /// The typical time between the sending of two heartbeats.
 fn median_step<'a>(pairs: impl Iterator<Item = &'a [Beat]> + Clone) -> Option<Duration> {
-    let steps =
-        pairs.map(|it| (it[1].sent - it[0].sent) / (it[1].sequence - it[0].sequence) as i64);
+    let steps = pairs
+        .map(|pair| (pair[1].sent - pair[0].sent) / (pair[1].sequence - pair[0].sequence) as i64);
     median(steps).map(micros)
 }
 
@@ -216,7 +216,7 @@ fn check_interval(measured: Duration, stated: Option<Duration>) -> Result<Durati
     let millis = measured.as_secs_f64() * 1000.0;
     let usual = [1, 10, 100, 1000, 10_000].into_iter().flat_map(|unit| [unit, 2 * unit, 5 * unit]);
     let mut usual = usual.map(Duration::from_millis).chain([*INTERVALS.end()]);
-    let usual = usual.find(|it| (0.98..1.15).contains(&ratio(*it)));
+    let usual = usual.find(|interval| (0.98..1.15).contains(&ratio(*interval)));
     let interval = stated.or(usual).unwrap_or(Duration::from_millis(millis.round() as u64));
     let what = if !INTERVALS.contains(&interval) {
         "but the interval must be from 1 ms to 60 s: check the units, and that the times \

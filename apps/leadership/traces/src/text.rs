@@ -105,7 +105,8 @@ impl<'a> Text<'a> {
         }
         let units = self.raw.as_chunks().0.iter().copied().map(unit);
         let characters = char::decode_utf16(units);
-        self.decoded.extend(characters.map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER)));
+        self.decoded
+            .extend(characters.map(|decoded| decoded.unwrap_or(char::REPLACEMENT_CHARACTER)));
         Ok(())
     }
 }

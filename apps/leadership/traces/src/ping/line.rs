@@ -95,7 +95,7 @@ impl<'a> PingLine<'a> {
 fn is_header(line: &str) -> bool {
     let has_sizes = |(place, _): (usize, &str)| {
         let (size, rest) = split_digits(&line[place + 1..]);
-        let follows_size = line[..place].ends_with(|it: char| it.is_ascii_digit());
+        let follows_size = line[..place].ends_with(|character: char| character.is_ascii_digit());
         follows_size && !size.is_empty() && rest.starts_with(')')
     };
     // On Windows in French, `PING : ` begins a failure.
@@ -125,7 +125,8 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
     let Some((place, unit)) = with_unit().next().or_else(|| Some((foreign()?.0, MILLISECOND)))
     else {
         let is_reply = (pairs.len() > 1 && pairs.iter().any(Pair::is_hop_limit))
-            || (begins_with_size && named.is_some_and(|it| pairs.len() > 1 || it.after.is_empty()));
+            || (begins_with_size
+                && named.is_some_and(|pair| pairs.len() > 1 || pair.after.is_empty()));
         return match is_reply {
             true => Err("this reply has no time in ms: ping needs -s 16 or more".to_owned()),
             false => Ok(None),
@@ -146,7 +147,7 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
     let mark = if line.contains("DUP!") {
         Mark::Duplicate
     } else if time.after.contains(['!', '！'])
-        && !["(DIFFERENT ADDRESS", "(TOS="].iter().any(|it| line.contains(it))
+        && !["(DIFFERENT ADDRESS", "(TOS="].iter().any(|remark| line.contains(remark))
     {
         Mark::Unknown
     } else {
@@ -162,10 +163,11 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
 }
 
 fn read_prose(line: &str) -> PingLine<'static> {
-    let has_words = line.chars().any(|it| it.is_alphabetic() || is_foreign(it));
+    let has_words =
+        line.chars().any(|character| character.is_alphabetic() || is_foreign(character));
     // In Shift JIS and Big5, the full stop ends with a byte of ASCII.
     let has_full_stop = line.ends_with('.') || line.chars().rev().take(2).any(is_foreign);
-    if line.chars().any(|it| it.is_ascii_control() && it != '\t') {
+    if line.chars().any(|character| character.is_ascii_control() && character != '\t') {
         PingLine::Unknown
     } else if line.ends_with([':', '：']) {
         PingLine::Caption
@@ -187,11 +189,13 @@ impl PingSummary {
     fn read(line: &str) -> Option<Self> {
         // A program that collects output puts a label before each line, and that can have digits.
         let label = match line.split_once(" packets transmitted") {
-            Some((start, _)) => start.trim_end_matches(|it: char| it.is_ascii_digit()).len(),
+            Some((start, _)) => {
+                start.trim_end_matches(|character: char| character.is_ascii_digit()).len()
+            }
             None => line.rfind(['|', ']']).unwrap_or(0),
         };
         let line = &line[label..];
-        let parts = line.split(|it: char| !it.is_ascii_digit() && it != '.');
+        let parts = line.split(|character: char| !character.is_ascii_digit() && character != '.');
         let mut numbers = parts.filter(|part| fields::has_digit(part)).map(fields::sequence);
         let requests = numbers.next()?.ok()?;
         let replies = numbers.next().and_then(Result::ok).filter(|replies| *replies <= requests);
@@ -205,7 +209,8 @@ impl PingSummary {
 /// On Linux, the summary ends with the time from the first to the last request.
 fn read_step(line: &str, requests: u64) -> Option<i64> {
     let (start, last) = line.rsplit_once([',', '，', '、'])?;
-    let (time, unit) = split_digits(last.trim_start_matches(|it: char| !it.is_ascii_digit()));
+    let (time, unit) =
+        split_digits(last.trim_start_matches(|character: char| !character.is_ascii_digit()));
     let is_translated =
         start.contains('%') && !unit.is_empty() && unit.trim().chars().all(is_foreign);
     if last.contains('%') || !(unit.trim() == "ms" || is_translated) {

@@ -24,8 +24,10 @@ impl<'a> Pair<'a> {
             let (left, right) = (&line[..place], &line[place + 1..]);
             let (start, rest) = (left.trim_ascii_end(), right.trim_ascii_start());
             let name = start.rsplit([' ', '\t', ':', '：', ',']).next().unwrap_or("");
-            let end = match rest.starts_with(|it: char| it.is_ascii_digit()) {
-                true => rest.find(|it: char| !it.is_ascii_digit() && it != '.' && it != ','),
+            let end = match rest.starts_with(|character: char| character.is_ascii_digit()) {
+                true => rest.find(|character: char| {
+                    !character.is_ascii_digit() && character != '.' && character != ','
+                }),
                 false => rest.find(' '),
             };
             let (value, after) = rest.split_at(end.unwrap_or(rest.len()));
@@ -80,9 +82,12 @@ impl<'a> Pair<'a> {
     /// The word after the value and the rest of the line, unless that word begins another pair.
     fn next_word(&self) -> Option<(&'a str, &'a str)> {
         let text = self.after.trim_start();
-        let end = text.find(|it: char| it.is_ascii_control() || [' ', '(', ','].contains(&it));
+        let end = text.find(|character: char| {
+            character.is_ascii_control() || [' ', '(', ','].contains(&character)
+        });
         let (word, rest) = text.split_at(end.unwrap_or(text.len()));
-        let rest = rest.trim_start_matches(|it: char| it.is_ascii_control() || it == ' ');
+        let rest = rest
+            .trim_start_matches(|character: char| character.is_ascii_control() || character == ' ');
         (!word.contains(['=', '<']) && !rest.starts_with(['=', '<'])).then_some((word, rest))
     }
 }

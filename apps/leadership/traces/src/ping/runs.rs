@@ -70,7 +70,7 @@ impl Runs {
         }
         let run = &mut self.open;
         let echo = Echo { sequence: run.numbering.extend(echo.sequence), ..echo };
-        if let Some(last) = run.last.replace(echo).filter(|it| it.sequence + 1 == echo.sequence)
+        if let Some(last) = run.last.replace(echo).filter(|last| last.sequence + 1 == echo.sequence)
             && let Some((from, to)) = last.stamp.zip(echo.stamp)
             && STEPS.contains(&(to.micros - from.micros))
         {
@@ -110,7 +110,7 @@ impl Runs {
         self.left_out += requests.unwrap_or(0).saturating_sub(span);
         if run.last.is_some_and(|last| last.arrival().is_none()) {
             let pace = (run.elapsed >= PACE_MIN).then(|| run.elapsed / run.steps);
-            let step = step.or(pace).or(self.interval.map(|it| it.as_micros() as i64));
+            let step = step.or(pace).or(self.interval.map(|interval| interval.as_micros() as i64));
             self.lacks_stamps = true;
             self.lacks_interval |= step.is_none();
             for beat in beats {

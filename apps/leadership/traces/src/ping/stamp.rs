@@ -13,7 +13,9 @@ pub(super) struct Stamp {
 /// The time of a line, and its remaining text.
 pub(super) fn split<'a>(line: &'a str, calendar: &mut Calendar) -> (Option<Stamp>, &'a str) {
     // A terminal echoes Ctrl-C and Ctrl-\, and `-a` rings the bell.
-    let trim = |text: &'a str| text.trim_matches(|it: char| it.is_whitespace() || it == '\x07');
+    let trim = |text: &'a str| {
+        text.trim_matches(|character: char| character.is_whitespace() || character == '\x07')
+    };
     let line = trim(trim(line).trim_start_matches("^C").trim_start_matches("^\\"));
     let (added, line) = match of_script(line) {
         Some((moment, is_exact, rest)) => {
@@ -38,7 +40,7 @@ fn of_script(line: &str) -> Option<(Moment, bool, &str)> {
         return Some((Moment::SinceEpoch(micros), number.len() > 10, rest));
     }
     let clock = TimeOfDay::find(line).filter(|clock| clock.has_seconds)?;
-    let has_year = clock.before.split(|it: char| !it.is_ascii_digit()).any(is_year);
+    let has_year = clock.before.split(|character: char| !character.is_ascii_digit()).any(is_year);
     // A year follows the time only in the form of `date`: weekday, month and day precede it.
     let expects_year = !has_year && clock.before.split_whitespace().count() >= 3;
     let rest = skip_zone(clock.after);
@@ -70,11 +72,12 @@ fn skip_tag(text: &str) -> &str {
 fn skip_zone(text: &str) -> &str {
     let text = text.strip_prefix('Z').unwrap_or(text);
     let start = text.trim_start();
-    let rest = start.trim_start_matches(|it: char| it.is_ascii_uppercase());
+    let rest = start.trim_start_matches(|character: char| character.is_ascii_uppercase());
     let name = &start[..start.len() - rest.len()];
-    let offset = start.strip_prefix(['+', '-']).filter(|it| split_digits(it).0.len() >= 2);
+    let offset = start.strip_prefix(['+', '-']).filter(|offset| split_digits(offset).0.len() >= 2);
     match offset {
-        Some(offset) => offset.trim_start_matches(|it: char| it.is_ascii_digit() || it == ':'),
+        Some(offset) => offset
+            .trim_start_matches(|character: char| character.is_ascii_digit() || character == ':'),
         None if ["UTC", "MSK", "WIB", "WITA"].contains(&name)
             || (name.len() >= 3 && name.ends_with('T')) =>
         {

@@ -74,13 +74,14 @@ impl Columns {
             });
         }
         let mut columns = Columns::default();
-        let mut named = |purpose| take_only(&mut rest, |it| it.title.purpose == purpose);
-        columns.sequence = named(Purpose::Sequence)?.map(|it| it.column);
+        let mut named =
+            |purpose| take_only(&mut rest, |candidate| candidate.title.purpose == purpose);
+        columns.sequence = named(Purpose::Sequence)?.map(|candidate| candidate.column);
         if columns.sequence.is_none() {
-            columns.sequence = named(Purpose::Counter)?.map(|it| it.column);
+            columns.sequence = named(Purpose::Counter)?.map(|candidate| candidate.column);
         }
-        columns.received = named(Purpose::Received)?.map(|it| it.column);
-        columns.timeout = named(Purpose::Timeout)?.map(|it| it.column);
+        columns.received = named(Purpose::Received)?.map(|candidate| candidate.column);
+        columns.timeout = named(Purpose::Timeout)?.map(|candidate| candidate.column);
         columns.choose_round_trip(&mut rest, titles)?;
         columns.choose_sent(&mut rest, infers_time)?;
         if columns.round_trip.or(columns.sent).or(columns.sequence).is_none() {
@@ -116,7 +117,7 @@ impl Columns {
         for place in &self.keys {
             // As in DNS, the case and a final dot do not matter.
             let name = record.cell(*place).trim_end_matches('.');
-            key.extend(name.chars().map(|it| it.to_ascii_lowercase()));
+            key.extend(name.chars().map(|character| character.to_ascii_lowercase()));
             key.push('\0');
         }
     }
@@ -143,7 +144,8 @@ impl Columns {
     pub(super) fn has_partial_loss(&self, record: &Cells<'_>) -> bool {
         let is_partial = |(place, meaning): &(usize, Meaning)| {
             let share = fields::number(record.cell(*place).trim_end_matches([' ', '%']));
-            *meaning == Meaning::LossShare && share.is_some_and(|it| it > 0.0 && it < 100.0)
+            *meaning == Meaning::LossShare
+                && share.is_some_and(|share| share > 0.0 && share < 100.0)
         };
         self.has_means && self.statuses.iter().any(is_partial)
     }
@@ -153,7 +155,7 @@ impl Columns {
         rest: &mut Vec<Candidate<'_>>,
         titles: &[String],
     ) -> Result<(), String> {
-        let mut found = take_only(rest, |it| it.title.purpose == Purpose::RoundTrip)?;
+        let mut found = take_only(rest, |candidate| candidate.title.purpose == Purpose::RoundTrip)?;
         if found.is_none() && self.received.is_none() {
             let chosen = infer_round_trip(rest)?.ok_or_else(|| no_round_trip(rest, titles))?;
             self.notes.push(format!("The column {} is read as round trips.", quote(chosen.text)));
@@ -162,33 +164,39 @@ impl Columns {
             self.notes.extend(self.has_means.then(|| note.to_owned()));
             found = Some(chosen);
         }
-        let lacks_unit =
-            |it: &Candidate<'_>| it.title.unit.is_none() && it.sample.form != Form::Duration;
+        let lacks_unit = |candidate: &Candidate<'_>| {
+            candidate.title.unit.is_none() && candidate.sample.form != Form::Duration
+        };
         if found.as_ref().is_some_and(lacks_unit) {
             self.notes.push("The round trips have no unit, and are read as ms.".to_owned());
         }
-        self.round_trip = found.map(|it| it.column);
+        self.round_trip = found.map(|candidate| candidate.column);
         Ok(())
     }
 
     fn choose_sent(&mut self, rest: &mut Vec<Candidate<'_>>, infers: bool) -> Result<(), String> {
-        let is_named = |it: &Candidate<'_>, purpose| {
-            it.title.purpose == purpose && it.sample.form != Form::Date
+        let is_named = |candidate: &Candidate<'_>, purpose| {
+            candidate.title.purpose == purpose && candidate.sample.form != Form::Date
         };
-        let mut found = take_only(rest, |it| is_named(it, Purpose::Sent))?;
+        let mut found = take_only(rest, |candidate| is_named(candidate, Purpose::Sent))?;
         if found.is_none() {
-            found = take_only(rest, |it| is_named(it, Purpose::Time))?;
+            found = take_only(rest, |candidate| is_named(candidate, Purpose::Time))?;
         }
         if found.is_none() && infers && self.received.is_none() {
-            found = take_first(rest, |it| match it.sample.form {
-                Form::DateTime | Form::Clock => it.sample.varies,
-                Form::UnixTime => it.sample.is_monotonic(),
-                Form::Number if it.title.unit.is_none() => it.sample.has_serial_dates(),
-                Form::Number => it.title.purpose == Purpose::Unknown && it.sample.is_monotonic(),
+            found = take_first(rest, |candidate| match candidate.sample.form {
+                Form::DateTime | Form::Clock => candidate.sample.varies,
+                Form::UnixTime => candidate.sample.is_monotonic(),
+                Form::Number if candidate.title.unit.is_none() => {
+                    candidate.sample.has_serial_dates()
+                }
+                Form::Number => {
+                    candidate.title.purpose == Purpose::Unknown && candidate.sample.is_monotonic()
+                }
                 _ => false,
             });
-            let note =
-                |it: &Candidate<'_>| format!("The column {} gives the times.", quote(it.text));
+            let note = |candidate: &Candidate<'_>| {
+                format!("The column {} gives the times.", quote(candidate.text))
+            };
             self.notes.extend(found.as_ref().map(note));
             self.is_sent_inferred = found.is_some();
         }
@@ -197,7 +205,7 @@ impl Columns {
         self.sent = Some(Column { unit: column.unit.filter(|_| has_unit), ..column });
         self.needs_order = sample.needs_order();
         if sample.form == Form::Clock
-            && let Some(date) = take_first(rest, |it| it.sample.form == Form::Date)
+            && let Some(date) = take_first(rest, |candidate| candidate.sample.form == Form::Date)
         {
             (self.date, self.needs_order) = (Some(date.column.place), date.sample.needs_order());
         }
@@ -206,19 +214,23 @@ impl Columns {
 
     fn choose_keys(&mut self, rest: &mut Vec<Candidate<'_>>) {
         let (mut has_origin, mut has_peer) = (false, false);
-        while let Some(key) = take_first(rest, |it| it.title.purpose == Purpose::Key) {
+        while let Some(key) = take_first(rest, |candidate| candidate.title.purpose == Purpose::Key)
+        {
             let is_origin = key.text.eq_ignore_ascii_case("from");
             (has_origin, has_peer) = (has_origin || is_origin, has_peer || !is_origin);
             self.keys.push(key.column.place);
         }
-        while let Some(key) = take_first(rest, |it| it.title.purpose == Purpose::Group) {
+        while let Some(key) =
+            take_first(rest, |candidate| candidate.title.purpose == Purpose::Group)
+        {
             self.keys.push(key.column.place);
             self.has_address_key = true;
         }
         for (purpose, is_known) in [(Purpose::Origin, has_origin), (Purpose::Peer, has_peer)] {
             // WMI begins the names of its own columns with two underscores.
-            let is_key =
-                |it: &Candidate<'_>| it.title.purpose == purpose && !it.text.starts_with("__");
+            let is_key = |candidate: &Candidate<'_>| {
+                candidate.title.purpose == purpose && !candidate.text.starts_with("__")
+            };
             if !is_known && let Some(key) = take_first(rest, is_key) {
                 self.keys.push(key.column.place);
                 self.has_address_key = true;
@@ -230,20 +242,31 @@ impl Columns {
 /// The column with the best signs of round trips. A clock or a counter is none.
 fn infer_round_trip<'a>(rest: &mut Vec<Candidate<'a>>) -> Result<Option<Candidate<'a>>, String> {
     let signs: [fn(&Candidate<'_>) -> bool; 8] = [
-        |it| it.title.purpose == Purpose::Response,
-        |it| matches!(it.title.purpose, Purpose::Ping | Purpose::Delay) && it.title.unit.is_some(),
-        |it| it.title.is_short_time() && it.sample.form == Form::Number,
-        |it| {
-            !matches!(it.title.purpose, Purpose::Derived | Purpose::Mean)
-                && it.sample.form == Form::Duration
+        |candidate| candidate.title.purpose == Purpose::Response,
+        |candidate| {
+            matches!(candidate.title.purpose, Purpose::Ping | Purpose::Delay)
+                && candidate.title.unit.is_some()
         },
-        |it| it.title.purpose == Purpose::Ping && it.sample.form == Form::Number,
-        |it| it.title.purpose == Purpose::Time && it.sample.form == Form::Number,
-        |it| it.title.purpose == Purpose::Delay && it.sample.form == Form::Number,
-        |it| it.title.purpose == Purpose::Mean,
+        |candidate| candidate.title.is_short_time() && candidate.sample.form == Form::Number,
+        |candidate| {
+            !matches!(candidate.title.purpose, Purpose::Derived | Purpose::Mean)
+                && candidate.sample.form == Form::Duration
+        },
+        |candidate| {
+            candidate.title.purpose == Purpose::Ping && candidate.sample.form == Form::Number
+        },
+        |candidate| {
+            candidate.title.purpose == Purpose::Time && candidate.sample.form == Form::Number
+        },
+        |candidate| {
+            candidate.title.purpose == Purpose::Delay && candidate.sample.form == Form::Number
+        },
+        |candidate| candidate.title.purpose == Purpose::Mean,
     ];
     for (rank, has_sign) in signs.into_iter().enumerate() {
-        let found = take_only(rest, |it| has_sign(it) && (rank < 2 || !it.sample.is_monotonic()));
+        let found = take_only(rest, |candidate| {
+            has_sign(candidate) && (rank < 2 || !candidate.sample.is_monotonic())
+        });
         if let Some(found) = found.map_err(|what| format!("{what}: name one of them rtt_ms"))? {
             return Ok(Some(found));
         }
@@ -260,14 +283,19 @@ fn no_round_trip(rest: &[Candidate<'_>], titles: &[String]) -> String {
     if titles.iter().any(|title| Form::of(title) != Form::Other) {
         return format!("{what}. If it is a row, put a header such as time,host,rtt_ms before it");
     }
-    if let Some(it) = rest.iter().find(|it| fields::is_among(it.text, &["value", "_value"])) {
+    if let Some(candidate) =
+        rest.iter().find(|candidate| fields::is_among(candidate.text, &["value", "_value"]))
+    {
         return format!(
             "{what}. If {} has only round trips, name it rtt_ms or rtt_s",
-            quote(it.text)
+            quote(candidate.text)
         );
     }
-    match rest.iter().find(|it| it.title.purpose == Purpose::Derived && titles.len() > 1) {
-        Some(it) => format!("{what}. {} is no time of a single ping", quote(it.text)),
+    match rest
+        .iter()
+        .find(|candidate| candidate.title.purpose == Purpose::Derived && titles.len() > 1)
+    {
+        Some(candidate) => format!("{what}. {} is no time of a single ping", quote(candidate.text)),
         None => what,
     }
 }
@@ -284,8 +312,10 @@ fn take_only<'a>(
     is_wanted: impl Fn(&Candidate<'_>) -> bool,
 ) -> Result<Option<Candidate<'a>>, String> {
     let Some(first) = take_first(rest, &is_wanted) else { return Ok(None) };
-    match rest.iter().find(|it| is_wanted(it)) {
-        Some(it) => Err(format!("the column {} repeats {}", quote(it.text), quote(first.text))),
+    match rest.iter().find(|candidate| is_wanted(candidate)) {
+        Some(second) => {
+            Err(format!("the column {} repeats {}", quote(second.text), quote(first.text)))
+        }
         None => Ok(Some(first)),
     }
 }

@@ -38,7 +38,10 @@ impl HeaderSearch {
         if is_comment(line.text) && self.lines == 0 {
             self.comment = Some((line.number, line.text.replacen('#', "", 1)));
         }
-        let is_empty = line.text.chars().all(|it| it.is_whitespace() || ",;|\"".contains(it));
+        let is_empty = line
+            .text
+            .chars()
+            .all(|character| character.is_whitespace() || ",;|\"".contains(character));
         if is_empty || is_comment(line.text) || self.lines >= LINES_MAX {
             return false;
         }
@@ -89,8 +92,12 @@ impl TableHeader {
                 follows_title: false,
             }
         };
-        let used =
-            || b";\t,|".iter().filter(|it| text.as_bytes().contains(it)).map(|it| split(*it));
+        let used = || {
+            b";\t,|"
+                .iter()
+                .filter(|delimiter| text.as_bytes().contains(delimiter))
+                .map(|delimiter| split(*delimiter))
+        };
         let known = used().find(|header| header.is_known && header.titles.len() > 1);
         known.or_else(|| used().next()).unwrap_or_else(|| split(b','))
     }

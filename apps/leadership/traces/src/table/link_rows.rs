@@ -108,7 +108,8 @@ impl LinkRows {
     /// Numbers rows by their times of sending, because the file may lack the rows of lost ones.
     fn number_by_time(&mut self, rows: &mut [Beat]) -> Result<(), TraceError> {
         rows.sort_unstable_by_key(|row| (row.sent, row.sequence));
-        let steps = rows.windows(2).map(|pair| pair[1].sent - pair[0].sent).filter(|it| *it > 0);
+        let steps =
+            rows.windows(2).map(|pair| pair[1].sent - pair[0].sent).filter(|step| *step > 0);
         if rows.len() - steps.clone().count() > 1 + rows.len() / 4 {
             return Err(TraceError::of_file(
                 "many rows have the same time: write finer times, or leave them out and use \

@@ -136,7 +136,7 @@ impl<'a> Table<'a> {
             // In a file with one column, an empty value is an empty line.
             let empty = if header.titles.len() == 1 { record.empty_lines as u64 } else { 0 };
             places[link.number] += empty + 1;
-            let owner = previous.filter(|it| self.is_stray(link, it));
+            let owner = previous.filter(|previous| self.is_stray(link, previous));
             let is_zero_lost =
                 link.is_zero_lost() || (owner.is_some() && columns.lacks_key(record));
             if let Some(beat) = reader.read(record, places[link.number], is_zero_lost)? {
@@ -168,7 +168,9 @@ impl<'a> Table<'a> {
             notes
                 .push(format!("The lines before the header in line {} are left out.", header.line));
         }
-        notes.extend(survey.statuses.iter().filter_map(|it| it.note(&header.titles[it.place])));
+        notes.extend(
+            survey.statuses.iter().filter_map(|status| status.note(&header.titles[status.place])),
+        );
         if spans.iter().any(|span| span.len() == 1) {
             notes.push("A link with only one reply is left out. Check its name.".to_owned());
         }

@@ -73,16 +73,20 @@ impl<'a> RowReader<'a> {
             return Err("this row sums up several pings: record one row for each ping".to_owned());
         }
         let Columns { sequence, sent, received, round_trip, timeout, .. } = *self.columns;
-        let optional = |column: Option<Column>| column.map_or(Ok(None), |it| duration(record, it));
-        self.has_bounds |= round_trip.is_some_and(|it| record.cell(it.place).starts_with('<'));
-        match round_trip.map(|it| record.cell(it.place)).filter(|text| text.contains('.')) {
+        let optional =
+            |column: Option<Column>| column.map_or(Ok(None), |column| duration(record, column));
+        self.has_bounds |=
+            round_trip.is_some_and(|column| record.cell(column.place).starts_with('<'));
+        match round_trip.map(|column| record.cell(column.place)).filter(|text| text.contains('.')) {
             Some(text) => self.grouped += usize::from(fields::may_have_thousands(text, '.')),
             None => self.without_point += 1,
         }
-        let sequence = sequence.map_or(Ok(place), |it| fields::sequence(record.cell(it.place)))?;
+        let sequence =
+            sequence.map_or(Ok(place), |column| fields::sequence(record.cell(column.place)))?;
         let sent = sent.zip(self.columns.sent_text(record));
         let sent = sent.map(|(column, text)| self.time(&text, column, 0)).transpose()?;
-        let received = received.map(|it| self.time(record.cell(it.place), it, 1)).transpose()?;
+        let received =
+            received.map(|column| self.time(record.cell(column.place), column, 1)).transpose()?;
         let round_trip = optional(round_trip)?;
         let sent = sent.or_else(|| Some(received? - round_trip?)).unwrap_or(0);
         Ok(Some(Beat {

@@ -91,7 +91,9 @@ impl Form {
         match orders.into_iter().find_map(|order| Moment::parse(cell, order)) {
             Some(Moment::SinceEpoch(_)) => Form::DateTime,
             Some(Moment::SinceMidnight(_)) => Form::Clock,
-            None if orders.into_iter().any(|it| dates::midnight(cell, it).is_some()) => Form::Date,
+            None if orders.into_iter().any(|order| dates::midnight(cell, order).is_some()) => {
+                Form::Date
+            }
             None => Form::Other,
         }
     }

@@ -98,7 +98,7 @@ impl StatusColumn {
         let is_reply = |value: &&Value| value.fate == Some(Fate::Reply);
         if !self.values.values().any(|value| is_reply(&value)) {
             let mut unknown: Vec<_> =
-                self.values.values_mut().filter(|it| it.fate.is_none()).collect();
+                self.values.values_mut().filter(|value| value.fate.is_none()).collect();
             unknown.retain(|value| value.has_zero || value.timed > 0);
             unknown.sort_by_key(|value| value.timed);
             match unknown.as_mut_slice() {
@@ -137,7 +137,7 @@ impl StatusColumn {
     pub(super) fn note(&self, title: &str) -> Option<String> {
         let list = |is_lost: bool| {
             let values = self.values.values();
-            let values = values.filter(|it| it.is_lost() == is_lost);
+            let values = values.filter(|value| value.is_lost() == is_lost);
             values.take(5).map(|value| value.text.as_str()).collect::<Vec<_>>().join(", ")
         };
         let (title, lost) = (quote(title), list(true));
@@ -174,7 +174,7 @@ pub(super) fn fate_of(text: &str) -> Option<Fate> {
 }
 
 fn known(meaning: Meaning, word: &str) -> Option<Fate> {
-    let is_in = |words: &str| words.split(' ').any(|it| it == word);
+    let is_in = |words: &str| words.split(' ').any(|known| known == word);
     let lost_if = |is_lost: bool| Some(if is_lost { Fate::Lost } else { Fate::Open });
     match meaning {
         Meaning::LossShare => lost_if(is_in("100 true yes")),
@@ -195,6 +195,6 @@ fn word(text: &str) -> String {
     if let Some(number) = fields::number(text.trim_end_matches([' ', '%'])) {
         return number.to_string();
     }
-    let is_letter = |it: &char| it.is_alphabetic() || !it.is_ascii();
+    let is_letter = |character: &char| character.is_alphabetic() || !character.is_ascii();
     text.chars().filter(is_letter).flat_map(char::to_lowercase).take(80).collect()
 }

@@ -46,8 +46,11 @@ struct Dates {
 
 impl RowSurvey {
     pub(super) fn new(columns: &Columns) -> Self {
-        let statuses =
-            columns.statuses.iter().map(|(place, it)| StatusColumn::new(*place, *it)).collect();
+        let statuses = columns
+            .statuses
+            .iter()
+            .map(|(place, meaning)| StatusColumn::new(*place, *meaning))
+            .collect();
         RowSurvey {
             links: BTreeMap::new(),
             statuses,
@@ -87,7 +90,7 @@ impl RowSurvey {
     /// into a month. Within one day, both give the same trace.
     pub(super) fn order(&self) -> DateOrder {
         let [day_first, month_first] =
-            self.dates.map(|it| (it.invalid, it.range.map(|(first, last)| last - first)));
+            self.dates.map(|dates| (dates.invalid, dates.range.map(|(first, last)| last - first)));
         if month_first < day_first { DateOrder::MonthFirst } else { DateOrder::DayFirst }
     }
 }
@@ -114,7 +117,8 @@ impl LinkSurvey {
         self.adjacent += usize::from(was_timed);
         self.least = Some(self.least.map_or(time, |least| least.min(time)));
         let steps = [1000, 100, 10, 1].into_iter();
-        let mut steps = steps.filter(|step| self.resolution.is_none_or(|it| *step <= it));
+        let mut steps =
+            steps.filter(|step| self.resolution.is_none_or(|resolution| *step <= resolution));
         self.resolution = steps.find(|step| time % step == 0);
         if time > self.longest.0 {
             self.longest = (time, 0);

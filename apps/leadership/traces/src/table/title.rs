@@ -111,7 +111,9 @@ impl Title {
     pub(super) fn of(text: &str) -> Title {
         // Prometheus appends labels in braces.
         let text = text.split('{').next().unwrap_or(text).to_lowercase();
-        let words = text.split(|it: char| !it.is_alphanumeric()).filter(|word| !word.is_empty());
+        let words = text
+            .split(|character: char| !character.is_alphanumeric())
+            .filter(|word| !word.is_empty());
         let mut words: Vec<_> = words.take(20).collect();
         let unit = words.last().and_then(|word| fields::unit(word));
         if unit.is_some() {
@@ -155,6 +157,8 @@ impl Title {
 fn purpose_of(name: &str) -> Option<Purpose> {
     NAMES
         .iter()
-        .find(|(_, names)| names.split(' ').any(|it| it == name.strip_prefix("is").unwrap_or(name)))
+        .find(|(_, names)| {
+            names.split(' ').any(|known| known == name.strip_prefix("is").unwrap_or(name))
+        })
         .map(|(purpose, _)| *purpose)
 }

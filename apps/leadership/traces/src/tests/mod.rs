@@ -65,9 +65,9 @@ fn assert_reads(bytes: &[u8], requests: &Requests) {
     let arrivals: Vec<_> = (0..).zip(requests).filter_map(arrival).collect();
     let (sent, lost) = (requests.len() as u64, (requests.len() - arrivals.len()) as u64);
     assert_eq!(trace.counts, TraceCounts { sent, lost, ..TraceCounts::default() }, "{text}");
-    let expected: Vec<_> = arrivals.windows(2).map(|it| u128::from(it[1] - it[0])).collect();
+    let expected: Vec<_> = arrivals.windows(2).map(|pair| u128::from(pair[1] - pair[0])).collect();
     assert_eq!(silences(&trace), expected, "{text}");
-    let mut times: Vec<_> = requests.iter().flatten().map(|it| *it as u32 * MS).collect();
+    let mut times: Vec<_> = requests.iter().flatten().map(|millis| *millis as u32 * MS).collect();
     times.sort();
     assert_eq!(trace.round_trip, Some(times[(times.len() - 1) / 2]), "{text}");
 }
