@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(client.await_turn().await, None);
         assert_eq!(Vec::from_iter(client.unsent()), [(3 * SECOND / 4, 1), (SECOND / 4, 1)]);
         let groups = Vec::from_iter(pace(1, 1_000_001, SECOND).of_client(0).unsent());
-        assert_eq!((groups.len(), groups.iter().map(|it| it.1).sum()), (100, 1_000_001u64));
+        assert_eq!((groups.len(), groups.iter().map(|group| group.1).sum()), (100, 1_000_001u64));
         assert_eq!(Pace { rate: None, ..pace(1, 1, SECOND) }.of_client(0).unsent().count(), 0);
     }
 }
