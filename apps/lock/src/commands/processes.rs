@@ -13,8 +13,9 @@ pub fn descendants() -> Vec<ProcessInfo> {
     let mut found: Vec<ProcessInfo> = Vec::new();
     let this = getpid().as_raw_nonzero().get();
     loop {
-        let is_child =
-            |it: &ProcessInfo| it.parent == this || found.iter().any(|known| known.id == it.parent);
+        let is_child = |process: &ProcessInfo| {
+            process.parent == this || found.iter().any(|known| known.id == process.parent)
+        };
         let (children, rest): (Vec<_>, Vec<_>) = others.into_iter().partition(is_child);
         if children.is_empty() {
             return found;

@@ -163,7 +163,7 @@ impl RunOptions {
                 program.display()
             ));
         }
-        let command: Vec<_> = command.iter().map(|it| it.display().to_string()).collect();
+        let command: Vec<_> = command.iter().map(|word| word.display().to_string()).collect();
         let locks = LockClient::new(self.common.client()?).with_command(&command.join(" "));
         let exit = self.run_with(&locks, (options, period), control_group, signals, output).await;
         // A node would count the connection until its idle timeout.
@@ -354,7 +354,9 @@ impl RunOptions {
             .arg0("lock")
             .args(["child", "--parent", &std::process::id().to_string()])
             .args(
-                control_group.iter().flat_map(|it| [OsStr::new("--control-group"), it.as_os_str()]),
+                control_group
+                    .iter()
+                    .flat_map(|group| [OsStr::new("--control-group"), group.as_os_str()]),
             )
             .arg("--")
             .args(self.command_line())

@@ -54,8 +54,8 @@ pub async fn check_wait_ends(
     options: AcquireOptions,
 ) -> anyhow::Result<()> {
     let held = env::var(HELD).unwrap_or_default();
-    let sessions = held.split(' ').filter_map(|it| it.strip_suffix(name)?.strip_suffix('/'));
-    let sessions: Vec<LockSession> = sessions.filter_map(|it| it.parse().ok()).collect();
+    let sessions = held.split(' ').filter_map(|entry| entry.strip_suffix(name)?.strip_suffix('/'));
+    let sessions: Vec<LockSession> = sessions.filter_map(|session| session.parse().ok()).collect();
     if matches!(options.wait, Wait::No | Wait::For(_)) || sessions.is_empty() {
         return Ok(());
     }

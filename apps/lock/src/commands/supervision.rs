@@ -158,7 +158,7 @@ impl<'a> Supervision<'a> {
         let code = code.or(signal.map(exit_code)).unwrap_or(u8::MAX);
         let interrupted = signal == Some(Signal::INT);
         let mut ending_signals = FORWARDED_SIGNALS.into_iter().chain([Signal::KILL]);
-        let was_killed = signal.is_some() || ending_signals.any(|it| code == exit_code(it));
+        let was_killed = signal.is_some() || ending_signals.any(|signal| code == exit_code(signal));
         Ok(CommandEnd { code, interrupted, was_killed, loss: self.lost })
     }
 
@@ -243,7 +243,8 @@ impl<'a> Supervision<'a> {
         // lock is still held. All others are stopped here.
         self.group.send(Signal::TSTP);
         let stopped = self.stop_running();
-        let running: Vec<_> = descendants().into_iter().filter(|it| !it.is_stopped()).collect();
+        let running: Vec<_> =
+            descendants().into_iter().filter(|process| !process.is_stopped()).collect();
         let had_terminal = self.take_terminal_back();
         if let Some(process) = running.first() {
             self.output.message(format_args!("{process} cannot be suspended, so the lock is kept"));
@@ -312,7 +313,8 @@ impl<'a> Supervision<'a> {
             self.await_end(REACTION_TIME).await;
             survivors = self.group.running();
         }
-        let ended: Vec<_> = remaining.iter().filter(|it| !survivors.contains(it)).collect();
+        let ended: Vec<_> =
+            remaining.iter().filter(|process| !survivors.contains(process)).collect();
         if !ended.is_empty() && self.lost.is_none() {
             let names: Vec<_> = ended.iter().map(ToString::to_string).collect();
             self.output.message(format_args!(

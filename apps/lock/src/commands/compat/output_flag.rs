@@ -26,10 +26,12 @@ fn expand(word: &str, next: &OsStr) -> Option<Vec<OsString>> {
     let (switches, attached) = word.strip_prefix('-')?.split_once('o')?;
     let attached = attached.strip_prefix('=').unwrap_or(attached);
     let format = if attached.is_empty() { next.to_str()? } else { attached };
-    if !matches!(format, "text" | "json") || !switches.chars().all(|it| "nqv".contains(it)) {
+    if !matches!(format, "text" | "json") || !switches.chars().all(|switch| "nqv".contains(switch))
+    {
         return None;
     }
-    let mut words: Vec<OsString> = switches.chars().map(|it| format!("-{it}").into()).collect();
+    let mut words: Vec<OsString> =
+        switches.chars().map(|switch| format!("-{switch}").into()).collect();
     words.push("--output".into());
     words.extend((!attached.is_empty()).then(|| attached.into()));
     Some(words)

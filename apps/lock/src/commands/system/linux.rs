@@ -29,7 +29,8 @@ pub fn adopt_orphans() {
 /// Reaps adopted processes that have ended. `own` is the child that is reaped elsewhere.
 pub fn reap_orphans(own: Pid) {
     let (this, own) = (getpid().as_raw_nonzero().get(), own.as_raw_nonzero().get());
-    let is_orphan = |it: &ProcessInfo| it.parent == this && it.id != own && it.is_zombie();
+    let is_orphan =
+        |process: &ProcessInfo| process.parent == this && process.id != own && process.is_zombie();
     for orphan in processes().into_iter().filter(is_orphan) {
         // Fails only if the process was reaped already.
         waitpid(Pid::from_raw(orphan.id), WaitOptions::NOHANG).ok();

@@ -36,7 +36,8 @@ pub fn this_program() -> io::Result<PathBuf> {
 
 fn list() -> io::Result<Vec<ProcessInfo>> {
     let mut ps = Command::new("ps");
-    ps.arg("-A").args(["pid=", "ppid=", "pgid=", "stat=", "comm="].map(|it| ["-o", it]).concat());
+    ps.arg("-A")
+        .args(["pid=", "ppid=", "pgid=", "stat=", "comm="].map(|column| ["-o", column]).concat());
     // In a group of its own, Ctrl-Z does not stop it while this process waits for it.
     let ps = ps.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let own = ps.id();
