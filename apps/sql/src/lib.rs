@@ -125,7 +125,11 @@ impl SqlService for SqlText {
     fn adds_data(command: &SqlCommand) -> bool {
         let verbs = ["DELETE", "DROP", "BEGIN", "COMMIT", "END"];
         let removes = |word: &str| verbs.contains(&&*word.to_ascii_uppercase());
-        !command.sql.split(';').filter_map(|it| it.split_whitespace().next()).all(removes)
+        !command
+            .sql
+            .split(';')
+            .filter_map(|statement| statement.split_whitespace().next())
+            .all(removes)
     }
 }
 
