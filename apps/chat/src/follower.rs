@@ -185,9 +185,10 @@ impl Follower {
         let Start::Newest(count) = self.start else { return Ok(()) };
         let newest = (Span::Before(u64::MAX), 0);
         let page = history(&self.client, &self.room, newest, ReadLevel::Stale).await?.answer;
-        let first = match page.may_have_gaps() {
-            true => self.count_back(page.last + 1, count).await?,
-            false => (page.last + 1).saturating_sub(count).max(page.first),
+        let first = if page.may_have_gaps() {
+            self.count_back(page.last + 1, count).await?
+        } else {
+            (page.last + 1).saturating_sub(count).max(page.first)
         };
         self.cursor = Some(Cursor::before(first));
         Ok(())

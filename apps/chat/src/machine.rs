@@ -377,10 +377,11 @@ impl Chat {
     fn summaries(&self, caller: Option<AccessContext<'_>>) -> Vec<RoomSummary> {
         let mut names: BTreeSet<_> = self.existing().map(|(name, _)| name).collect();
         for (name, list) in &self.members {
-            match caller.is_some_and(|caller| list.admits(caller)) {
-                true => names.insert(name),
-                false => names.remove(name),
-            };
+            if caller.is_some_and(|caller| list.admits(caller)) {
+                names.insert(name);
+            } else {
+                names.remove(name);
+            }
         }
         let empty = Room::default();
         let summary = |name: &String| {

@@ -60,9 +60,10 @@ impl DeleteRoom {
             .with_client(async |client| Ok(client.execute_as::<ChatService>(&command).await?))?
             .map_err(|error| Fault::new(Exit::CheckFailed, error.to_string()))?;
         let deleted = DeletedRoom::new(room, ids);
-        let text = match deleted.existed {
-            true => format!("deleted {room}: #{} to #{}", ids.first, ids.last),
-            false => format!("there is no room {room}"),
+        let text = if deleted.existed {
+            format!("deleted {room}: #{} to #{}", ids.first, ids.last)
+        } else {
+            format!("there is no room {room}")
         };
         output.result(text, &deleted)?;
         Ok(Exit::Done)

@@ -136,9 +136,10 @@ impl RoomMember<'_> {
     /// The command that makes this change.
     pub fn command(&self) -> ChatCommand {
         let (room, member) = (self.room.to_owned(), self.member.to_owned());
-        match self.is_member {
-            true => ChatCommand::Invite { room, member },
-            false => ChatCommand::Remove { room, member },
+        if self.is_member {
+            ChatCommand::Invite { room, member }
+        } else {
+            ChatCommand::Remove { room, member }
         }
     }
 }

@@ -70,9 +70,10 @@ fn text(rooms: &[RoomLine<'_>]) -> String {
     let lines = rooms.iter().map(|line| {
         let RoomLine { room, first, last, said_at } = line;
         let room = escaped(room);
-        match first <= last {
-            true => format!("{room:width$}  #{last}  from #{first}  {said_at}"),
-            false => format!("{room:width$}  no messages"),
+        if first <= last {
+            format!("{room:width$}  #{last}  from #{first}  {said_at}")
+        } else {
+            format!("{room:width$}  no messages")
         }
     });
     lines.collect::<Vec<_>>().join("\n")

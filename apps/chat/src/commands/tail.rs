@@ -77,16 +77,17 @@ impl TailRoom {
         let mut trouble = None;
         let mut deadline = Instant::now() + self.common.timeout;
         loop {
-            let heard = match self.follow {
-                true => follower.next().await?,
-                false => match timeout_at(deadline, follower.next()).await {
+            let heard = if self.follow {
+                follower.next().await?
+            } else {
+                match timeout_at(deadline, follower.next()).await {
                     Ok(heard) => heard?,
                     Err(_) => {
                         let why = trouble.unwrap_or_else(|| "no answer in time".to_owned());
                         let text = format!("could not read from any node: {why}");
                         return Err(Fault::new(Exit::NoQuorum, text).into());
                     }
-                },
+                }
             };
             // Moving to another node is no progress, so it does not extend the deadline.
             if !matches!(heard, FollowerEvent::Moved { .. }) {

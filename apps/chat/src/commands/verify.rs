@@ -72,9 +72,12 @@ impl VerifyRoom {
     /// # Errors
     /// Client errors, or an error if the room does not exist or some nodes do not answer.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        self.common.with_client(async |client| match self.all_nodes {
-            true => self.compare(client, output).await,
-            false => self.check(client, output).await,
+        self.common.with_client(async |client| {
+            if self.all_nodes {
+                self.compare(client, output).await
+            } else {
+                self.check(client, output).await
+            }
         })
     }
 
