@@ -336,9 +336,10 @@ fn select<S: StateMachine, C: Subcommand>(
 ) -> Result<(Output, Selected<C>), clap::Error> {
     let name = matches.subcommand_name().unwrap_or_default();
     let is_own = C::augment_subcommands(Command::new("")).find_subcommand(name).is_some();
-    let selected = match is_own || !is_built_in::<S>(name) {
-        true => Selected::Own(C::from_arg_matches(matches)?),
-        false => Selected::BuiltIn(BuiltIn::from_arg_matches(matches)?.into()),
+    let selected = if is_own || !is_built_in::<S>(name) {
+        Selected::Own(C::from_arg_matches(matches)?)
+    } else {
+        Selected::BuiltIn(BuiltIn::from_arg_matches(matches)?.into())
     };
     Ok((Output::from_arg_matches(matches)?, selected))
 }

@@ -208,9 +208,10 @@ mod tests {
 
     /// All commands without subcommands, at any depth.
     fn leaves(command: &Command) -> Vec<&Command> {
-        match command.has_subcommands() {
-            true => command.get_subcommands().flat_map(leaves).collect(),
-            false => vec![command],
+        if command.has_subcommands() {
+            command.get_subcommands().flat_map(leaves).collect()
+        } else {
+            vec![command]
         }
     }
 

@@ -38,12 +38,13 @@ pub(super) fn escape_log(line: &str) -> String {
 
 /// An error that may quote input: escaped, and without the middle of very long lines.
 pub(super) fn escape_error(text: &str) -> String {
-    let shortened = |line: &str| match line.len() > 2 * KEPT_BYTES {
-        true => {
+    let shortened = |line: &str| {
+        if line.len() > 2 * KEPT_BYTES {
             let start = &line[..line.floor_char_boundary(KEPT_BYTES)];
             format!("{start}...{}", &line[line.ceil_char_boundary(line.len() - KEPT_BYTES)..])
+        } else {
+            line.to_owned()
         }
-        false => line.to_owned(),
     };
     escape_text(text).split_inclusive('\n').map(shortened).collect()
 }

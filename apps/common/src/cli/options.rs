@@ -66,9 +66,10 @@ pub struct ClusterOption {
 impl ClusterOption {
     /// The path from `--cluster`, else from `PAXOS_CLUSTER`, else `cluster.toml`.
     pub fn path(&self) -> PathBuf {
-        let default = match self.default_cluster.is_empty() {
-            true => CLUSTER_FILE.into(),
-            false => self.default_cluster.clone().into(),
+        let default = if self.default_cluster.is_empty() {
+            CLUSTER_FILE.into()
+        } else {
+            self.default_cluster.clone().into()
         };
         self.cluster.clone().unwrap_or(default)
     }
@@ -208,9 +209,10 @@ impl Common {
     /// # Errors
     /// If one of these options is given without `--cluster`.
     pub fn require_cluster_option(&self) -> Result<(), Fault> {
-        match self.names_cluster() || (self.via.is_none() && self.identity.is_none()) {
-            true => Ok(()),
-            false => Err(Fault::usage("--via and --identity require --cluster")),
+        if self.names_cluster() || (self.via.is_none() && self.identity.is_none()) {
+            Ok(())
+        } else {
+            Err(Fault::usage("--via and --identity require --cluster"))
         }
     }
 
@@ -372,9 +374,12 @@ pub struct ReadOption {
 pub fn one_of<T: Copy + Send + Sync + 'static>(
     values: Vec<(T, &'static str, &'static str)>,
 ) -> impl TypedValueParser<Value = T> {
-    let possible = values.iter().map(|(_, name, help)| match help.is_empty() {
-        true => PossibleValue::new(*name),
-        false => PossibleValue::new(*name).help(*help),
+    let possible = values.iter().map(|(_, name, help)| {
+        if help.is_empty() {
+            PossibleValue::new(*name)
+        } else {
+            PossibleValue::new(*name).help(*help)
+        }
     });
     PossibleValuesParser::new(possible.collect::<Vec<_>>()).map(move |chosen| {
         let named = values.iter().find(|(_, name, _)| *name == chosen);
@@ -432,9 +437,10 @@ pub fn print_read(
     source: ReadSource,
 ) -> io::Result<()> {
     print_source(output, source);
-    match output.is_text() && text.is_empty() {
-        true => Ok(()),
-        false => output.result(text, &WithSource { answer: body, source }),
+    if output.is_text() && text.is_empty() {
+        Ok(())
+    } else {
+        output.result(text, &WithSource { answer: body, source })
     }
 }
 

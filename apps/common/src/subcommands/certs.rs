@@ -225,10 +225,8 @@ impl CertsCommand {
                     let path = beside.join(folder);
                     if path.exists() { path } else { folder.clone() }
                 };
-                let renewed = match all {
-                    true => folders(&beside)?,
-                    false => named.iter().map(path_of).collect(),
-                };
+                let renewed =
+                    if *all { folders(&beside)? } else { named.iter().map(path_of).collect() };
                 let authority = load_authority(&beside)?;
                 let file = ClusterFile::load(&at.path())?;
                 let is_absent = |node: &&NodeId| *all && !node_folder(&beside, **node).exists();
@@ -324,9 +322,10 @@ impl FurtherNames {
     }
 
     fn require_node(&self, identity: &Identity) -> Result<(), Fault> {
-        match self.names.is_empty() || matches!(identity.role, IdentityRole::Peer(_)) {
-            true => Ok(()),
-            false => Err(usage(format!("--names applies to nodes, not to {}", identity.name()))),
+        if self.names.is_empty() || matches!(identity.role, IdentityRole::Peer(_)) {
+            Ok(())
+        } else {
+            Err(usage(format!("--names applies to nodes, not to {}", identity.name())))
         }
     }
 }
@@ -360,9 +359,10 @@ fn usage(error: impl ToString) -> Fault {
 /// The folder for the certificate of a user.
 fn user_folder(beside: &Path, name: &str) -> Result<PathBuf, Fault> {
     // Other commands use folders with these names.
-    match name.starts_with('.') || name.starts_with("node-") || name == AUTHORITY_FOLDER {
-        true => Err(usage(format!("{name:?} cannot be the name of a user"))),
-        false => Ok(beside.join(name)),
+    if name.starts_with('.') || name.starts_with("node-") || name == AUTHORITY_FOLDER {
+        Err(usage(format!("{name:?} cannot be the name of a user")))
+    } else {
+        Ok(beside.join(name))
     }
 }
 

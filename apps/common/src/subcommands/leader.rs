@@ -137,10 +137,11 @@ fn transfer(common: &Common, to: Option<NodeId>, output: &Output) -> anyhow::Res
              `priority` in its settings.toml"
         ));
     }
-    match to.map_or(leader != from, |to| to == leader) {
-        true => Ok(Exit::Done),
+    if to.map_or(leader != from, |to| to == leader) {
+        Ok(Exit::Done)
+    } else {
         // A third node leads, because of a failure or another transfer at the same time.
-        false => Ok(Exit::TryAgain),
+        Ok(Exit::TryAgain)
     }
 }
 
@@ -196,10 +197,7 @@ impl History {
     /// One line per change. Times are from the nodes' own clocks.
     fn text(&self) -> String {
         let lines: Vec<_> = self.changes.iter().map(describe).collect();
-        match lines.is_empty() {
-            true => "no leader change recorded".to_owned(),
-            false => lines.join("\n"),
-        }
+        if lines.is_empty() { "no leader change recorded".to_owned() } else { lines.join("\n") }
     }
 }
 

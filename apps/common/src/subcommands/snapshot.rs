@@ -153,9 +153,10 @@ fn save_now(only: Option<u64>, common: &Common, output: &Output) -> anyhow::Resu
     if !nodes.is_empty() {
         output.result(text, &BTreeMap::from([("nodes", nodes)]))?;
     }
-    match missed.is_empty() {
-        true => Ok(Exit::Done),
-        false => Err(Fault::new(Exit::TryAgain, missed.join("\n")).into()),
+    if missed.is_empty() {
+        Ok(Exit::Done)
+    } else {
+        Err(Fault::new(Exit::TryAgain, missed.join("\n")).into())
     }
 }
 
@@ -241,9 +242,10 @@ fn list(node: &NodeOptions, output: &Output, verify: bool) -> anyhow::Result<Exi
     let config = node.config()?;
     let reports = config.snapshots_in(&node.data_dir(&config), verify)?;
     let lines: Vec<_> = reports.iter().map(ListedLine::of).collect();
-    let text = match lines.is_empty() {
-        true => "no snapshots".to_owned(),
-        false => lines.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"),
+    let text = if lines.is_empty() {
+        "no snapshots".to_owned()
+    } else {
+        lines.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     };
     output.result(text, &BTreeMap::from([("snapshots", &lines)]))?;
     match lines.iter().find_map(|line| Some((line.file.display(), line.trouble?))) {

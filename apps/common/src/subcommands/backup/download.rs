@@ -71,9 +71,10 @@ impl SnapshotDownload {
         client: &Client,
         spool: &dyn Fn() -> io::Result<Spool>,
     ) -> anyhow::Result<(BackupManifest, Spool)> {
-        let confirmed = match self.without_quorum {
-            true => None,
-            false => Some(client.read_index().await.map_err(unconfirmed)?),
+        let confirmed = if self.without_quorum {
+            None
+        } else {
+            Some(client.read_index().await.map_err(unconfirmed)?)
         };
         // A node replaces a damaged snapshot that it has sent, so it gets a second attempt.
         let (mut failed, mut repairing) = (BTreeMap::new(), Vec::new());
@@ -206,9 +207,10 @@ async fn up_to_date(
         }
     }
     leader.ok_or_else(|| {
-        let reasons = match failed.is_empty() {
-            true => " use a longer --timeout".to_owned(),
-            false => failed.values().flat_map(|why| ["\n", why.as_str()]).collect(),
+        let reasons = if failed.is_empty() {
+            " use a longer --timeout".to_owned()
+        } else {
+            failed.values().flat_map(|why| ["\n", why.as_str()]).collect()
         };
         let text = format!("no node sent a snapshot of every slot below {}:{reasons}", next.0);
         Fault::new(Exit::TryAgain, text).into()

@@ -136,9 +136,10 @@ impl BackupFolder {
         let base = CheckedBackup::of_snapshot(self.label.cluster, &path)?;
         let cursor =
             LogCursor::after_snapshot(&base.content.state).map_err(|why| damaged(&path, why.0))?;
-        match cursor.next_slot() == end {
-            true => Ok((cursor, base)),
-            false => Err(damaged(&path, "its last slot differs from its name")),
+        if cursor.next_slot() == end {
+            Ok((cursor, base))
+        } else {
+            Err(damaged(&path, "its last slot differs from its name"))
         }
     }
 

@@ -62,9 +62,10 @@ pub(super) fn list_commands<S: StateMachine>(
         next = walk.cursor.next_slot().next();
     }
     folder.tail_warning().inspect(|text| output.message(format_args!("warning: {text}")));
-    match problems.is_empty() {
-        true => Ok(Exit::Done),
-        false => Err(Fault::new(Exit::Disk, problems.join("\n")).into()),
+    if problems.is_empty() {
+        Ok(Exit::Done)
+    } else {
+        Err(Fault::new(Exit::Disk, problems.join("\n")).into())
     }
 }
 

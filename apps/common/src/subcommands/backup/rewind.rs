@@ -67,18 +67,20 @@ fn newest_base<S: StateMachine>(
         match folder.read_base(*end) {
             Ok((cursor, base)) => {
                 let (runs, _) = service_of_snapshot(&base.content.state)?;
-                return match runs == S::NAME {
-                    true => Ok(cursor),
-                    false => Err(InitError::OtherService { runs, program: S::NAME }.into()),
+                return if runs == S::NAME {
+                    Ok(cursor)
+                } else {
+                    Err(InitError::OtherService { runs, program: S::NAME }.into())
                 };
             }
             Err(unusable) => error = Some(unusable),
         }
     }
     let path = folder.path.display();
-    let text = match folder.bases.is_empty() {
-        true => format!("{path} has no base yet: `backup --follow` has not finished its first one"),
-        false => format!("{path} has no base before that moment: {SEE_RANGE}"),
+    let text = if folder.bases.is_empty() {
+        format!("{path} has no base yet: `backup --follow` has not finished its first one")
+    } else {
+        format!("{path} has no base before that moment: {SEE_RANGE}")
     };
     Err(error.unwrap_or(Fault::usage(text)).into())
 }

@@ -52,9 +52,10 @@ pub(super) fn verify(path: &Path, trial: StateTrial, output: &Output) -> anyhow:
     text.extend(verdict.warning.iter().map(|warning| format!("\nwarning: {warning}")));
     text.extend(verdict.unchecked.iter().map(|what| format!("\nnot checked: {what}")));
     output.result(text, &verdict)?;
-    match verdict.problems.is_empty() {
-        true => Ok(Exit::Done),
-        false => Err(Fault::new(Exit::Disk, Vec::from_iter(verdict.problems).join("\n")).into()),
+    if verdict.problems.is_empty() {
+        Ok(Exit::Done)
+    } else {
+        Err(Fault::new(Exit::Disk, Vec::from_iter(verdict.problems).join("\n")).into())
     }
 }
 

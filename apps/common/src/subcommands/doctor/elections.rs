@@ -31,10 +31,10 @@ pub(super) fn frequent_elections(survey: &ClusterSurvey) -> Option<Problem> {
     if lost < LOSSES_MIN {
         return None;
     }
-    let advice = match 2 * resigned >= lost {
-        true => format!("although the leaders kept running: {}", tuning(survey)?),
-        false => "because leaders stopped or were cut off: read `leader history` and their logs"
-            .to_owned(),
+    let advice = if 2 * resigned >= lost {
+        format!("although the leaders kept running: {}", tuning(survey)?)
+    } else {
+        "because leaders stopped or were cut off: read `leader history` and their logs".to_owned()
     };
     let text = format!("{lost} elections in the last {WINDOW_MINUTES} minutes, {advice}");
     Some(Problem::new(Check::Elections, None, text))

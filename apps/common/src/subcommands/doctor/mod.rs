@@ -68,12 +68,11 @@ impl DoctorCommand {
     /// If the cluster file is missing or invalid.
     pub fn run<S: StateMachine>(&self, output: &Output) -> anyhow::Result<Exit> {
         let cluster = ClusterFile::load(&self.common.cluster_path())?.with_default_service(S::NAME);
-        let problems = match cluster.service == S::NAME {
-            true => self.problems(&cluster, output),
-            false => {
-                let (runs, wanted) = (cluster.service, S::NAME.to_owned());
-                vec![Problem::new(Check::Service, None, ClientError::OtherService { runs, wanted })]
-            }
+        let problems = if cluster.service == S::NAME {
+            self.problems(&cluster, output)
+        } else {
+            let (runs, wanted) = (cluster.service, S::NAME.to_owned());
+            vec![Problem::new(Check::Service, None, ClientError::OtherService { runs, wanted })]
         };
         for problem in &problems {
             output.result(problem, problem)?;

@@ -73,10 +73,13 @@ pub(super) fn explain(
     let text = match host {
         Host::SmallMtu => DialError::SmallMtu(target).to_string(),
         // The node may listen on only one address of its name.
-        Host::PortClosed if answers_at.is_none_or(|address| address == target) => match can_start {
-            true => DialError::Closed { address: target }.to_string(),
-            false => format!("no program listens on UDP port {target}: see its data below"),
-        },
+        Host::PortClosed if answers_at.is_none_or(|address| address == target) => {
+            if can_start {
+                DialError::Closed { address: target }.to_string()
+            } else {
+                format!("no program listens on UDP port {target}: see its data below")
+            }
+        }
         _ if current.is_none() => format!(
             "it has moved to {target}: change its address in the cluster file, and run `members \
              move {} {target}`",
@@ -124,10 +127,9 @@ fn probe(target: SocketAddr, limit: Duration) -> Host {
     let answer = async {
         tokio::select! {
             () = Udp.closed_port(target) => Host::PortClosed,
-            carries = Udp.carries_quic(target) => match carries {
-                true => Host::AnswersProbes,
-                false => Host::SmallMtu,
-            },
+            carries = Udp.carries_quic(target) => {
+                if carries { Host::AnswersProbes } else { Host::SmallMtu }
+            }
         }
     };
     if let Ok(host) = block_on(async { Ok(timeout(limit + ICMP_INTERVAL, answer).await?) }) {

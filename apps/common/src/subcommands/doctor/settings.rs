@@ -22,9 +22,10 @@ pub(super) fn tight_timers(survey: &ClusterSurvey) -> Vec<Problem> {
         {
             continue;
         }
-        let adapt = match node.has_old_program {
-            true => "upgrade its program",
-            false => "set `timers = \"adaptive\"` in its settings.toml",
+        let adapt = if node.has_old_program {
+            "upgrade its program"
+        } else {
+            "set `timers = \"adaptive\"` in its settings.toml"
         };
         let text = format!(
             "its timers are fixed, and {} is too short for a round trip of {} ms: {adapt}, or set \

@@ -491,9 +491,10 @@ async fn reconfigure(
     next: &Membership,
     force: bool,
 ) -> Result<Slot, ClientError> {
-    let result = match force {
-        true => client.force_reconfigure(known.from, next.clone()).await,
-        false => client.reconfigure(known.from, next.clone()).await,
+    let result = if force {
+        client.force_reconfigure(known.from, next.clone()).await
+    } else {
+        client.reconfigure(known.from, next.clone()).await
     };
     let Err(ClientError::ChangeOutcomeUnknown(_)) = &result else { return result };
     match client.members().await {

@@ -101,9 +101,10 @@ impl LagMonitor {
             progress.failed_bases = self.failed_bases.get();
             let is_late = progress.lag.unwrap_or(began.elapsed()) > BACKUP_LAG_MAX;
             if std::mem::replace(&mut was_late, is_late) != is_late {
-                output.message(match is_late {
-                    true => "warning: the backup is over 10 s behind, or reaches no quorum",
-                    false => "the backup has caught up",
+                output.message(if is_late {
+                    "warning: the backup is over 10 s behind, or reaches no quorum"
+                } else {
+                    "the backup has caught up"
                 });
             }
             tokio::join!(client.report_backup(progress), sleep(REPORT_INTERVAL));

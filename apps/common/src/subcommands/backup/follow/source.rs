@@ -148,9 +148,10 @@ impl<'a> LogSource<'a> {
     }
 
     fn adapt_patience(&mut self, took: Duration, has_answer: bool) {
-        let patience = match has_answer {
-            true => (self.patience * 7 / 8).max(took * 4),
-            false => self.patience.max(took * 2),
+        let patience = if has_answer {
+            (self.patience * 7 / 8).max(took * 4)
+        } else {
+            self.patience.max(took * 2)
         };
         self.patience = patience.clamp(*PATIENCE.start(), *PATIENCE.end());
     }
