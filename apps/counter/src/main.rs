@@ -51,9 +51,10 @@ enum Command {
 
 fn program() -> Program<ShortCounters> {
     let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
-    match padded::is_enabled() {
-        true => program.serve_with(|serve| serve.run::<Padded<ShortCounters>>(Routes::NONE)),
-        false => program,
+    if padded::is_enabled() {
+        program.serve_with(|serve| serve.run::<Padded<ShortCounters>>(Routes::NONE))
+    } else {
+        program
     }
 }
 

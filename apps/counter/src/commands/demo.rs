@@ -60,9 +60,10 @@ impl CounterDemo {
     /// Any error that stopped the demo, or a failed check.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         block_on(unless_stopped(async {
-            match output.is_text() && is_interactive() {
-                true => play(output, &self.policy).await,
-                false => show(output, &self.policy).await,
+            if output.is_text() && is_interactive() {
+                play(output, &self.policy).await
+            } else {
+                show(output, &self.policy).await
             }
         }))
     }
