@@ -28,9 +28,10 @@ impl Estimate {
 
     /// The estimate of the absolute value, if the interval excludes zero.
     pub fn magnitude(self) -> Self {
-        match self.value < 0.0 {
-            true => Estimate { value: -self.value, low: -self.high, high: -self.low },
-            false => self,
+        if self.value < 0.0 {
+            Estimate { value: -self.value, low: -self.high, high: -self.low }
+        } else {
+            self
         }
     }
 

@@ -53,9 +53,10 @@ impl World<'_> {
     /// Cuts or restores both directions of a link.
     pub fn set_cut(&self, one: NodeId, other: NodeId, is_cut: bool) {
         for (from, to) in [(one, other), (other, one)] {
-            match is_cut {
-                true => self.cluster.cut(from, to),
-                false => self.cluster.reconnect(from, to),
+            if is_cut {
+                self.cluster.cut(from, to);
+            } else {
+                self.cluster.reconnect(from, to);
             }
         }
     }

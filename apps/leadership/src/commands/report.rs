@@ -63,10 +63,14 @@ pub struct Report {
 impl Report {
     pub fn run(&self, families: &[Family]) -> anyhow::Result<Exit> {
         let networks = self.network.all()?;
-        let is_selected = |scenario: &Scenario| match self.scenarios.is_empty() {
-            _ if *scenario == Scenario::LeaderCrash => false,
-            true => *scenario != Scenario::LeaderPause,
-            false => self.scenarios.contains(scenario),
+        let is_selected = |scenario: &Scenario| {
+            if *scenario == Scenario::LeaderCrash {
+                false
+            } else if self.scenarios.is_empty() {
+                *scenario != Scenario::LeaderPause
+            } else {
+                self.scenarios.contains(scenario)
+            }
         };
         let plan = Plan {
             families: self.detectors.select(families)?,

@@ -116,9 +116,10 @@ const HEADER: &str = "
 fn line(summary: &CellSummary) -> String {
     let CellSummary { median, p95, parts, false_suspicions, false_changes, .. } = summary;
     let Estimate { value, low, high } = median;
-    let (median, p95) = match summary.has_outage() {
-        true => (format!("{value:.0} [{low:.0}, {high:.0}]"), format!("{:.0}", p95.value)),
-        false => ("none".to_owned(), "-".to_owned()),
+    let (median, p95) = if summary.has_outage() {
+        (format!("{value:.0} [{low:.0}, {high:.0}]"), format!("{:.0}", p95.value))
+    } else {
+        ("none".to_owned(), "-".to_owned())
     };
     let [detect, lease, elect, commit, client] =
         parts.map(|part| part.map_or("-".to_owned(), |part| format!("{:.0}", part.value)));

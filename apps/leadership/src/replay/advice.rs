@@ -47,9 +47,10 @@ fn safe_setting<'a>(sweep: &Sweep, curve: &'a Curve, per_hour: f64) -> Option<&'
     {
         return Some(&curve.matched);
     }
-    let least = match is_too_short {
-        true => millis(default_limit(fastest.detector.interval)),
-        false => INTERVALS_MIN * interval,
+    let least = if is_too_short {
+        millis(default_limit(fastest.detector.interval))
+    } else {
+        INTERVALS_MIN * interval
     };
     curve.points.iter().filter(|point| point.detector.value >= fastest.detector.value).find(
         |point| {

@@ -55,9 +55,10 @@ impl Sweep {
         let curves = jobs.map(noun, &families, |family| {
             let points: Vec<_> =
                 points.iter().filter(|point| point.detector.family == **family).cloned().collect();
-            let matched = match default.detector.family == **family {
-                true => default.clone(),
-                false => nearest(&points, default.detection_ms, trace),
+            let matched = if default.detector.family == **family {
+                default.clone()
+            } else {
+                nearest(&points, default.detection_ms, trace)
             };
             let neighbours = [1.0 - TOLERANCE, 1.0 + TOLERANCE]
                 .map(|share| nearest(&points, share * default.detection_ms, trace));

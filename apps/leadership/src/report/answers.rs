@@ -27,9 +27,10 @@ impl Answer {
             .map(|order| results.policy(best.family(), order).expect("each has both orders"));
         let gain = ranked.outage_against(random);
         let chosen = if gain.low > 0.0 { random } else { ranked };
-        let order = match gain.excludes_zero() {
-            true => format!("{} campaigns", chosen.policy.order),
-            false => "either order of campaigns".to_owned(),
+        let order = if gain.excludes_zero() {
+            format!("{} campaigns", chosen.policy.order)
+        } else {
+            "either order of campaigns".to_owned()
         };
         let headline = match chosen.unfinished() + results.heartbeat().unfinished() {
             0 => format!(
@@ -111,10 +112,12 @@ fn faster_in_clusters(results: &NetworkResults<'_>, curve: &Curve) -> Option<Est
 
 /// Completes "the outage is ... with the other".
 fn longer(difference: Estimate) -> String {
-    match difference.excludes_zero() {
-        true if difference.value < 0.0 => format!("{} ms shorter than", difference.magnitude()),
-        true => format!("{difference} ms longer than"),
-        false => format!("not clearly different ({difference} ms) from that"),
+    if !difference.excludes_zero() {
+        format!("not clearly different ({difference} ms) from that")
+    } else if difference.value < 0.0 {
+        format!("{} ms shorter than", difference.magnitude())
+    } else {
+        format!("{difference} ms longer than")
     }
 }
 

@@ -137,8 +137,9 @@ fn name_of(path: &Path) -> String {
 }
 
 fn shell_word(word: &str) -> String {
-    match word.chars().all(|character| character.is_alphanumeric() || "-_./".contains(character)) {
-        true => word.to_owned(),
-        false => format!("'{}'", files::printable(word).replace('\'', "'\\''")),
+    if word.chars().all(|character| character.is_alphanumeric() || "-_./".contains(character)) {
+        word.to_owned()
+    } else {
+        format!("'{}'", files::printable(word).replace('\'', "'\\''"))
     }
 }
