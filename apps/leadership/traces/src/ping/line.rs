@@ -127,9 +127,10 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
         let is_reply = (pairs.len() > 1 && pairs.iter().any(Pair::is_hop_limit))
             || (begins_with_size
                 && named.is_some_and(|pair| pairs.len() > 1 || pair.after.is_empty()));
-        return match is_reply {
-            true => Err("this reply has no time in ms: ping needs -s 16 or more".to_owned()),
-            false => Ok(None),
+        return if is_reply {
+            Err("this reply has no time in ms: ping needs -s 16 or more".to_owned())
+        } else {
+            Ok(None)
         };
     };
     let (first, time) = (&pairs[0], &pairs[place]);

@@ -24,11 +24,12 @@ impl<'a> Pair<'a> {
             let (left, right) = (&line[..place], &line[place + 1..]);
             let (start, rest) = (left.trim_ascii_end(), right.trim_ascii_start());
             let name = start.rsplit([' ', '\t', ':', '：', ',']).next().unwrap_or("");
-            let end = match rest.starts_with(|character: char| character.is_ascii_digit()) {
-                true => rest.find(|character: char| {
+            let end = if rest.starts_with(|character: char| character.is_ascii_digit()) {
+                rest.find(|character: char| {
                     !character.is_ascii_digit() && character != '.' && character != ','
-                }),
-                false => rest.find(' '),
+                })
+            } else {
+                rest.find(' ')
             };
             let (value, after) = rest.split_at(end.unwrap_or(rest.len()));
             Pair {
