@@ -332,9 +332,10 @@ impl Load {
             return Ok(S::read_value(read.answer));
         }
         let command = S::increment(&counter);
-        let reply = match padded::is_enabled() {
-            true => connection.execute_as::<Padded<S>>(&(command, padding)).await,
-            false => connection.execute_as::<S>(&command).await,
+        let reply = if padded::is_enabled() {
+            connection.execute_as::<Padded<S>>(&(command, padding)).await
+        } else {
+            connection.execute_as::<S>(&command).await
         };
         reply.map(S::new_value)
     }
