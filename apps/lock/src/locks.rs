@@ -124,9 +124,10 @@ impl LockTable {
         }
         let lock = self.locks.entry(name.to_owned()).or_insert_with(|| Lock::new(self.floor));
         if let Some((state, known)) = lock.state_of(session) {
-            return match known == mode {
-                true => Ok((state, false)),
-                false => Err(LockServiceError::OtherMode { name: name.to_owned() }),
+            return if known == mode {
+                Ok((state, false))
+            } else {
+                Err(LockServiceError::OtherMode { name: name.to_owned() })
             };
         }
         if lock.queue.is_empty() && lock.admits(mode, context.first_number()) {

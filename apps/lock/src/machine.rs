@@ -296,9 +296,10 @@ impl StateMachine for LockServiceV2 {
             state.starts.on_leader_change(context.time);
         }
         let expiry = state.expiry(context);
-        match expiry.is_bounded {
-            true => state.sessions.postpone_all(expiry, uncounted),
-            false => state.sessions.renew_all(expiry),
+        if expiry.is_bounded {
+            state.sessions.postpone_all(expiry, uncounted);
+        } else {
+            state.sessions.renew_all(expiry);
         }
     }
 
@@ -508,9 +509,10 @@ impl LockService {
         expired: bool,
     ) {
         let Some(token) = self.locks.end_grant(name, session) else { return };
-        let event = match expired {
-            true => LockEvent::Expired { session, token },
-            false => LockEvent::Released { session, token },
+        let event = if expired {
+            LockEvent::Expired { session, token }
+        } else {
+            LockEvent::Released { session, token }
         };
         context.publish(&lock_topic(name), &event);
     }

@@ -399,9 +399,10 @@ async fn queue(
 }
 
 fn check(name: Path<String>) -> Result<String, HttpError> {
-    match is_name(&name) {
-        true => Ok(name.into_inner()),
-        false => Err(HttpError::invalid(LockServiceError::BadName.to_string())),
+    if is_name(&name) {
+        Ok(name.into_inner())
+    } else {
+        Err(HttpError::invalid(LockServiceError::BadName.to_string()))
     }
 }
 

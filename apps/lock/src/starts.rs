@@ -85,10 +85,12 @@ impl StartTable {
     /// The last start of a command, if it is known. `held` is the token of its lock if it is held.
     pub(crate) fn last(&self, now: Time, name: &str, held: Option<Token>) -> Option<LastStart> {
         let Start { at_ms, token, has_ended, since, .. } = *self.starts.get(name)?;
-        let state = match has_ended {
-            true => StartState::Ended,
-            false if held == Some(token) => StartState::Running,
-            false => StartState::Killed,
+        let state = if has_ended {
+            StartState::Ended
+        } else if held == Some(token) {
+            StartState::Running
+        } else {
+            StartState::Killed
         };
         let passed_ms = now.since(since).as_millis() as u64;
         Some(LastStart { at_ms, passed_ms, leader_changed: since < self.leader_since, state })
@@ -117,9 +119,10 @@ impl StartTable {
             StartState::Killed if request.period.repeats_killed => true,
             StartState::Killed | StartState::Ended => last.left(request).is_zero(),
         };
-        match may_start {
-            true => Ok(()),
-            false => Err(LockServiceError::AlreadyStarted { name: name.to_owned(), last }),
+        if may_start {
+            Ok(())
+        } else {
+            Err(LockServiceError::AlreadyStarted { name: name.to_owned(), last })
         }
     }
 

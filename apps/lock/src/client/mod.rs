@@ -322,10 +322,12 @@ impl LockClient {
         loop {
             let sent = self.clock.now();
             let waits = end.is_none_or(|end| sent < end);
-            let if_held = match waits {
-                true if options.wait == Wait::Steal => IfHeld::Steal,
-                true => IfHeld::Wait,
-                false => IfHeld::Return,
+            let if_held = if !waits {
+                IfHeld::Return
+            } else if options.wait == Wait::Steal {
+                IfHeld::Steal
+            } else {
+                IfHeld::Wait
             };
             let (name, mode) = (name.to_owned(), options.mode);
             let start = options.period.map(StartRequest::now);

@@ -23,9 +23,10 @@ const DEFAULT_PATH: &str = "/bin:/usr/bin";
 /// If the file does not exist, or cannot be executed.
 pub fn find(name: &OsStr) -> io::Result<PathBuf> {
     let folders = env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into());
-    let paths: Vec<PathBuf> = match name.as_encoded_bytes().contains(&b'/') {
-        true => vec![name.into()],
-        false => env::split_paths(&folders).map(|folder| folder.join(name)).collect(),
+    let paths: Vec<PathBuf> = if name.as_encoded_bytes().contains(&b'/') {
+        vec![name.into()]
+    } else {
+        env::split_paths(&folders).map(|folder| folder.join(name)).collect()
     };
     let mut error = Errno::NOENT;
     for path in paths.into_iter().filter(|path| path.exists()) {

@@ -272,13 +272,12 @@ impl RunOptions {
     ) -> anyhow::Result<ExitCode> {
         match end {
             Ok(CommandEnd { loss: None, code, interrupted, was_killed }) => {
-                let exit = match is_periodic && was_killed {
+                let exit = if is_periodic && was_killed {
                     // `lock once --retry-killed` starts the command again.
-                    true => {
-                        close_briefly(locks, guard).await;
-                        Ok(ExitCode::from(code))
-                    }
-                    false => self.release(guard, output, code).await,
+                    close_briefly(locks, guard).await;
+                    Ok(ExitCode::from(code))
+                } else {
+                    self.release(guard, output, code).await
                 };
                 if interrupted {
                     locks.client().close().await;

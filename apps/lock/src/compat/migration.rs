@@ -17,9 +17,10 @@ use crate::starts::StartTable;
 
 /// In that release, an admin could not close the sessions of other clients.
 pub(crate) fn may_close(sessions: &SessionTable, id: LockSession, context: &Context<'_>) -> bool {
-    match context.is_migrated() {
-        true => sessions.are_owned_by(&[id], context.identity),
-        false => sessions.may_close(&[id], context.identity),
+    if context.is_migrated() {
+        sessions.are_owned_by(&[id], context.identity)
+    } else {
+        sessions.may_close(&[id], context.identity)
     }
 }
 
