@@ -96,9 +96,10 @@ impl StatementArguments {
         let command = self.command()?;
         let execute = async |client: &ClientOf<Service>| Ok(client.execute(&command).await?);
         let reply = self.common.with_typed_client(execute)?;
-        let text = match reply.columns.is_empty() {
-            true => format!("changed rows: {}", reply.changes),
-            false => table(&reply.columns, &reply.rows),
+        let text = if reply.columns.is_empty() {
+            format!("changed rows: {}", reply.changes)
+        } else {
+            table(&reply.columns, &reply.rows)
         };
         output.result(text, &reply)?;
         Ok(Exit::Done)
