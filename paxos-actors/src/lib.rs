@@ -3,9 +3,25 @@
 //! protocol rules are in [`paxos_core`], the network code is in [`paxos_net`].
 //!
 //! A service implements [`StateMachine`], or [`DiskStateMachine`] if its state is in a database.
-//! This crate exports all that it needs.
 //! [`NodeBuilder::spawn_typed`] runs a node within any async program. The crate `paxos-app` makes a
 //! whole program of a service, and `paxos-testkit` tests it.
+//!
+//! ```no_run
+//! use paxos_actors::node::bootstrap::InitOptions;
+//! use paxos_actors::{Node, NodeId, StateMachine, init};
+//!
+//! # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
+//! // Once, on one machine: create the cluster's files.
+//! let addresses = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"].map(String::from);
+//! init::<S>(&InitOptions::new("my-cluster", addresses.into()))?;
+//! // On every host, which needs `cluster.toml` and its own folder `node-N`: start the node.
+//! let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn_typed().await?;
+//! println!("{}", node.failed().await);
+//! # Ok(()) }
+//! ```
+//!
+//! This crate exports all that a service needs, except `ServiceVisitor` of [`paxos_core`] for the
+//! hook [`StateMachine::with_newest`].
 //!
 //! The default feature `http` adds the HTTP server of a node, with its page and its metrics.
 //!
@@ -25,6 +41,7 @@
 //! | log | appends records, syncs them, then sends what depends on them | `log.rs` |
 //! | apply | runs sessions and the state machine in log order | `apply` |
 //! | snapshot store | creates, sends and receives snapshots | `snapshot_store.rs` |
+//! | upkeep | runs the duties beside Paxos, such as dates and upgrades | `upkeep.rs` |
 //!
 //! The roles are acceptor, proposer, learner, election and snapshot sync. Links and endpoint belong
 //! to `paxos_net`; incoming data passes through `ingress.rs`. `graph/wiring.rs` has the diagram,
@@ -55,21 +72,6 @@
 //! Invariant: a node never continues with some of its actors missing. If an actor stops
 //! unexpectedly or the log fails, [`Node::failed`] returns the reason. In release builds, a panic
 //! ends the process.
-//!
-//! # Example
-//!
-//! ```no_run
-//! use paxos_actors::{InitOptions, Node, NodeId, StateMachine, init};
-//!
-//! # async fn start<S: StateMachine>() -> Result<(), Box<dyn std::error::Error>> {
-//! // Once, on one machine: create the cluster's files.
-//! let addresses = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"].map(String::from);
-//! init::<S>(&InitOptions::new("my-cluster", addresses.into()))?;
-//! // On every host, which needs `cluster.toml` and its own folder `node-N`: start the node.
-//! let node = Node::<S>::builder("my-cluster/cluster.toml", NodeId(1)).spawn_typed().await?;
-//! println!("{}", node.failed().await);
-//! # Ok(()) }
-//! ```
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 #![cfg_attr(not(feature = "http"), allow(dead_code, reason = "only metrics read some figures"))]
 

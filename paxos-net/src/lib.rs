@@ -1,13 +1,31 @@
 //! The network layer: QUIC connections between nodes and to clients, with mutual TLS, and the
 //! client library.
 //!
+//! # Calling a cluster
+//!
+//! [`ClientOf`] calls a service with its own types. It finds the leader and retries by itself, and
+//! each command runs once. It needs a tokio runtime.
+//!
+//! ```no_run
+//! use paxos_core::StateMachine;
+//! use paxos_net::{ClientError, ClientOf};
+//!
+//! async fn call<S: StateMachine>(command: S::Command) -> Result<S::Reply, ClientError> {
+//!     // The certificate comes from the folder `client` beside the cluster file.
+//!     let client = ClientOf::<S>::from_cluster_file("my-cluster/cluster.toml")?;
+//!     let reply = client.execute(&command).await;
+//!     client.close().await;
+//!     reply
+//! }
+//! ```
+//!
+//! # How it fits together
+//!
 //! This crate carries the messages of `paxos-core` and never interprets them. It passes received
 //! messages to a [`Service`], which must return at once. Outgoing messages enter bounded queues
 //! that never block. There is no plaintext mode, no discovery, and no retransmission beyond that of
 //! QUIC: a message to an unreachable peer is dropped and counted, since the protocol repeats
 //! everything that matters.
-//!
-//! # How it fits together
 //!
 //! A node has one [`Endpoint`] on one UDP port. The protocol name negotiated in TLS (ALPN)
 //! distinguishes peers from clients and selects the [`Codec`]. The certificate identifies the other
@@ -48,8 +66,10 @@
 //! # Making a certificate
 //!
 //! ```
-//! use paxos_core::{ClusterId, NodeId};
-//! use paxos_net::{Authority, Credentials, Identity};
+//! use paxos_core::base::ids::{ClusterId, NodeId};
+//! use paxos_net::Credentials;
+//! use paxos_net::pki::authority::Authority;
+//! use paxos_net::pki::identity::Identity;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = ClusterId(0x5eed);

@@ -1,8 +1,30 @@
 //! A whole program for a replicated service. [`main`] gives it all operator commands, HTTP and a
 //! local cluster for development; [`Program`] adds options and subcommands.
 //!
-//! The modules have the parts of such programs: options, output formats, exit codes, the commands
-//! that operate a cluster, and local clusters of child processes for demos and tests.
+//! ```no_run
+//! # use paxos_actors::{Context, StateMachine};
+//! # #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! # struct MyService;
+//! # impl StateMachine for MyService {
+//! #     type Command = ();
+//! #     type Reply = ();
+//! #     type Query = ();
+//! #     type Answer = ();
+//! #     fn apply(&mut self, _: &mut Context<'_>, (): ()) {}
+//! #     fn query(&self, (): ()) {}
+//! # }
+//! fn main() -> std::process::ExitCode {
+//!     paxos_app::main::<MyService>()
+//! }
+//! ```
+//!
+//! `MyService` is your [`StateMachine`](paxos_core::StateMachine). `cargo run -- dev` then starts
+//! three nodes, and `cargo run -- --help` lists the other commands.
+//!
+//! # Contents
+//!
+//! The modules have the parts of such programs: options, output formats, exit codes, and the
+//! commands that operate a cluster. Those that only demos and load tests need are hidden.
 //!
 //! Each folder of the source uses only those above it in this table.
 //!
@@ -10,29 +32,32 @@
 //! |---|---|---|
 //! | `cli/` | [`app`] | entry point: command line in, exit code out |
 //! | | [`options`], [`policy`] | options that select a cluster, a certificate, a read guarantee and a policy |
-//! | | [`output`], [`timeline`], [`timestamp`] | results on stdout |
+//! | | [`output`], [`timestamp`] | results on stdout |
 //! | | [`logging`], [`stderr`], [`outage`] | logs and messages on stderr |
 //! | | [`escape`] | text that cannot control a terminal |
 //! | | [`exit`] | exit codes, and the mapping from errors to them |
 //! | | [`signals`] | shutdown by a signal or by the end of stdin |
-//! | `local_cluster/` | [`children`], [`ports`] | a cluster of child processes |
+//! | `local_cluster/` | hidden | a cluster of child processes |
 //! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`keys`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
 //! | | [`versions`] | the text of `--version` |
 //! | | [`dash`] | a live picture of a cluster in the terminal |
-//! | `demo/` | [`demo`] | the steps that all demos share, and a demo that its user controls |
+//! | `demo/` | hidden | the steps that all demos share, and a demo that its user controls |
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
 mod compat;
+#[doc(hidden)]
 pub mod demo;
 mod local_cluster;
 mod program;
 mod subcommands;
 
+#[doc(hidden)]
+pub use cli::timeline;
 pub use cli::{
-    app, escape, exit, logging, options, outage, output, policy, signals, stderr, timeline,
-    timestamp,
+    app, escape, exit, logging, options, outage, output, policy, signals, stderr, timestamp,
 };
+#[doc(hidden)]
 pub use local_cluster::{children, ports};
 pub use program::{Program, main, program};
 pub use subcommands::{
