@@ -1,8 +1,9 @@
-//! A bank inside an actix-web application. Run it with `cargo run --example bank --`:
+//! Version 1 of the tutorial's bank, inside an actix-web application. Run it with
+//! `cargo run --example bank --`:
 //!
 //! ```text
-//! bank init D 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
-//! bank serve D/cluster.toml 1 127.0.0.1:8080    # the same with nodes 2 and 3, on other ports
+//! bank init my-cluster 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! bank serve my-cluster/cluster.toml 1 127.0.0.1:8080    # also nodes 2 and 3, on other ports
 //! curl -X PUT http://127.0.0.1:8080/payments/p1 -H 'Content-Type: application/json' \
 //!   -d '{"from":"ada","to":"bob","amount":30}'
 //! curl http://127.0.0.1:8080/accounts/bob
@@ -13,46 +14,61 @@ use std::path::Path;
 use actix_web::web::{Bytes, Data, get, put};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use paxos_actors::http::HttpError;
-use paxos_actors::{
-    ClientOf, Context, Encoding, IdempotencyKey, InitOptions, Node, NodeId, StateMachine, init,
-};
+use paxos_actors::node::bootstrap::InitOptions;
+use paxos_actors::service::IdempotencyKey;
+use paxos_actors::{ClientOf, Context, Encoding, Node, NodeId, StateMachine, init};
 use serde::{Deserialize, Serialize};
 
 /// The balance of each account.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Bank(BTreeMap<String, u64>);
+pub struct Bank {
+    balances: BTreeMap<String, u64>,
+}
 
-/// Moves money. The account `ada` starts with 100.
+/// Changes the balances.
 #[derive(Serialize, Deserialize)]
-pub struct Payment {
+pub enum Command {
+    /// Moves money, if the payer has enough.
+    Pay(Transfer),
+}
+
+/// An amount, its payer and its receiver.
+#[derive(Serialize, Deserialize)]
+pub struct Transfer {
     from: String,
     to: String,
-    amount: u64,
+    amount: u32,
 }
 
 impl Bank {
+    /// Ada begins with all the money.
     fn balance(&self, account: &str) -> u64 {
-        let start = if account == "ada" { 100 } else { 0 };
-        self.0.get(account).copied().unwrap_or(start)
+        let initial = if account == "ada" { 100 } else { 0 };
+        self.balances.get(account).copied().unwrap_or(initial)
+    }
+
+    /// Returns whether the payer had enough.
+    fn pay(&mut self, Transfer { from, to, amount }: Transfer) -> bool {
+        let Some(rest) = self.balance(&from).checked_sub(amount.into()) else { return false };
+        self.balances.insert(from, rest);
+        let sum = self.balance(&to) + u64::from(amount);
+        self.balances.insert(to, sum);
+        true
     }
 }
 
 impl StateMachine for Bank {
     const NAME: &'static str = "bank";
     const ENCODING: Encoding = Encoding::SelfDescribing;
-    type Command = Payment;
-    type Reply = Result<u64, String>;
+    type Command = Command;
+    type Reply = bool;
     type Query = String;
     type Answer = u64;
 
-    /// Returns the new balance of the payer.
-    fn apply(&mut self, _: &mut Context<'_>, payment: Payment) -> Result<u64, String> {
-        let Payment { from, to, amount } = payment;
-        let rest = self.balance(&from).checked_sub(amount);
-        let rest = rest.ok_or_else(|| format!("{from} has only {}", self.balance(&from)))?;
-        self.0.insert(from, rest);
-        self.0.insert(to.clone(), self.balance(&to) + amount);
-        Ok(rest)
+    fn apply(&mut self, _: &mut Context<'_>, command: Command) -> bool {
+        match command {
+            Command::Pay(transfer) => self.pay(transfer),
+        }
     }
 
     fn query(&self, account: String) -> u64 {
@@ -67,16 +83,22 @@ async fn balance(
     Ok(HttpResponse::Ok().json(client.query(&account).await.map_err(HttpError::from)?))
 }
 
+/// Pays, and answers with the present balance of the payer.
+///
 /// The id in the path makes it safe to repeat a payment within an hour, also at another node.
 async fn pay(
     client: Data<ClientOf<Bank>>,
     id: web::Path<String>,
     body: Bytes,
 ) -> actix_web::Result<HttpResponse> {
-    let payment = serde_json::from_slice(&body)?;
+    let transfer: Transfer = serde_json::from_slice(&body)?;
+    let payer = transfer.from.clone();
     let key = IdempotencyKey::new(&id, &body);
-    let paid = client.execute_once(key, &payment).await.map_err(HttpError::from)?;
-    Ok(HttpResponse::Ok().json(paid.map_err(|why| HttpError::rejected(&why))?))
+    let paid = client.execute_once(key, &Command::Pay(transfer)).await.map_err(HttpError::from)?;
+    if !paid {
+        return Err(HttpError::rejected(&format!("{payer} has too little money")).into());
+    }
+    Ok(HttpResponse::Ok().json(client.query(&payer).await.map_err(HttpError::from)?))
 }
 
 /// Runs a node and a web server until one of them stops.

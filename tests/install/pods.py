@@ -95,12 +95,13 @@ def check_pods(hosts):
             url = f"{probe['scheme']}://10.0.0.{number}:{ports[probe['port']]}{probe['path']}"
             script = f"curl -sk {url} || true"
             until(f"{url} passes", lambda it=script: '"ok"' in hosts[0].run(it), interval=0.2)
-    require(hosts[0].run("counter incr pods --cluster K/cluster.toml --timeout 60") == "1",
+    require(hosts[0].run("counter incr pods --cluster my-cluster/cluster.toml --timeout 60") == "1",
             "a client cannot call the pods")
-    answer = hosts[0].run("cd K/client; curl -sS --cacert ca.pem --cert cert.pem --key key.pem "
+    answer = hosts[0].run("cd my-cluster/client; "
+                          "curl -sS --cacert ca.pem --cert cert.pem --key key.pem "
                           "https://counter-https:8400/v1/counters/pods", USER)
     require('"value":1' in answer, answer)
-    status = hosts[0].run("counter status --cluster K/cluster.toml")
+    status = hosts[0].run("counter status --cluster my-cluster/cluster.toml")
     require("node 1 has priority 1" in status, status)
 
     stop(processes.pop())
@@ -108,7 +109,8 @@ def check_pods(hosts):
     refusal = hosts[2].run(f"{start(3)} serve", user, code=78)
     require("/var/lib/paxos/data" in refusal, refusal)
     processes.append(spawn(3))
-    check = "counter status --check --cluster K/cluster.toml &>/dev/null && echo yes || true"
+    check = ("counter status --check --cluster my-cluster/cluster.toml &>/dev/null"
+             " && echo yes || true")
     until("node 3 has rejoined", lambda: hosts[0].run(check) == "yes", interval=0.2)
     for process in processes:
         stop(process)

@@ -1,77 +1,11 @@
-//! The bank that the manual uses as the service of its reader.
+//! The crate `bank` of the tutorial, which the other pages of the manual import.
+//!
+//! The script `tutorial` checks that `service.rs` is the library that the tutorial ends with.
 
-use std::collections::BTreeMap;
+#[allow(missing_docs, reason = "the tutorial explains these items")]
+mod service;
 
-use paxos_core::{Context, Encoding, StateMachine};
-use serde::{Deserialize, Serialize};
-
-/// All money. It begins in the account `ada`.
-pub const SUPPLY: u64 = 100;
-
-/// The balance of each account.
-#[derive(Serialize, Deserialize)]
-pub struct Bank(BTreeMap<String, u64>);
-
-/// Moves money. The reply says whether the payer had enough.
-#[derive(Serialize, Deserialize)]
-pub struct Transfer {
-    /// The payer.
-    pub from: String,
-    /// The receiver.
-    pub to: String,
-    /// The amount.
-    pub amount: u64,
-}
-
-impl Transfer {
-    /// Moves this amount between two accounts.
-    pub fn new(from: &str, to: &str, amount: u64) -> Self {
-        Transfer { from: from.to_owned(), to: to.to_owned(), amount }
-    }
-}
-
-impl Default for Bank {
-    fn default() -> Self {
-        Bank([("ada".to_owned(), SUPPLY)].into())
-    }
-}
-
-impl Bank {
-    /// The money in one account.
-    pub fn balance(&self, account: &str) -> u64 {
-        self.0.get(account).copied().unwrap_or(0)
-    }
-
-    /// The money in all accounts.
-    pub fn total(&self) -> u64 {
-        self.0.values().sum()
-    }
-}
-
-impl StateMachine for Bank {
-    const NAME: &'static str = "bank";
-    const ENCODING: Encoding = Encoding::SelfDescribing;
-    type Command = Transfer;
-    type Reply = bool;
-    type Query = String;
-    type Answer = u64;
-
-    fn apply(
-        &mut self,
-        context: &mut Context<'_>,
-        Transfer { from, to, amount }: Transfer,
-    ) -> bool {
-        let Some(rest) = self.balance(&from).checked_sub(amount) else { return false };
-        self.0.insert(from, rest);
-        context.publish(&format!("received/{to}"), &amount);
-        *self.0.entry(to).or_default() += amount;
-        true
-    }
-
-    fn query(&self, account: String) -> u64 {
-        self.balance(&account)
-    }
-}
+pub use service::{Bank, Command, Transfer};
 
 /// Each page with Rust code.
 #[cfg(doctest)]
