@@ -39,7 +39,8 @@ impl Comparison {
         members: &BTreeMap<NodeId, Member>,
         (room, next): (&str, Slot),
     ) -> Result<Self, ClientError> {
-        let (mut clients, mut silent) = (BTreeMap::new(), BTreeMap::new());
+        let mut clients = BTreeMap::new();
+        let mut silent = BTreeMap::new();
         let mut asked = JoinSet::new();
         for (node, member) in members.iter().filter(|(_, member)| member.role.learns()) {
             // The cluster file may not list this member.
@@ -48,7 +49,8 @@ impl Comparison {
             let client = Client::new(config)?;
             client.read_from(next);
             clients.insert(*node, client.clone());
-            let (node, room) = (*node, room.to_owned());
+            let node = *node;
+            let room = room.to_owned();
             asked.spawn(
                 async move { (node, digest(&client, &room, 0, ReadLevel::Stale).await.err()) },
             );
@@ -105,7 +107,8 @@ impl Comparison {
     async fn agree_upto(&self, id: u64) -> Result<bool, ClientError> {
         let mut asked = JoinSet::new();
         for client in self.clients.values() {
-            let (client, room) = (client.clone(), self.room.clone());
+            let client = client.clone();
+            let room = self.room.clone();
             asked.spawn(async move { digest(&client, &room, id, ReadLevel::Stale).await });
         }
         let mut digests = Vec::new();
@@ -136,7 +139,8 @@ async fn search<E>(
     if first == last || !agree_upto(first).await? {
         return Ok(Some(first));
     }
-    let (mut same, mut differs) = (first, last);
+    let mut same = first;
+    let mut differs = last;
     while differs - same > 1 {
         let middle = same + (differs - same) / 2;
         if agree_upto(middle).await? {

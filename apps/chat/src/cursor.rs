@@ -62,8 +62,13 @@ enum Previous {
 impl Cursor {
     /// A cursor that expects the message with this id next.
     pub fn before(id: u64) -> Cursor {
-        let (next, previous) = (id.max(1), Previous::Unknown);
-        Cursor { next, next_slot: Slot(0), caught_up: false, newest: 0, previous }
+        Cursor {
+            next: id.max(1),
+            next_slot: Slot(0),
+            caught_up: false,
+            newest: 0,
+            previous: Previous::Unknown,
+        }
     }
 
     /// A cursor for a follower that has received the message with this id. Its first page must come
@@ -237,7 +242,9 @@ mod tests {
 
     #[test]
     fn pages_are_read_until_the_cursor_has_caught_up() {
-        let (room, mut cursor, mut news) = (room(1200), Cursor::before(3), VecDeque::new());
+        let room = room(1200);
+        let mut cursor = Cursor::before(3);
+        let mut news = VecDeque::new();
         let mut pages = 0;
         while !cursor.is_caught_up() {
             let (span, limit) = cursor.next_page();
@@ -250,7 +257,8 @@ mod tests {
 
     #[test]
     fn repeated_events_are_ignored_and_missing_messages_are_read() {
-        let (mut cursor, mut news) = (Cursor::before(1), VecDeque::new());
+        let mut cursor = Cursor::before(1);
+        let mut news = VecDeque::new();
         cursor.read(Slot(4), room(2).page(Span::After(0), 9), &mut news).unwrap();
         for (slot, id) in [(1, 1), (3, 2), (5, 3), (5, 3), (3, 2)] {
             cursor.receive(Slot(slot), message(id), &mut news);
@@ -265,7 +273,8 @@ mod tests {
 
     #[test]
     fn deleted_messages_are_reported_in_their_place() {
-        let (mut cursor, mut news) = (Cursor::before(2), VecDeque::new());
+        let mut cursor = Cursor::before(2);
+        let mut news = VecDeque::new();
         let page = RoomPage { first: 5, last: 5, messages: vec![message(5)] };
         cursor.read(Slot(1), page, &mut news).unwrap();
         let gone = RoomUpdate::Gone { first: 2, last: 4 };
@@ -342,7 +351,8 @@ mod tests {
     #[test]
     fn a_forgotten_room_with_higher_ids_has_not_begun_again() {
         for mut cursor in cursors_after_three() {
-            let (next, higher) = (new_room(3, 2), new_room(4, 2));
+            let next = new_room(3, 2);
+            let higher = new_room(4, 2);
             assert_eq!(catch_up(&mut cursor.clone(), 6, &next), said(&next));
             let gone = vec![RoomUpdate::Gone { first: 4, last: 4 }];
             assert_eq!(catch_up(&mut cursor, 6, &higher), [gone, said(&higher)].concat());
@@ -359,7 +369,8 @@ mod tests {
 
     #[test]
     fn a_page_out_of_order_is_rejected() {
-        let (mut cursor, mut news) = (Cursor::before(1), VecDeque::new());
+        let mut cursor = Cursor::before(1);
+        let mut news = VecDeque::new();
         for messages in
             [vec![message(1), message(3)], vec![message(2)], vec![message(2), message(1)]]
         {

@@ -209,7 +209,8 @@ impl Follower {
     /// Processes a page. After the last page, it starts to watch for later events.
     fn process_page(&mut self, read: Read<RoomPage>) -> Result<(), ClientError> {
         let Some(cursor) = &mut self.cursor else { return Ok(()) };
-        let (newest, next) = (read.with(read.answer.last), read.source.next);
+        let newest = read.with(read.answer.last);
+        let next = read.source.next;
         let disorder = |error: OutOfOrder| ClientError::Undecodable(error.to_string());
         cursor.read(next, read.answer, &mut self.news).map_err(disorder)?;
         if cursor.is_caught_up() {

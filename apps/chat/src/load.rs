@@ -54,7 +54,8 @@ impl Writers {
         room: &'static str,
     ) -> anyhow::Result<Writers> {
         let authority = Authority::load(authority)?;
-        let (results, mut working) = (Arc::default(), JoinSet::new());
+        let results = Arc::default();
+        let mut working = JoinSet::new();
         for name in names {
             let identity = Identity::client(config.cluster, name)?;
             let credentials = Credentials::of_leaf(&authority.issue(&identity)?)?;
@@ -134,7 +135,9 @@ impl Followers {
             let follower =
                 Follower::new(ClientConfig { via, ..config.clone() }, room, Start::At(1))?;
             let name = format!("the follower of node {}", node.0);
-            let (timeline, until, received) = (timeline.clone(), until.clone(), received.clone());
+            let timeline = timeline.clone();
+            let until = until.clone();
+            let received = received.clone();
             working.spawn(async move {
                 let receive = |message| received.lock()[place].push(message);
                 receive_until(follower, &name, &timeline, until, receive).await
@@ -235,7 +238,10 @@ impl DeliveryCheck {
     /// arrival. All texts must be different.
     pub fn new(results: &WriterResults, received: &[Vec<ChatMessage>]) -> DeliveryCheck {
         let said = results.said.len() as u64;
-        let (mut seen, mut complete, mut lost, mut repeated) = (said, 0, 0, 0);
+        let mut seen = said;
+        let mut complete = 0;
+        let mut lost = 0;
+        let mut repeated = 0;
         for messages in received {
             let by_id: BTreeMap<_, _> =
                 messages.iter().map(|message| (message.id, message.text.as_str())).collect();
@@ -247,8 +253,15 @@ impl DeliveryCheck {
             lost += said - saw;
             repeated += repeats(messages);
         }
-        let (followers, unknown) = (received.len(), results.unknown.len() as u64);
-        DeliveryCheck { said, seen, complete, followers, lost, repeated, unknown }
+        DeliveryCheck {
+            said,
+            seen,
+            complete,
+            followers: received.len(),
+            lost,
+            repeated,
+            unknown: results.unknown.len() as u64,
+        }
     }
 
     /// Whether every follower received every message exactly once.

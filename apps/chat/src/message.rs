@@ -140,10 +140,12 @@ mod tests {
 
     #[test]
     fn a_difference_persists_in_all_later_hashes() {
-        let (mut one, mut other) = (CHAIN_BEGINS, CHAIN_BEGINS ^ 1);
+        let mut one = CHAIN_BEGINS;
+        let mut other = CHAIN_BEGINS ^ 1;
         for id in 1..1000 {
             let next = message(id, "ada", "the same");
-            (one, other) = (chained(one, &next), chained(other, &next));
+            one = chained(one, &next);
+            other = chained(other, &next);
             assert_ne!(one, other);
         }
     }

@@ -118,7 +118,8 @@ impl Room {
         while self.messages.len() >= ROOM_MESSAGES_MAX || self.bytes > ROOM_BYTES_MAX {
             let Some(oldest) = self.messages.pop_front() else { break };
             self.bytes -= oldest.size();
-            (self.first, self.before) = (oldest.id + 1, oldest.chain);
+            self.first = oldest.id + 1;
+            self.before = oldest.chain;
         }
         self.messages.push_back(message);
         let newest = self.messages.len() - 1;
@@ -174,7 +175,8 @@ impl Room {
 }
 
 fn fitting<'a>(messages: impl Iterator<Item = &'a ChatMessage>, limit: usize) -> Vec<ChatMessage> {
-    let (mut bytes, mut taken) = (0, Vec::new());
+    let mut bytes = 0;
+    let mut taken = Vec::new();
     for message in messages.take(limit) {
         bytes += message.size();
         if bytes > PAGE_BYTES_MAX && !taken.is_empty() {

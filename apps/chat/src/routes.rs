@@ -223,7 +223,9 @@ async fn say(
     body: Arguments<Say>,
 ) -> Result<HttpResponse, HttpError> {
     let Say { name, text } = body.into_inner();
-    let (room, node, line) = (room.into_inner(), caller.node(), Line::now(text));
+    let room = room.into_inner();
+    let node = caller.node();
+    let line = Line::now(text);
     let command = ChatCommand::SayByHttp { room: room.clone(), name, node, line };
     match caller.execute::<ChatService>(&command).await? {
         Ok(said) => Ok(answer(Numbered { room: &room, seq: said.last })),
@@ -322,7 +324,8 @@ impl RoomStream {
             }
             if !self.cursor.is_caught_up() {
                 let page = read_page(&self.client, &self.room, &self.cursor).await?;
-                let (next, page) = (page.source.next, page.answer);
+                let next = page.source.next;
+                let page = page.answer;
                 let invalid = |error| ClientError::Undecodable(format!("{error}"));
                 self.cursor.read(next, page, &mut self.updates).map_err(invalid)?;
                 self.watcher = watch(&self.client, &self.room, next);

@@ -54,7 +54,8 @@ impl DeleteRoom {
     /// # Errors
     /// Client errors.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let (room, command) = (&self.room, ChatCommand::Delete { room: self.room.clone() });
+        let room = &self.room;
+        let command = ChatCommand::Delete { room: self.room.clone() };
         let ids = self
             .common
             .with_client(async |client| Ok(client.execute_as::<ChatService>(&command).await?))?

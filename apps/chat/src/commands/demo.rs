@@ -55,7 +55,8 @@ async fn show(output: &Output) -> anyhow::Result<Exit> {
     let followers = Followers::start(&config, &followed, ROOM, &cluster.timeline)?;
     let authority = cluster.children.cluster_path().with_file_name("ca");
     let writers = Writers::start(&WRITERS, &authority, &config, ROOM)?;
-    let (clients, nodes) = (WRITERS.len(), names(&followed));
+    let clients = WRITERS.len();
+    let nodes = names(&followed);
     cluster.timeline.print(format_args!("{clients} clients write; followers read at {nodes}"))?;
     let count = || writers.said();
     cluster.run_load(count, MESSAGES, DONE).await?;

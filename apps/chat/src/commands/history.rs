@@ -48,8 +48,11 @@ impl ShowHistory {
     /// # Errors
     /// Client errors, or an error if the room does not exist.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let (mut before, mut left) = (self.before.unwrap_or(u64::MAX), self.limit);
-        let (mut pages, mut newest, mut first) = (Vec::new(), None, 1);
+        let mut before = self.before.unwrap_or(u64::MAX);
+        let mut left = self.limit;
+        let mut pages = Vec::new();
+        let mut newest = None;
+        let mut first = 1;
         self.common.with_client(async |client| {
             let level = self.read.apply_to(client)?;
             while left > 0 {
@@ -59,7 +62,8 @@ impl ShowHistory {
                 let answer = read.answer;
                 first = answer.first;
                 let Some(oldest) = answer.messages.first() else { break };
-                (before, left) = (oldest.id, left - answer.messages.len() as u64);
+                before = oldest.id;
+                left -= answer.messages.len() as u64;
                 pages.push(answer.messages);
             }
             Ok(())

@@ -135,7 +135,8 @@ impl ListRoomMembers {
 impl RoomMember<'_> {
     /// The command that makes this change.
     pub fn command(&self) -> ChatCommand {
-        let (room, member) = (self.room.to_owned(), self.member.to_owned());
+        let room = self.room.to_owned();
+        let member = self.member.to_owned();
         if self.is_member {
             ChatCommand::Invite { room, member }
         } else {

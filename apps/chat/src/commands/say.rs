@@ -101,7 +101,9 @@ impl SayInRoom {
         common.timeout = common.timeout.max(OUTAGE_MAX);
         let client = common.client()?;
         while let Some(first) = lines.recv().await {
-            let (mut gathered, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+            let mut gathered = Vec::new();
+            let mut bytes = 0;
+            let mut next = Some(first);
             while let Some(Ok(line)) = next {
                 bytes += line.text.len();
                 gathered.push(line);
@@ -161,7 +163,8 @@ fn unknown(why: &str, count: usize, (first, last): &(String, String)) -> Fault {
 /// Passes the lines of a text to `give` until the text ends or `give` returns false. A line that is
 /// too long for one message becomes several. A line that is not UTF-8 is an error.
 fn read(mut text: impl BufRead, mut give: impl FnMut(Input) -> bool) {
-    let (mut bytes, mut number) = (Vec::new(), 1);
+    let mut bytes = Vec::new();
+    let mut number = 1;
     loop {
         let space = TEXT_MAX - bytes.len();
         let has_ended = match (&mut text).take(space as u64).read_until(b'\n', &mut bytes) {

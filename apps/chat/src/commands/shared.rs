@@ -97,7 +97,9 @@ struct TextLine<'a>(&'a ChatMessage);
 impl fmt::Display for TextLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ChatMessage { id, author, said_at, text, chain: _ } = self.0;
-        let (time, author, text) = (time_of_day(*said_at), escaped(author), escaped(text));
+        let time = time_of_day(*said_at);
+        let author = escaped(author);
+        let text = escaped(text);
         write!(f, "#{id} {time} {author}  {text}")
     }
 }

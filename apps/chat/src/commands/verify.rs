@@ -127,7 +127,9 @@ impl VerifyRoom {
             let page = history(client, &self.room, span, stale).await?.answer;
             if page.first > next {
                 // The oldest messages were deleted meanwhile: restart at the oldest one left.
-                (from, next, before) = (page.first, page.first, None);
+                from = page.first;
+                next = page.first;
+                before = None;
             }
             for message in page.messages.iter().take_while(|message| message.id <= upto) {
                 let follows = before.is_none_or(|before| message.continues(before));
@@ -137,7 +139,8 @@ impl VerifyRoom {
                     let words = format!("the hash of #{id} does not match the earlier messages");
                     return Err(Fault::new(Exit::CheckFailed, words).into());
                 }
-                (next, before) = (message.id + 1, Some(message.chain));
+                next = message.id + 1;
+                before = Some(message.chain);
             }
         }
         let checked = Checked { room: &self.room, from, upto };
@@ -172,15 +175,21 @@ mod tests {
     use super::*;
 
     fn compared(difference: Option<Difference>) -> ComparedRoom<'static> {
-        let (compared, nodes) = (vec![1, 2, 3], 3);
-        ComparedRoom { room: "tea", from: 5, upto: 88_210, compared, nodes, difference }
+        ComparedRoom {
+            room: "tea",
+            from: 5,
+            upto: 88_210,
+            compared: vec![1, 2, 3],
+            nodes: 3,
+            difference,
+        }
     }
 
     #[test]
     fn the_result_is_as_documented() {
         assert_eq!(compared(None).text(), "identical to #88210 on 3 of 3");
-        let (author, text) = ("ada".to_owned(), "hi\n".to_owned());
-        let message = ChatMessage { id: 7, author, said_at: 0, text, chain: 1 };
+        let text = "hi\n".to_owned();
+        let message = ChatMessage { id: 7, author: "ada".to_owned(), said_at: 0, text, chain: 1 };
         let have = [(1, Some(message)), (2, None)].into();
         let words = compared(Some(Difference { seq: 7, have })).text();
         let lines: Vec<_> = words.lines().collect();

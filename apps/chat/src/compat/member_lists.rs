@@ -35,7 +35,8 @@ impl<'a> StoredChat<'a> {
     }
 
     pub(crate) fn split(self) -> (ByName<Room>, ByName<MemberList>) {
-        let (mut rooms, mut members) = (BTreeMap::new(), BTreeMap::new());
+        let mut rooms = BTreeMap::new();
+        let mut members = BTreeMap::new();
         for (name, room) in self.rooms {
             if let Some(name) = listed_room(&name) {
                 members.extend(as_list(&room).map(|list| (name.to_owned(), list)));

@@ -101,8 +101,10 @@ fn a_service_that_contains_the_chat_keeps_the_old_rule_until_the_framework_switc
 
 #[test]
 fn no_order_of_deletions_lets_an_id_return() {
-    let (mut chat, mut random) = (ChatService::default(), Random::new(1));
-    let (mut highest, mut returned) = (BTreeMap::new(), 0);
+    let mut chat = ChatService::default();
+    let mut random = Random::new(1);
+    let mut highest = BTreeMap::new();
+    let mut returned = 0;
     let names = DELETED_ROOMS_MAX + 50;
     for step in 0..3 * names {
         let version = if step < names + 300 { 2 } else { 3 };

@@ -132,7 +132,8 @@ fn a_room_that_has_ended_shows_nothing_to_the_next_users_of_its_name() {
 
 #[test]
 fn members_and_private_rooms_have_limits() {
-    let (mut chat, room) = (Local::<ChatService>::new(), "x".repeat(NAME_MAX));
+    let mut chat = Local::<ChatService>::new();
+    let room = "x".repeat(NAME_MAX);
     let member = |number: usize| format!("client/{number:0MEMBER_NAME_MAX$}");
     (1..MEMBERS_MAX)
         .for_each(|number| assert!(chat.execute(invite(&room, &member(number))).is_ok()));

@@ -145,7 +145,8 @@ proptest! {
             }
         }
         for (room, lines) in &said {
-            let (mut chain, page) = (CHAIN_BEGINS, history(&chat, room, Span::After(0), 500));
+            let mut chain = CHAIN_BEGINS;
+            let page = history(&chat, room, Span::After(0), 500);
             prop_assert_eq!(page.messages.len(), lines.len());
             for (message, (author, line)) in page.messages.iter().zip(lines) {
                 prop_assert_eq!((&message.author, &message.text), (author, &line.text));
