@@ -163,7 +163,8 @@ impl<S: StateMachine> Program<S> {
         path: &str,
         handler: impl AsyncFn(HttpCallerOf<S>, A) -> Result<R, HttpError> + Send + Sync + 'static,
     ) -> Self {
-        let (handler, path) = (Arc::new(handler), path.to_owned());
+        let handler = Arc::new(handler);
+        let path = path.to_owned();
         self.node(move |node| {
             let handler = handler.clone();
             node.route(method.clone(), &path, async move |caller, input: A| {

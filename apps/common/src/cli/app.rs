@@ -138,7 +138,8 @@ fn with_options_after_subcommand(command: &Command, words: Vec<OsString>) -> Vec
     }
     let mut last = command;
     while let Some(next) = rest.peek().and_then(|word| last.find_subcommand(word)) {
-        (last, _) = (next, kept.extend(rest.next()));
+        last = next;
+        kept.extend(rest.next());
     }
     kept.into_iter().chain(moved).chain(rest).collect()
 }

@@ -22,8 +22,11 @@ pub(crate) struct Progress {
 impl Progress {
     /// Begins a step. `total` is its number of bytes, if that is known.
     pub(crate) fn start(output: &Output, step: String, total: Option<u64>) -> Self {
-        let (output, began, bytes) = (output.clone(), Instant::now(), Arc::<AtomicU64>::default());
-        let ((running, ended), counted) = (channel(), bytes.clone());
+        let output = output.clone();
+        let began = Instant::now();
+        let bytes = Arc::<AtomicU64>::default();
+        let (running, ended) = channel();
+        let counted = bytes.clone();
         let thread = thread::spawn(move || {
             while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let amount = amount(counted.load(Ordering::Relaxed), total);

@@ -72,7 +72,8 @@ impl DevCommand {
         let configs = self.configs()?;
         let runtime = actix_rt::System::new();
         let (nodes, signals) = runtime.block_on(async {
-            let (mut nodes, signals) = (Vec::new(), Signals::catch()?);
+            let mut nodes = Vec::new();
+            let signals = Signals::catch()?;
             for config in configs {
                 let node = setup.node(config).spawn().await;
                 nodes.push(node.map_err(|error| self.with_advice(error))?);
@@ -191,7 +192,8 @@ impl DevCluster {
         let line = |DevNode { node, addr, url }: &DevNode| {
             format!("node {node} ready {}\n", url.as_ref().unwrap_or(addr))
         };
-        let (nodes, file) = (self.nodes.iter().map(line).collect::<String>(), self.file.display());
+        let nodes = self.nodes.iter().map(line).collect::<String>();
+        let file = self.file.display();
         format!("{nodes}Other commands reach this cluster with --cluster {file}. Ctrl-C stops it.")
     }
 }

@@ -81,7 +81,8 @@ impl KeysCommand {
             }
             Action::Set { lifetime, size, common } => {
                 let mut change = KeyLimitsChange::default();
-                (change.lifetime, change.bytes) = (*lifetime, *size);
+                change.lifetime = *lifetime;
+                change.bytes = *size;
                 common.with_client(async |client| Ok(client.limit_keys(change).await?))?
             }
         };

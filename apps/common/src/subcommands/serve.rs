@@ -179,7 +179,9 @@ impl ServeCommand {
         tasks: &NodeTasks,
         mut signals: Signals,
     ) -> anyhow::Result<Exit> {
-        let (mut graph, id, address) = (node.graph(), self.node.node, node.address());
+        let mut graph = node.graph();
+        let id = self.node.node;
+        let address = node.address();
         announce(ready(&graph.borrow_and_update(), id, address));
         // Not after the first election: systemd would wait for the other hosts.
         notify_systemd(&[NotifyState::Ready]);

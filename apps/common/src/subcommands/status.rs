@@ -42,7 +42,8 @@ impl StatusCommand {
     /// If the configuration is invalid, or if no node answers.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
         let health = self.common.with_client(async |client| Ok(client.health().await))?;
-        let (status, versions) = (&health.status, ClusterVersions(health.details.clone()));
+        let status = &health.status;
+        let versions = ClusterVersions(health.details.clone());
         let result = StatusResult::new(&health, &versions, self.stop_verdict(&health)?);
         let lines = [vec![table(status)], versions.lines(), result.priorities(), result.health()];
         output.result(lines.concat().join("\n"), &result)?;

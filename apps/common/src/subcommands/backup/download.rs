@@ -77,7 +77,8 @@ impl SnapshotDownload {
             Some(client.read_index().await.map_err(unconfirmed)?)
         };
         // A node replaces a damaged snapshot that it has sent, so it gets a second attempt.
-        let (mut failed, mut repairing) = (BTreeMap::new(), Vec::new());
+        let mut failed = BTreeMap::new();
+        let mut repairing = Vec::new();
         loop {
             let selected = match repairing.pop_if(|_| self.without_quorum) {
                 // The other nodes may have an older state.
@@ -266,7 +267,8 @@ async fn copy_from(
     let (snapshot, mut chunk) = chunk_at(None, 0).await?;
     let progress =
         Progress::start(output, format!("copying from node {}", node.0), Some(snapshot.bytes));
-    let (to, mut offset) = (spool.rewound()?, 0);
+    let to = spool.rewound()?;
+    let mut offset = 0;
     loop {
         to.write_all(&chunk).context("cannot store the copy")?;
         progress.add(chunk.len());

@@ -87,7 +87,8 @@ impl BackupFolder {
             return Err(Fault::usage(text));
         }
         let label = FolderLabel::read(&path.join(LABEL))?;
-        let (mut bases, mut logs) = (BTreeSet::new(), BTreeMap::new());
+        let mut bases = BTreeSet::new();
+        let mut logs = BTreeMap::new();
         // One listing can miss a file that is renamed meanwhile.
         for listed in [list(path), list(path)] {
             for name in listed.map_err(|error| unreadable(path, &error))? {
@@ -179,7 +180,8 @@ impl BackupFolder {
 
     /// The slots after the oldest base that no file of the log has, by the names of the files.
     pub(super) fn gaps(&self) -> Vec<Range<Slot>> {
-        let (mut covered, mut gaps) = (self.bases.first().copied(), Vec::new());
+        let mut covered = self.bases.first().copied();
+        let mut gaps = Vec::new();
         for (&first, &end) in &self.logs {
             gaps.extend(covered.filter(|covered| *covered < first).map(|covered| covered..first));
             covered = end.and(end.max(covered));
@@ -197,7 +199,8 @@ impl BackupFolder {
     }
 
     pub(super) fn gap_text(&self, gap: Range<Slot>) -> String {
-        let (first, last) = (gap.start.0, gap.end.0 - 1);
+        let first = gap.start.0;
+        let last = gap.end.0 - 1;
         let path =
             self.path.join(FileName::Log { first: gap.start, end: Some(gap.end) }.to_string());
         format!("slots {first} to {last} are missing: there is no file such as {}", path.display())
@@ -259,7 +262,8 @@ mod tests {
             slots in 1..1u64 << 20,
             suffix in ".+",
         ) {
-            let (first, end) = (Slot(first), Slot(first + slots));
+            let end = Slot(first + slots);
+            let first = Slot(first);
             let log = |end| FileName::Log { first, end };
             assert_eq!(FileName::parse(&log(Some(first)).to_string()), None);
             for name in [FileName::Base { end }, log(None), log(Some(end))] {

@@ -143,7 +143,8 @@ fn salvage(
         ));
     }
     let backup = CheckedBackup::of_snapshot(node.identity().cluster, &salvaged.snapshot)?;
-    let (slot, known) = (backup.manifest.slot, salvaged.last_known.0);
+    let slot = backup.manifest.slot;
+    let known = salvaged.last_known.0;
     match last {
         Some(Slot(last)) if last == slot => return Ok(backup),
         Some(_) => {

@@ -126,7 +126,8 @@ impl SlotFile {
 /// read as a whole file, but random bytes do not pass its checksums.
 #[doc(hidden)]
 pub fn decode_slot_frame(body: &[u8]) -> Option<Vec<Value>> {
-    let (cluster, first) = (ClusterId(1), Slot::FIRST);
+    let cluster = ClusterId(1);
+    let first = Slot::FIRST;
     let head = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
     let frame = with_header([&[0; FRAME_HEADER][..], body].concat());
     let [.., file] = [body, &frame[..], &[&head[..], &frame[..]].concat()[..]]
@@ -192,9 +193,12 @@ mod tests {
             place in any::<Index>(),
             bits in 1..=u8::MAX,
         ) {
-            let (cluster, first, by) = (ClusterId(7), Slot(5), Ballot::ZERO);
+            let cluster = ClusterId(7);
+            let first = Slot(5);
+            let by = Ballot::ZERO;
             let mut bytes = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
-            let (mut all, mut ends) = (Vec::new(), Vec::new());
+            let mut all = Vec::new();
+            let mut ends = Vec::new();
             for batches in frames {
                 let batch = |bytes: Vec<u8>| Batch { stamp: Time(1), by, bytes: bytes.into() };
                 let values: Vec<_> = batches.into_iter().map(batch).map(Value::Commands).collect();
@@ -217,7 +221,8 @@ mod tests {
         // Zeros in the place of these bytes change no CRC-32C.
         let bytes = vec![0xf1, 0x76, 0xec, 0x05, 0x01].into();
         let value = Value::Commands(Batch { stamp: Time(1), by: Ballot::ZERO, bytes });
-        let (cluster, first) = (ClusterId(7), Slot(5));
+        let cluster = ClusterId(7);
+        let first = Slot(5);
         let mut file = SlotFileHead { cluster, first, bases: Vec::new() }.encode(None);
         file.extend(SlotFile::encode(first, &[value], None));
         file.last_chunk_mut::<5>().unwrap().fill(0);
@@ -226,7 +231,8 @@ mod tests {
 
     #[test]
     fn damage_never_looks_like_a_cut() {
-        let (cluster, first) = (ClusterId(7), Slot(5));
+        let cluster = ClusterId(7);
+        let first = Slot(5);
         let head = SlotFileHead { cluster, first, bases: vec![first] }.encode(None);
         let values = SlotFile::encode(first, &[Value::Noop, Value::Noop], None);
         let intact = [&head[..], &values].concat();

@@ -86,9 +86,11 @@ impl Verdict {
         let bases =
             bases.filter_map(|base| base.map_err(|why| problems.insert(why.to_string())).ok());
         let mut bases = Vec::from_iter(bases).into_iter().peekable();
-        let (mut ranges, mut unread) = (Vec::new(), folder.logs.clone());
+        let mut ranges = Vec::new();
+        let mut unread = folder.logs.clone();
         while let Some(base) = bases.next() {
-            let (first, mut walk) = (DatedSlot::of(&base), LogWalk::new(folder, base));
+            let first = DatedSlot::of(&base);
+            let mut walk = LogWalk::new(folder, base);
             loop {
                 let end = bases.peek().map_or(Slot(u64::MAX), LogCursor::next_slot);
                 problems.extend(walk.advance_to(end).err());

@@ -40,7 +40,8 @@ impl<'a> LogWalk<'a> {
 
     /// Passes the next value; `None` at the end of the backup. An error names the file at fault.
     pub(super) fn advance(&mut self) -> Result<Option<Value>, String> {
-        let (folder, next) = (self.folder, self.cursor.next_slot());
+        let folder = self.folder;
+        let next = self.cursor.next_slot();
         if self.values.is_empty()
             && self.problem.is_none()
             && let Some((&first, end)) = folder.logs.range(..=next).next_back()

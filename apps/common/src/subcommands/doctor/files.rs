@@ -91,7 +91,8 @@ impl LocalFiles {
             Err(error) => return vec![Problem::new(Check::Data, Some(node), error)],
         };
         if self.node.is_none() && matches!(config.folder.try_exists(), Ok(false)) {
-            let (node, folder) = (node.0, config.folder.display());
+            let node = node.0;
+            let folder = config.folder.display();
             output.message(format_args!(
                 "the files of node {node} are not checked, because there is no folder {folder}: \
                  run `doctor --node {node}` on its host"

@@ -184,7 +184,8 @@ fn different_trust<'a>(reports: impl Iterator<Item = &'a NodeReport>) -> Option<
 }
 
 fn moved(report: &NodeReport, membership: &Membership) -> Option<Problem> {
-    let (node, now) = (report.node.0, &report.address);
+    let node = report.node.0;
+    let now = &report.address;
     let before = &membership.members.get(&report.node)?.address;
     let text = format!(
         "it has moved from {before} to {now}: run `members move {node} {now}`, so that all nodes \

@@ -71,7 +71,8 @@ impl DoctorCommand {
         let problems = if cluster.service == S::NAME {
             self.problems(&cluster, output)
         } else {
-            let (runs, wanted) = (cluster.service, S::NAME.to_owned());
+            let runs = cluster.service;
+            let wanted = S::NAME.to_owned();
             vec![Problem::new(Check::Service, None, ClientError::OtherService { runs, wanted })]
         };
         for problem in &problems {

@@ -216,7 +216,8 @@ impl Follower<'_> {
     }
 
     fn advance_base(&mut self) -> anyhow::Result<()> {
-        let (now, next) = (Instant::now(), self.writer.next);
+        let now = Instant::now();
+        let next = self.writer.next;
         let has_gap = self.source.has_lost(next);
         self.next_base = match self.next_base {
             NextBase::Checking(ref mut job) => {
@@ -272,7 +273,8 @@ impl Follower<'_> {
                 }
                 if end > next {
                     self.source.leave_node();
-                    let (first, last) = (next.0, end.0 - 1);
+                    let first = next.0;
+                    let last = end.0 - 1;
                     self.output.message(format_args!(
                         "warning: the backup has a gap: no node has slots {first} to {last}"
                     ));
@@ -305,7 +307,8 @@ impl Follower<'_> {
     fn report(&self, event: &str, end: Slot) -> std::io::Result<()> {
         self.monitor.stored.send_replace(self.writer.synced());
         self.count_gaps();
-        let (folder, slot) = (self.writer.folder.path.display(), end.0.saturating_sub(1));
+        let folder = self.writer.folder.path.display();
+        let slot = end.0.saturating_sub(1);
         let text = format!("{folder}: {event} after slot {slot}");
         self.output.result(text, &json!({"event": event, "slot": slot}))
     }
@@ -348,7 +351,8 @@ fn claim(path: &Path, cluster: ClusterId) -> anyhow::Result<(Staging, BackupFold
     }
     let folder = BackupFolder::open(path)?;
     if folder.label.cluster != cluster {
-        let (path, other) = (path.display(), folder.label.cluster);
+        let path = path.display();
+        let other = folder.label.cluster;
         let text = format!("{path} is the backup of another cluster, {other}: name a new folder");
         return Err(Fault::new(Exit::Configuration, text).into());
     }

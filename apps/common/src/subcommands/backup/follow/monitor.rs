@@ -77,7 +77,8 @@ impl LagMonitor {
     pub(super) async fn measure(&self, client: &Client) -> Infallible {
         let mut stored = self.stored.subscribe();
         loop {
-            let (asked, before) = (Instant::now(), *stored.borrow());
+            let asked = Instant::now();
+            let before = *stored.borrow();
             // A cluster with fewer slots than its backup has lost some.
             if let Some(end) = client.read_index().await.ok().filter(|end| *end >= before) {
                 self.confirmed.set(end);
@@ -89,7 +90,8 @@ impl LagMonitor {
     }
 
     pub(super) async fn report(&self, client: &Client, output: &Output) -> Infallible {
-        let (began, mut was_late) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut was_late = false;
         loop {
             let mut progress = BackupProgress::default();
             progress.backup = self.backup;

@@ -144,7 +144,8 @@ impl<'a> LogSource<'a> {
     /// The next read checks the history again.
     pub(super) fn leave_node(&mut self) {
         self.nodes.pop_front();
-        (self.connection, self.stale_answers) = (None, 0);
+        self.connection = None;
+        self.stale_answers = 0;
     }
 
     fn adapt_patience(&mut self, took: Duration, has_answer: bool) {

@@ -116,7 +116,8 @@ impl FolderWriter {
             self.open.sync(self.next)?;
         }
         // A file that was deleted still takes writes.
-        let (own, path) = (self.open.file.metadata()?, self.folder.log_path(self.open.first));
+        let own = self.open.file.metadata()?;
+        let path = self.folder.log_path(self.open.first);
         if !fs::metadata(&path).is_ok_and(|found| found.ino() == own.ino()) {
             return Err(io::Error::other(format!("{} was deleted or replaced", path.display())));
         }
@@ -157,7 +158,8 @@ impl FolderWriter {
     }
 
     fn begin_file(&mut self, first: Slot) -> io::Result<()> {
-        let (old, path) = (self.open.first, self.folder.log_path(self.open.first));
+        let old = self.open.first;
+        let path = self.folder.log_path(self.open.first);
         if self.next > old {
             self.open.sync(self.next)?;
             self.folder.logs.insert(old, Some(self.next));
@@ -169,7 +171,8 @@ impl FolderWriter {
         let empty = SlotFile { history: self.history.clone(), ..SlotFile::default() };
         self.open = OpenFile::create(&mut self.folder, &self.scratch, first, &empty)?;
         if first > self.next {
-            (self.next, self.last) = (first, None);
+            self.next = first;
+            self.last = None;
         }
         Ok(())
     }
@@ -194,7 +197,8 @@ impl OpenFile {
     fn sync(&mut self, next: Slot) -> io::Result<()> {
         if self.synced < next {
             self.file.sync_data()?;
-            (self.synced, self.synced_at) = (next, Instant::now());
+            self.synced = next;
+            self.synced_at = Instant::now();
         }
         Ok(())
     }
