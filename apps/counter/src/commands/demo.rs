@@ -70,8 +70,14 @@ impl CounterDemo {
 }
 
 fn plan(pause: Duration) -> LoadPlan {
-    let (counter, history, kill_period) = (COUNTER.to_owned(), None, None);
-    LoadPlan { clients: CLIENTS, ops: u64::MAX, counter, history, pause, kill_period }
+    LoadPlan {
+        clients: CLIENTS,
+        ops: u64::MAX,
+        counter: COUNTER.to_owned(),
+        history: None,
+        pause,
+        kill_period: None,
+    }
 }
 
 /// Lets the user break the cluster, then compares the results.

@@ -66,8 +66,8 @@ impl WatchCounter {
         let topics = [TopicFilter::Exact(self.name.clone())];
         let mut left = self.count.unwrap_or(u64::MAX);
         let first = read(client, &self.name, ReadLevel::Linearizable).await?;
-        let (mut shown, mut events) =
-            (first.answer, client.watch(topics.clone(), first.position()));
+        let mut shown = first.answer;
+        let mut events = client.watch(topics.clone(), first.position());
         self.show(output, shown)?;
         left -= 1;
         while left > 0
