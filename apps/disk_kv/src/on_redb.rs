@@ -102,13 +102,16 @@ impl DiskStateMachine for Store {
                 (from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded), *limit)
             }
         };
-        let (entries, mut found, mut bytes) = (self.entries()?, Vec::new(), 0);
+        let entries = self.entries()?;
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for entry in entries.range((Bound::Included(from.as_str()), to)).map_err(failed)? {
             if found.len() == limit || bytes >= ENTRY_MAX {
                 break;
             }
             let (key, value) = entry.map_err(failed)?;
-            let (key, value) = (key.value(), verified(key.value(), value.value())?);
+            let key = key.value();
+            let value = verified(key, value.value())?;
             bytes += key.len() + value.len() + 8;
             found.push((key.to_owned(), value.to_owned()));
         }
