@@ -49,7 +49,8 @@ pub fn svg(size: (u32, u32), draw: impl FnOnce(&Area<'_>) -> Drawn) -> anyhow::R
 
 /// The text of a figure with one panel for each item, in two columns.
 pub fn panels<T>(items: &[T], draw: impl Fn(&Area<'_>, &T) -> Drawn) -> anyhow::Result<String> {
-    let (rows, columns) = (items.len().div_ceil(2), items.len().min(2));
+    let rows = items.len().div_ceil(2);
+    let columns = items.len().min(2);
     let (width, height) = if columns == 1 { (PANEL.0 * 3 / 2, PANEL.1 * 4 / 3) } else { PANEL };
     svg((width * columns as u32, height * rows as u32), |area| {
         let areas = area.split_evenly((rows, columns));

@@ -41,7 +41,8 @@ impl Jobs {
         run: impl Fn(&T) -> R + Sync,
     ) -> Vec<R> {
         let jobs = self.threads().min(tasks.len());
-        let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let next = AtomicUsize::new(0);
+        let results = Mutex::new(Vec::new());
         name_panicking_task();
         std::thread::scope(|scope| {
             let work = || {

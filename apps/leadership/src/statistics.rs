@@ -75,7 +75,8 @@ pub fn quantile(values: &[f64], q: f64) -> f64 {
     sorted.sort_by(f64::total_cmp);
     let Some(last) = sorted.len().checked_sub(1) else { return f64::NAN };
     let place = q * last as f64;
-    let (below, above) = (sorted[place.floor() as usize], sorted[place.ceil() as usize]);
+    let below = sorted[place.floor() as usize];
+    let above = sorted[place.ceil() as usize];
     below + (above - below) * place.fract()
 }
 
@@ -97,7 +98,8 @@ pub fn difference_of_means(one: &[f64], other: &[f64]) -> Estimate {
 }
 
 fn variance_of_mean(sample: &[f64]) -> f64 {
-    let (mean, count) = (mean(sample), sample.len() as f64);
+    let mean = mean(sample);
+    let count = sample.len() as f64;
     sample.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0) / count
 }
 
@@ -163,7 +165,8 @@ pub fn difference_of_rates(one: &[u64], other: &[u64], hours: f64) -> Estimate {
     let difference = |(one, other): (&u64, &u64)| (*one as f64 - *other as f64) * periods_per_hour;
     let paired = mean_estimate(&one.iter().zip(other).map(difference).collect::<Vec<_>>());
     let events = one.iter().chain(other).sum::<u64>() as f64;
-    let (value, half) = (paired.value, (1.96 * events.sqrt() + 1.0) / hours);
+    let value = paired.value;
+    let half = (1.96 * events.sqrt() + 1.0) / hours;
     paired.covering(Estimate { value, low: value - half, high: value + half })
 }
 

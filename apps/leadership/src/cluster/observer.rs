@@ -136,7 +136,8 @@ impl Observations {
             return;
         }
         self.end_leadership(now);
-        (self.leader, self.has_resigned) = (Some(ballot), false);
+        self.leader = Some(ballot);
+        self.has_resigned = false;
         if !self.active {
             return;
         }

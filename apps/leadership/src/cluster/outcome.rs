@@ -31,8 +31,9 @@ impl Outage {
     /// The parts of the outage in these observations; `None` if no other node was elected.
     /// `answers` are the times at which clients received answers, in order.
     fn of(observed: &Observations, lease: Duration, answers: &[Duration]) -> Option<Self> {
-        let ((failed, began), replaced, ready) =
-            (observed.failed?, observed.replaced?, observed.ready?);
+        let (failed, began) = observed.failed?;
+        let replaced = observed.replaced?;
+        let ready = observed.ready?;
         let suspected = observed.suspected.unwrap_or(replaced).min(replaced);
         let leased = observed.leased.get(&failed).copied().unwrap_or_default();
         let free = (leased + lease).clamp(suspected, replaced);
@@ -160,7 +161,8 @@ impl Service {
     fn of(answers: &[Duration], since: Duration, until: Duration) -> Self {
         let (before, within): (Vec<_>, Vec<_>) =
             answers.iter().copied().filter(|at| *at <= until).partition(|at| *at <= since);
-        let (mut last, mut longest_gap) = (before.last().copied().unwrap_or(since), Duration::ZERO);
+        let mut last = before.last().copied().unwrap_or(since);
+        let mut longest_gap = Duration::ZERO;
         for at in &within {
             longest_gap = longest_gap.max(*at - last);
             last = *at;

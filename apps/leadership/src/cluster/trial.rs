@@ -106,8 +106,9 @@ impl Trial<'_> {
 
     async fn run_traced(&self, trace: &Trace) -> Result<TrialOutcome, String> {
         let mut random = Random::new(self.seed);
-        let (nodes, mut faults, mut work) =
-            (random.draw(), Random::new(random.draw()), Random::new(random.draw()));
+        let nodes = random.draw();
+        let mut faults = Random::new(random.draw());
+        let mut work = Random::new(random.draw());
         let mut cluster = self.cluster(nodes, trace)?;
         let observer = RunObserver::new(trace.clone());
         cluster.set_listener(observer.listener());
@@ -130,7 +131,8 @@ impl Trial<'_> {
         let since = trace.elapsed();
         let end = Instant::now() + self.stretched(self.scenario.duration());
         self.scenario.run(&mut world, leader, end).await?;
-        let (observed, until) = (observer.observations(), trace.elapsed());
+        let observed = observer.observations();
+        let until = trace.elapsed();
         let calls = finish(cluster, clients).await?;
         Ok(TrialOutcome::of(&observed, &calls, since..until, leader, lease))
     }

@@ -88,7 +88,8 @@ impl RecordTrace {
         let (sender, mut answers) = mpsc::channel(nodes.len());
         let _polls: JoinSet<()> =
             nodes.iter().map(|node| poll(client.clone(), *node, sender.clone())).collect();
-        let (mut signals, mut failed) = (Signals::catch()?, BTreeSet::new());
+        let mut signals = Signals::catch()?;
+        let mut failed = BTreeSet::new();
         let mut end = std::pin::pin!(sleep(self.duration));
         loop {
             let answer = tokio::select! {
@@ -181,11 +182,14 @@ mod tests {
     /// Three heartbeats that node 2 has sent from this second on.
     fn page(since: u64, first: u64, incarnation: u64, second: u64) -> HeartbeatPage {
         let mut page = HeartbeatPage::default();
-        (page.since, page.first) = (Time(since), first);
+        page.since = Time(since);
+        page.first = first;
         for sequence in 20 * second..20 * second + 3 {
             let mut heartbeat = ReceivedHeartbeat::default();
-            (heartbeat.from, heartbeat.incarnation) = (NodeId(2), incarnation);
-            (heartbeat.sequence, heartbeat.sent) = (sequence, Time(sequence * 50_000));
+            heartbeat.from = NodeId(2);
+            heartbeat.incarnation = incarnation;
+            heartbeat.sequence = sequence;
+            heartbeat.sent = Time(sequence * 50_000);
             heartbeat.received = heartbeat.sent;
             page.heartbeats.push(heartbeat);
         }
@@ -195,8 +199,10 @@ mod tests {
     #[test]
     fn restarts_and_gaps_in_the_reports_are_no_silences() {
         let mut recording = Recording::new(Vec::new());
-        let (next, gap) = (page(0, 3, 1, 2), page(0, 9, 1, 4));
-        let (new_sender, new_receiver) = (page(0, 12, 2, 6), page(7, 15, 2, 8));
+        let next = page(0, 3, 1, 2);
+        let gap = page(0, 9, 1, 4);
+        let new_sender = page(0, 12, 2, 6);
+        let new_receiver = page(7, 15, 2, 8);
         for page in [page(0, 0, 1, 1), next, gap, new_sender, new_receiver] {
             recording.add(NodeId(1), &page).unwrap();
         }

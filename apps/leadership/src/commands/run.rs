@@ -74,7 +74,8 @@ pub struct RunTrial {
 impl RunTrial {
     pub fn run(&self, families: &[Family]) -> anyhow::Result<Exit> {
         let RunTrial { settings, scenario, seed, .. } = *self;
-        let (mut policy, network) = (self.policy(families)?, &self.network.one()?);
+        let mut policy = self.policy(families)?;
+        let network = &self.network.one()?;
         // As in `compare`, these policies have fixed timers on the plain network.
         let is_policy = self.policy != Family::Adaptive.name();
         if is_policy && policy.detector.family == Family::Adaptive && network.is_plain() {
@@ -98,7 +99,8 @@ impl RunTrial {
         let mut names = POLICY_NAMES.into_iter().chain(FULL_NAMES);
         let known = names.find(|(name, ..)| *name == self.policy && !is_detector);
         let (_, detector, order) = known.unwrap_or(("", &self.policy, Ranked));
-        let (family, interval) = (super::family(detector, families)?, synthetic::interval());
+        let family = super::family(detector, families)?;
+        let interval = synthetic::interval();
         let values = family.values(interval, Duration::ZERO);
         let value = match (family.is_own(), self.parameter) {
             (false, None) => self.suspect_after_ms as f64,

@@ -51,7 +51,8 @@ fn draw_outages(area: &Area<'_>, summaries: &[CellSummary]) -> Drawn {
     };
     let tops = shown().map(|summary| summary.p95.high);
     let bottoms = shown().map(|summary| summary.median.low.max(1.0));
-    let (low, high) = (bottoms.fold(f64::MAX, f64::min), tops.fold(1.0, f64::max));
+    let low = bottoms.fold(f64::MAX, f64::min);
+    let high = tops.fold(1.0, f64::max);
     let mut chart = ChartBuilder::on(area)
         .caption("Longest outage: median with 95 % interval, and p95 (-)", ("sans-serif", 20))
         .margin(12)

@@ -21,7 +21,8 @@ pub fn draw_mistakes(area: &Area<'_>, title: &str, sweep: &Sweep, families: &[Fa
         .map(|point| point.detection_ms)
         .fold(0.0, f64::max);
     let right = 1.5 * slowest.clamp(sweep.detection_ms, 4.0 * sweep.detection_ms).max(1.0);
-    let (bottom, top) = (floor / 2.0, top * 2.0);
+    let bottom = floor / 2.0;
+    let top = top * 2.0;
     let mut chart =
         chart::frame(area, title).build_cartesian_2d(0.0..right, (bottom..top).log_scale())?;
     chart

@@ -35,9 +35,11 @@ impl Quality {
     pub fn of(detector: Tuned, trace: &PackedTrace) -> Self {
         let observed = trace.duration();
         let mut mistakes = vec![0; PERIODS];
-        let (mut elapsed, mut mistaken) = (0, Duration::ZERO);
+        let mut elapsed = 0;
+        let mut mistaken = Duration::ZERO;
         let period = observed.as_micros() as u64 / PERIODS as u64 + 1;
-        let (mut area, mut exposure) = (0.0, 0.0);
+        let mut area = 0.0;
+        let mut exposure = 0.0;
         for series in trace.series() {
             let mut was_suspected = false;
             for (beat, deadline, next) in deadlines(&detector, series) {
@@ -125,7 +127,8 @@ mod tests {
     /// Heartbeats every 50 ms for 5 s, without these. Each takes half of the round trip.
     fn trace(round_trip_ms: i64, lost: &[u64]) -> PackedTrace {
         let probe = |sequence: u64| {
-            let (sent, round_trip) = (sequence as i64 * 50_000, round_trip_ms * 1000);
+            let sent = sequence as i64 * 50_000;
+            let round_trip = round_trip_ms * 1000;
             let arrived = sent + round_trip / 2;
             Probe { sequence, sent, arrived, round_trip: Some(round_trip), timeout: None }
         };

@@ -139,7 +139,8 @@ fn values(family: &Family, trace: &PackedTrace) -> Vec<Tuned> {
 fn nearest(points: &[Quality], detection_ms: f64, trace: &PackedTrace) -> Quality {
     let above = points.iter().position(|point| point.detection_ms >= detection_ms);
     let above = above.unwrap_or(points.len() - 1);
-    let (mut low, mut high) = (points[above.saturating_sub(1)].clone(), points[above].clone());
+    let mut low = points[above.saturating_sub(1)].clone();
+    let mut high = points[above].clone();
     for _ in 0..BISECTIONS {
         let value = f64::midpoint(low.detector.value, high.detector.value);
         let middle = low.detector.family.tuned(value, trace.interval);

@@ -25,14 +25,16 @@ pub fn of_network(network: &NetworkModel, length: Duration) -> Result<PackedTrac
 /// The heartbeats that are sent in a period and arrive. Each measures a round trip, unless a
 /// datagram in the other direction is lost.
 pub fn probes(link: LinkProfile, seed: u64, period: Range<Duration>) -> Vec<Probe> {
-    let (interval, mut seeds) = (interval(), Random::new(seed));
+    let interval = interval();
+    let mut seeds = Random::new(seed);
     let number = |time: Duration| time.div_duration_f64(interval).round() as u32;
     let numbers = number(period.start)..number(period.end);
     let times = || numbers.clone().map(|number| number * interval);
     let delays = link.delays(seeds.draw(), times()).zip(link.delays(seeds.draw(), times()));
     let micros = |time: Duration| time.as_micros() as i64;
     let probes = numbers.clone().zip(delays).filter_map(|(number, (there, back))| {
-        let (sent, there) = (number * interval, there?);
+        let sent = number * interval;
+        let there = there?;
         Some(Probe {
             sequence: number.into(),
             sent: micros(sent),

@@ -44,7 +44,8 @@ impl ReplayText<'_> {
     fn write_trace(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PackedTrace { counts, interval, round_trip, notes, .. } = self.trace;
         let TraceCounts { sent, lost, reordered, duplicates } = *counts;
-        let (length, interval) = (length(self.trace.duration()), format_duration(*interval));
+        let length = length(self.trace.duration());
+        let interval = format_duration(*interval);
         writeln!(
             f,
             "{sent} heartbeats in {} series, one every {interval}, {length} in all",

@@ -122,7 +122,8 @@ fn longer(difference: Estimate) -> String {
 }
 
 fn against_heartbeat(results: &NetworkResults<'_>, chosen: &PolicyResults) -> String {
-    let (outage, messages) = (mean(&chosen.outages()), chosen.election_messages());
+    let outage = mean(&chosen.outages());
+    let messages = chosen.election_messages();
     if chosen.policy.is_heartbeat() {
         return format!(
             "That is the policy heartbeat-random. A crash of the leader stops the service for \
@@ -143,7 +144,8 @@ fn mistakes(results: &NetworkResults<'_>) -> String {
     let start = format!("Detector: at a detection time of {:.0} ms", sweep.detection_ms);
     let default = &sweep.curves[0].matched;
     if curves().all(|curve| curve.matched.count() == 0) {
-        let (hours, rate) = (rounded(default.hours()), default.rate().as_rate());
+        let hours = rounded(default.hours());
+        let rate = default.rate().as_rate();
         return format!("{start}, none makes a mistake in {hours} h: {rate} per hour.");
     }
     let rates =
@@ -205,7 +207,8 @@ fn oracle(results: &NetworkResults<'_>) -> Option<String> {
 fn warnings(results: &NetworkResults<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for curve in &results.sweep.curves {
-        let (name, detection) = (curve.family(), curve.matched.detection_ms);
+        let name = curve.family();
+        let detection = curve.matched.detection_ms;
         let ends = curve.points.first().zip(curve.points.last());
         if ends.is_some_and(|(first, last)| first.detection_ms >= last.detection_ms) {
             warnings.push(format!("Warning: a larger value does not make {name} wait longer."));
@@ -225,7 +228,8 @@ fn warnings(results: &NetworkResults<'_>) -> Vec<String> {
         }
     }
     for results in results.policies.iter().filter(|policy| policy.unfinished() > 0) {
-        let (count, all) = (results.unfinished(), results.outages().len());
+        let count = results.unfinished();
+        let all = results.outages().len();
         warnings.push(format!(
             "Warning: with {}, {count} of {all} outages had not ended when their run ended.",
             results.policy

@@ -75,11 +75,14 @@ fn first_campaign(followers: u64, seed: u64) -> Duration {
     let ids = || (1..=followers + 1).map(NodeId);
     let members = Membership::of_voters(ids().map(|id| (id, String::new())));
     let genesis = Configurations::genesis(members.expect("there are voters"));
-    let (options, mut random) = (ElectionOptions::default(), Random::new(seed));
+    let options = ElectionOptions::default();
+    let mut random = Random::new(seed);
     let role = |id| Election::new(id, 1, options.clone(), genesis.clone(), random.draw(), Time(0));
     let mut roles: Vec<_> = ids().map(role).collect();
 
-    let (leader, mut now, mut effects) = (NodeId(1), Time(0), Vec::new());
+    let leader = NodeId(1);
+    let mut now = Time(0);
+    let mut effects = Vec::new();
     let ballot = Ballot { round: 1, node: leader, incarnation: 1 };
     let elected = Message::Local(LocalMessage::Elected { ballot });
     roles.remove(0).handle(now, Input::Message(leader, elected), &mut effects);

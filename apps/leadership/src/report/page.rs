@@ -134,7 +134,8 @@ fn numbers_section(study: &Study<'_>) -> Markup {
 }
 
 fn checks_section(study: &Study<'_>) -> anyhow::Result<Markup> {
-    let (losses, real) = (checks::mistakes_under_loss(study.plan.length)?, real::compare(study)?);
+    let losses = checks::mistakes_under_loss(study.plan.length)?;
+    let real = real::compare(study)?;
     Ok(html! {
         h2 { "Checks against the outside" }
         p {

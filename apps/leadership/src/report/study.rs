@@ -62,15 +62,21 @@ impl<'a> Study<'a> {
 
         // Ordered by seed, and with the first seeds spread out, because these have more scenarios.
         // So the remaining time can be estimated.
-        let (mut trials, mut places) = (Vec::new(), Vec::new());
+        let mut trials = Vec::new();
+        let mut places = Vec::new();
         let mut seeds: Vec<_> = (0..plan.seeds).collect();
         seeds.sort_by_key(|seed| seed % plan.scenario_seeds());
         for seed in seeds {
             for (number, NetworkResults { network, policies, .. }) in networks.iter().enumerate() {
                 for (place, PolicyResults { policy, .. }) in policies.iter().enumerate() {
                     for scenario in plan.scenarios_of(policy, seed) {
-                        let (policy, settings) = (policy.clone(), plan.settings);
-                        trials.push(Trial { policy, network, settings, scenario, seed });
+                        trials.push(Trial {
+                            policy: policy.clone(),
+                            network,
+                            settings: plan.settings,
+                            scenario,
+                            seed,
+                        });
                         places.push((number, place));
                     }
                 }

@@ -116,8 +116,12 @@ impl OwnDetector {
         );
         let is_finite = values.start().is_finite() && values.end().is_finite();
         assert!(is_finite && !values.is_empty(), "{values:?} is no range of values for {name}");
-        let (name, parameter) = (name.to_owned(), parameter.to_owned());
-        OwnDetector { name, parameter, values, build: Box::new(build) }
+        OwnDetector {
+            name: name.to_owned(),
+            parameter: parameter.to_owned(),
+            values,
+            build: Box::new(build),
+        }
     }
 }
 

@@ -103,7 +103,8 @@ impl NetworkModel {
     /// The lowest and the highest of a value among the links.
     fn span(&self, value: impl Fn(&LinkProfile) -> f64) -> String {
         let values = || self.links.values().map(|link| (value(link) * 1e4).round() / 1e4);
-        let (low, high) = (values().fold(f64::MAX, f64::min), values().fold(0.0, f64::max));
+        let low = values().fold(f64::MAX, f64::min);
+        let high = values().fold(0.0, f64::max);
         if low == high { low.to_string() } else { format!("{low} to {high}") }
     }
 }

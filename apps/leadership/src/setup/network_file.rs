@@ -48,9 +48,11 @@ fn read(name: &str, text: &str, nodes: Option<u64>) -> Result<NetworkModel, Mist
     let nodes = file.count_nodes(nodes)?;
     let common = file.apply_to(LinkProfile::default(), 0..0)?;
     let mut network = NetworkModel::new(name, nodes, |_, _| common);
-    let (mut named, mut with_round_trip) = (BTreeSet::new(), BTreeSet::new());
+    let mut named = BTreeSet::new();
+    let mut with_round_trip = BTreeSet::new();
     for link in &file.link {
-        let (span, link) = (link.span(), link.get_ref());
+        let span = link.span();
+        let link = link.get_ref();
         let pair = link.pair(nodes, span.clone())?;
         if !named.insert(pair) {
             return Err((span, "an earlier [[link]] is between the same nodes".to_owned()));
