@@ -23,8 +23,13 @@ const _: () = assert!(size_of::<Beat>() as u64 == BEAT_BYTES);
 
 impl From<Probe> for Beat {
     fn from(Probe { sequence, sent, arrived, round_trip, timeout }: Probe) -> Self {
-        let (round_trip, timeout) = (Micros::new(round_trip), Micros::new(timeout));
-        Beat { sequence, sent, arrived, round_trip, timeout }
+        Beat {
+            sequence,
+            sent,
+            arrived,
+            round_trip: Micros::new(round_trip),
+            timeout: Micros::new(timeout),
+        }
     }
 }
 

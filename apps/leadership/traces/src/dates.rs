@@ -121,8 +121,13 @@ impl<'a> TimeOfDay<'a> {
         let micros = (60 * hour + below(minute, 60)?) * MINUTE
             + below(second.unwrap_or("0"), 61)? * 1_000_000
             + digits.fold(0, |number, digit| 10 * number + i64::from(digit - b'0'));
-        let (has_seconds, has_fraction) = (second.is_some(), !fraction.is_empty());
-        Some(TimeOfDay { before, micros, has_seconds, has_fraction, after })
+        Some(TimeOfDay {
+            before,
+            micros,
+            has_seconds: second.is_some(),
+            has_fraction: !fraction.is_empty(),
+            after,
+        })
     }
 }
 
@@ -184,14 +189,16 @@ fn half_of_day<'a>(before: &str, after: &'a str) -> (Option<bool>, &'a str) {
         }
     }
     let has = |marks: [&str; 3]| marks.iter().any(|mark| before.contains(mark));
-    let (is_morning, is_afternoon) = (has(["上午", "午前", "오전"]), has(["下午", "午後", "오후"]));
+    let is_morning = has(["上午", "午前", "오전"]);
+    let is_afternoon = has(["下午", "午後", "오후"]);
     ((is_morning || is_afternoon).then_some(is_afternoon), after)
 }
 
 /// Reads the text after a time of day, such as `UTC 2026` or `+01:00`. The name of a zone has no
 /// effect, because only differences of times matter.
 fn year_and_offset(text: &str) -> Option<(&str, i64)> {
-    let (mut year, mut offset) = ("", 0);
+    let mut year = "";
+    let mut offset = 0;
     for word in text.split_whitespace().filter(|word| fields::has_digit(word)) {
         let word = word.trim_start_matches(char::is_alphabetic);
         let Some(digits) = word.strip_prefix(['+', '-']) else {

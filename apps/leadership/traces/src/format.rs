@@ -16,7 +16,8 @@ pub(crate) enum Format {
 impl Format {
     /// Decides by the first reply or the header of a table. Titles and prompts can precede both.
     pub(crate) fn of(text: &mut Text<'_>) -> Result<Format, TraceError> {
-        let (mut search, mut resembles_ping) = (HeaderSearch::default(), false);
+        let mut search = HeaderSearch::default();
+        let mut resembles_ping = false;
         text.rewind()?;
         while let Some(line) = text.next_line()?.filter(|line| line.number <= LINES_MAX) {
             if search.ends_at(&line) {

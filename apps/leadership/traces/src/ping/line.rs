@@ -133,7 +133,8 @@ fn read_reply<'a>(line: &str, pairs: &[Pair<'a>]) -> Result<Option<PingLine<'a>>
             Ok(None)
         };
     };
-    let (first, time) = (&pairs[0], &pairs[place]);
+    let first = &pairs[0];
+    let time = &pairs[place];
     let sequence = match (named, place, pairs.len()) {
         (Some(pair), ..) => Some(pair),
         // Unix prints the number first, and the time last.

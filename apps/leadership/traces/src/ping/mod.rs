@@ -153,8 +153,11 @@ impl Parser {
         stamp: Option<Stamp>,
         reply: &PingReply<'_>,
     ) -> Result<(), TraceError> {
-        let (run, findings) = (&mut self.run, &mut self.findings);
-        let (unknown, remark, is_first) = (run.unknown.take(), run.remark.take(), run.replies == 0);
+        let run = &mut self.run;
+        let findings = &mut self.findings;
+        let unknown = run.unknown.take();
+        let remark = run.remark.take();
+        let is_first = run.replies == 0;
         if is_first {
             run.is_of_windows = reply.sequence.is_none();
             run.source = reply.source.to_owned();

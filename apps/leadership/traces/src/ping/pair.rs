@@ -21,8 +21,10 @@ pub(super) struct Pair<'a> {
 impl<'a> Pair<'a> {
     pub(super) fn all(line: &'a str) -> Vec<Self> {
         let pair = |(place, sign): (usize, &str)| {
-            let (left, right) = (&line[..place], &line[place + 1..]);
-            let (start, rest) = (left.trim_ascii_end(), right.trim_ascii_start());
+            let left = &line[..place];
+            let right = &line[place + 1..];
+            let start = left.trim_ascii_end();
+            let rest = right.trim_ascii_start();
             let name = start.rsplit([' ', '\t', ':', '：', ',']).next().unwrap_or("");
             let end = if rest.starts_with(|character: char| character.is_ascii_digit()) {
                 rest.find(|character: char| {

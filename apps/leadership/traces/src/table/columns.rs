@@ -207,17 +207,20 @@ impl Columns {
         if sample.form == Form::Clock
             && let Some(date) = take_first(rest, |candidate| candidate.sample.form == Form::Date)
         {
-            (self.date, self.needs_order) = (Some(date.column.place), date.sample.needs_order());
+            self.date = Some(date.column.place);
+            self.needs_order = date.sample.needs_order();
         }
         Ok(())
     }
 
     fn choose_keys(&mut self, rest: &mut Vec<Candidate<'_>>) {
-        let (mut has_origin, mut has_peer) = (false, false);
+        let mut has_origin = false;
+        let mut has_peer = false;
         while let Some(key) = take_first(rest, |candidate| candidate.title.purpose == Purpose::Key)
         {
             let is_origin = key.text.eq_ignore_ascii_case("from");
-            (has_origin, has_peer) = (has_origin || is_origin, has_peer || !is_origin);
+            has_origin |= is_origin;
+            has_peer |= !is_origin;
             self.keys.push(key.column.place);
         }
         while let Some(key) =

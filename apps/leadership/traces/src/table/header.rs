@@ -124,7 +124,8 @@ impl TableHeader {
     /// Whether a line has one cell for each title. A title of the file often has a single cell, so
     /// that needs a number under it.
     fn fits(&self, line: &str) -> bool {
-        let (cells, (is_header, named)) = (cells(line, self.delimiter), self.rank());
+        let cells = cells(line, self.delimiter);
+        let (is_header, named) = self.rank();
         let is_number = || fields::number(line.trim()).is_some();
         is_header
             && cells.len() == self.titles.len()

@@ -66,7 +66,8 @@ impl LinkRows {
 
     /// Removes the wraps from the numbers of the first run. Returns its length.
     fn number_first_run(&self, rows: &mut [Beat]) -> usize {
-        let (mut numbering, mut last) = (Numbering::default(), None::<Beat>);
+        let mut numbering = Numbering::default();
+        let mut last = None::<Beat>;
         for (place, row) in rows.iter_mut().enumerate() {
             if last.is_some_and(|last| END_OF_SUMMER.contains(&(last.sent - row.sent))) {
                 return place;
@@ -123,7 +124,8 @@ impl LinkRows {
         let has_all_rows = places >= rows.len() as u64
             && (rows.is_sorted_by_key(|row| row.sequence)
                 || rows.iter().rev().is_sorted_by_key(|row| row.sequence));
-        let (mut sequence, mut last) = (0, rows[0]);
+        let mut sequence = 0;
+        let mut last = rows[0];
         for row in rows {
             if has_all_rows {
                 sequence += row.sequence.abs_diff(last.sequence);
@@ -140,7 +142,8 @@ impl LinkRows {
 
 /// The mean time between two heartbeats, from their arrivals.
 fn arrival_step(rows: &[Beat]) -> Option<f64> {
-    let (first, last) = (rows.first()?, rows.last()?);
+    let first = rows.first()?;
+    let last = rows.last()?;
     let time = (last.arrived - first.arrived).max(0);
     Some(time as f64 / last.sequence.abs_diff(first.sequence).max(1) as f64)
 }

@@ -113,7 +113,8 @@ impl<'a> Table<'a> {
         notes: &mut Vec<String>,
     ) -> Result<(Beats, Vec<Range<usize>>), TraceError> {
         let Table { header, columns, survey } = self;
-        let (mut spans, mut rows) = (vec![Range::default(); survey.links.len()], 0);
+        let mut spans = vec![Range::default(); survey.links.len()];
+        let mut rows = 0;
         for link in survey.links.values() {
             spans[link.number] = rows..rows;
             rows += link.rows;
@@ -122,7 +123,8 @@ impl<'a> Table<'a> {
         // The number of rows of each link so far, with those of lost heartbeats.
         let mut places = vec![0; spans.len()];
         let mut reader = RowReader::new(columns, &survey.statuses, survey.order());
-        let (mut key, mut previous) = (String::new(), None::<&LinkSurvey>);
+        let mut key = String::new();
+        let mut previous = None::<&LinkSurvey>;
         let left_out = records::for_each(text, header, usize::MAX, |record| {
             if let Some(text) = columns.ambiguous_time(record).filter(|_| header.delimiter == b',')
             {

@@ -31,7 +31,10 @@ pub(super) fn for_each(
     mut visit: impl FnMut(&Cells<'_>) -> Result<(), String>,
 ) -> Result<Vec<String>, TraceError> {
     let mut splitter = Splitter::new(header.delimiter);
-    let (width, mut rows, mut part, mut empty_lines) = (header.titles.len(), 0, 0, 0);
+    let width = header.titles.len();
+    let mut rows = 0;
+    let mut part = 0;
+    let mut empty_lines = 0;
     let titles: Vec<_> = header.titles.iter().map(|title| Title::of(title)).collect();
     let mut notes = Vec::new();
     text.rewind()?;
@@ -47,7 +50,8 @@ pub(super) fn for_each(
         if splitter.cells().all(str::is_empty) {
             empty_lines += 1;
         } else if splitter.cells().eq(header.titles.iter().map(String::as_str)) {
-            (part, empty_lines) = (part + 1, 0);
+            part += 1;
+            empty_lines = 0;
         } else if splitter.cells().eq(header.units.iter().map(String::as_str)) {
             continue;
         } else if is_summary(&splitter, &titles) {
@@ -65,7 +69,8 @@ pub(super) fn for_each(
         } else {
             let record = Cells { line: line.number, part, empty_lines, cells: &splitter };
             visit(&record).map_err(|what| TraceError::at(line.number, what))?;
-            (rows, empty_lines) = (rows + 1, 0);
+            rows += 1;
+            empty_lines = 0;
         }
     }
     Ok(notes)

@@ -40,7 +40,10 @@ impl Sample {
         let start: String = cell.chars().take(64).collect();
         match &self.first {
             Some(first) => self.varies |= *first != start,
-            None => (self.form, self.first) = (Form::of(cell), Some(start)),
+            None => {
+                self.form = Form::of(cell);
+                self.first = Some(start);
+            }
         }
         let Some(number) = fields::number(cell) else { return };
         if let Some(last) = self.last.replace(number) {
@@ -51,7 +54,8 @@ impl Sample {
 
     /// Whether the numbers move in one direction with few exceptions, as a clock or a counter does.
     pub(super) fn is_monotonic(&self) -> bool {
-        let (fewer, more) = (self.rises.min(self.falls), self.rises.max(self.falls));
+        let fewer = self.rises.min(self.falls);
+        let more = self.rises.max(self.falls);
         more >= 3 && fewer <= more / 20
     }
 

@@ -74,7 +74,8 @@ impl StatusColumn {
         value.has_zero |= round_trip == Some(0);
         if let Some(time) = round_trip.filter(|time| *time > 0) {
             value.timed += 1;
-            (value.least, value.most) = (value.least.min(time), value.most.max(time));
+            value.least = value.least.min(time);
+            value.most = value.most.max(time);
         }
     }
 
@@ -140,7 +141,8 @@ impl StatusColumn {
             let values = values.filter(|value| value.is_lost() == is_lost);
             values.take(5).map(|value| value.text.as_str()).collect::<Vec<_>>().join(", ")
         };
-        let (title, lost) = (quote(title), list(true));
+        let title = quote(title);
+        let lost = list(true);
         if self.is_ignored || self.values.len() < 2 {
             None
         } else if lost.is_empty() {

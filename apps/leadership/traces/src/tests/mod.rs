@@ -63,7 +63,8 @@ fn assert_reads(bytes: &[u8], requests: &Requests) {
     let trace = Trace::parse(bytes, None).unwrap_or_else(|error| panic!("{error}\n{text}"));
     let arrival = |(second, millis): (u64, &Option<u64>)| Some(1000 * second + (*millis)?);
     let arrivals: Vec<_> = (0..).zip(requests).filter_map(arrival).collect();
-    let (sent, lost) = (requests.len() as u64, (requests.len() - arrivals.len()) as u64);
+    let sent = requests.len() as u64;
+    let lost = (requests.len() - arrivals.len()) as u64;
     assert_eq!(trace.counts, TraceCounts { sent, lost, ..TraceCounts::default() }, "{text}");
     let expected: Vec<_> = arrivals.windows(2).map(|pair| u128::from(pair[1] - pair[0])).collect();
     assert_eq!(silences(&trace), expected, "{text}");
@@ -78,7 +79,9 @@ fn render(template: &str, requests: &Requests) -> String {
         let lines = template.lines().filter_map(|line| line.strip_prefix(mark));
         lines.map(|line| format!("{}\n", line.strip_prefix(' ').unwrap_or(line))).collect()
     };
-    let (mut text, reply, loss) = (part('^'), part('+'), part('-'));
+    let mut text = part('^');
+    let reply = part('+');
+    let loss = part('-');
     for (place, millis) in requests.iter().enumerate() {
         text += &if millis.is_some() { &reply } else { &loss }
             .replace("{0}", &place.to_string())
@@ -297,7 +300,8 @@ proptest! {
         first in 1..70_000_u64,
         round_trips in prop::collection::vec(prop::option::weighted(0.8, 1..400_u64), 10..200),
     ) {
-        let (mut lines, mut table) = (Vec::new(), "seq;sent_ms;rtt_ms\n".to_owned());
+        let mut lines = Vec::new();
+        let mut table = "seq;sent_ms;rtt_ms\n".to_owned();
         for (number, round_trip) in (first..).zip(&round_trips) {
             let sent = 1_798_000_000_000 + number * 50;
             let text = round_trip.map_or(String::new(), |millis| millis.to_string());

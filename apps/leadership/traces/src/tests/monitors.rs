@@ -68,7 +68,8 @@ fn a_rare_point_and_a_rare_name_get_notes() {
 #[test]
 fn a_pause_is_no_loss_if_losses_have_rows() {
     let text = "time_s,rtt\n0,9\n1,9\n2,9\n3,lost\n7,9\n8,9\n";
-    let (with, without) = (parse(text), parse(&text.replace("3,lost\n", "")));
+    let with = parse(text);
+    let without = parse(&text.replace("3,lost\n", ""));
     assert_eq!((with.counts.lost, without.counts.lost), (1, 4));
     assert_eq!(silences(&with), silences(&without));
 }
