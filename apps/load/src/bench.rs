@@ -247,7 +247,9 @@ impl Bench {
     }
 
     async fn run_clients<S: CountingService>(&self, load: &Arc<Load>, duration: Duration) {
-        let (start, clients, connections) = (Instant::now(), self.clients, self.connections());
+        let start = Instant::now();
+        let clients = self.clients;
+        let connections = self.connections();
         let pace = Pace { start, end: start + duration, clients, connections, rate: self.rate };
         let working = (0..clients).map(|client| load.clone().work::<S>(client, pace));
         working.collect::<JoinSet<_>>().join_all().await;
@@ -410,23 +412,21 @@ mod tests {
     #[test]
     fn the_report_is_as_documented() {
         let latency = Quantiles { p50_us: 1500, p99_us: 2000, p999_us: 3000, max_us: 4000 };
-        let (clients, connections, payload, seconds) = (64, 1, 0, 10.0);
-        let (operations, throughput, busy, failed) = (1000, 100.0, 0, 2);
         let report = BenchReport {
             cluster: "feed".to_owned(),
             cluster_file: Some("D/cluster.toml".to_owned()),
             nodes: vec!["h1:7400".to_owned()],
-            clients,
-            connections,
-            payload,
+            clients: 64,
+            connections: 1,
+            payload: 0,
             reads: None,
             rate: None,
-            seconds,
-            operations,
-            throughput,
+            seconds: 10.0,
+            operations: 1000,
+            throughput: 100.0,
             latency,
-            busy,
-            failed,
+            busy: 0,
+            failed: 2,
             unsent: 0,
         };
         let text = report.to_string();

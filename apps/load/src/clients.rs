@@ -77,8 +77,14 @@ impl CountingClients {
         config: &ClientConfig,
     ) -> anyhow::Result<CountingClients> {
         let recorder = Mutex::new(Recorder::new(plan.history.as_deref())?);
-        let (start, kills, stop) = (Instant::now(), AtomicU64::new(0), AtomicBool::new(false));
-        let run = Arc::new(Run { plan, start, recorder, kills, stop });
+        let start = Instant::now();
+        let run = Arc::new(Run {
+            plan,
+            start,
+            recorder,
+            kills: AtomicU64::new(0),
+            stop: AtomicBool::new(false),
+        });
         let timeout = config.timeout.max(OPERATION_TIMEOUT);
         let mut working = JoinSet::new();
         for number in 0..run.plan.clients {
@@ -178,7 +184,8 @@ impl CountingClient {
     /// The client library repeats an increment under the same request id, so it counts at most
     /// once. It gets a new request id only if it was certainly not applied.
     async fn operate<S: CountingService>(&self, action: Action) -> anyhow::Result<Option<u64>> {
-        let (run, counter) = (&self.run, self.run.plan.counter.as_str());
+        let run = &self.run;
+        let counter = self.run.plan.counter.as_str();
         let amount = (action == Action::Incr).then_some(1);
         run.recorder().record(self.number, Phase::Invoke, action, amount, Duration::ZERO)?;
         let start = Instant::now();
@@ -189,7 +196,8 @@ impl CountingClient {
                     reply.map(S::new_value)
                 }
                 Action::Get => {
-                    let (query, level) = (S::read(counter), ReadLevel::Linearizable);
+                    let query = S::read(counter);
+                    let level = ReadLevel::Linearizable;
                     let answer = self.client.query_as::<S>(&query, level).await;
                     answer.map(|read| S::read_value(read.answer))
                 }

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_table_is_aligned_even_with_an_empty_row() {
-        let (mut some, none) = (Latency::default(), Latency::default());
+        let mut some = Latency::default();
+        let none = Latency::default();
         some.record(Duration::from_micros(1234));
         let table = table(&[("incr", some.summary()), ("get", none.summary())]);
         let lines: Vec<_> = table.lines().collect();

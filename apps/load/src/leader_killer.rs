@@ -40,9 +40,18 @@ impl<'a> LeaderKiller<'a> {
         timeline: &'a Timeline,
         period: Option<Duration>,
     ) -> Self {
-        let (leader, down, killed, last_kill) = (None, None, None, Instant::now());
+        let last_kill = Instant::now();
         let counts = LeaderKills::default();
-        LeaderKiller { children, timeline, period, leader, down, killed, last_kill, counts }
+        LeaderKiller {
+            children,
+            timeline,
+            period,
+            leader: None,
+            down: None,
+            killed: None,
+            last_kill,
+            counts,
+        }
     }
 
     /// Kills the leader or restarts the killed node if that is due. Returns the number of kills so
@@ -94,7 +103,8 @@ impl<'a> LeaderKiller<'a> {
         self.children.kill(node).await?;
         self.counts.kills += 1;
         self.last_kill = Instant::now();
-        (self.down, self.killed) = (Some(node), Some(self.last_kill));
+        self.down = Some(node);
+        self.killed = Some(self.last_kill);
         Ok(self.timeline.print(format_args!("node {} killed: it was the leader", node.0))?)
     }
 

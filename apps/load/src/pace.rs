@@ -47,7 +47,8 @@ impl ClientPace {
     /// Waits until the next operation is due. Returns the start of its latency, or `None` at the
     /// end. The delay of a late one counts: a real caller would have waited.
     pub(crate) async fn await_turn(&mut self) -> Option<Instant> {
-        let (now, end) = (Instant::now(), self.pace.end);
+        let now = Instant::now();
+        let end = self.pace.end;
         let due = self.pace.due(self.number).unwrap_or(now);
         let mut start = due;
         if due > now {

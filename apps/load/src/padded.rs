@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn padding_enlarges_the_command_but_not_the_state() {
-        let (mut padded, mut events) = (Padded::<Sum>::default(), Vec::new());
+        let mut padded = Padded::<Sum>::default();
+        let mut events = Vec::new();
         let command = (7, Bytes::from(vec![1; 1000]));
         assert!(postcard::to_stdvec(&command).unwrap().len() > 1000);
         let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);

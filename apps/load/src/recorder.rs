@@ -102,7 +102,8 @@ impl Recorder {
         value: Option<u64>,
         latency: Duration,
     ) -> io::Result<()> {
-        let (now, totals) = (Instant::now(), &mut self.totals);
+        let now = Instant::now();
+        let totals = &mut self.totals;
         match (phase, action) {
             (Phase::Invoke, _) => {}
             (Phase::Fail, _) => totals.failed += 1,
@@ -152,12 +153,22 @@ mod tests {
 
     #[test]
     fn history_lines_are_as_documented() {
-        let (phase, action, value) = (Phase::Invoke, Action::Incr, Some(1));
-        let line = HistoryLine { process: 3, phase, action, value, time: 17 };
+        let line = HistoryLine {
+            process: 3,
+            phase: Phase::Invoke,
+            action: Action::Incr,
+            value: Some(1),
+            time: 17,
+        };
         let text = r#"{"process":3,"type":"invoke","f":"incr","value":1,"time":17}"#;
         assert_eq!(serde_json::to_string(&line).unwrap(), text);
-        let (phase, action, value) = (Phase::Info, Action::Get, None);
-        let line = HistoryLine { process: 0, phase, action, value, time: 0 };
+        let line = HistoryLine {
+            process: 0,
+            phase: Phase::Info,
+            action: Action::Get,
+            value: None,
+            time: 0,
+        };
         let text = r#"{"process":0,"type":"info","f":"get","value":null,"time":0}"#;
         assert_eq!(serde_json::to_string(&line).unwrap(), text);
     }

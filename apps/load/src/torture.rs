@@ -100,7 +100,8 @@ impl Torture {
     pub fn run<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
         self.check_options()?;
         block_on(async {
-            let (mut signals, signal) = (Signals::catch()?, Cell::new(None));
+            let mut signals = Signals::catch()?;
+            let signal = Cell::new(None);
             let second_signal = async {
                 signal.set(Some(signals.next().await));
                 output.message("checking the result; a second signal stops at once");
@@ -201,7 +202,8 @@ impl Torture {
         is_short: bool,
     ) -> Vec<String> {
         let LeaderKills { kills, leader_changes } = report.kills;
-        let (done, all) = (reads.len() as u64, self.clients);
+        let done = reads.len() as u64;
+        let all = self.clients;
         let killing = self.kill_leader_every.is_some() && !is_short;
         let differs = "the counter differs from the acknowledged increments: the final reads";
         let few = format!("only {kills} kills: at least {KILLS_MIN} needed");
