@@ -354,7 +354,8 @@ impl LockService {
     /// Renews every session, because the old cluster may have renewed it after the backup. The
     /// first leader of the new cluster applies the rules of its version.
     pub(crate) fn renew_after_restore(&mut self) {
-        let (now, leader_since) = (self.last_step(), self.starts.leader_since());
+        let now = self.last_step();
+        let leader_since = self.starts.leader_since();
         self.sessions.renew_all(Expiry { now, leader_since, is_bounded: false });
     }
 

@@ -157,15 +157,16 @@ async fn acquire(
     name: Path<String>,
     body: Arguments<Acquire>,
 ) -> Result<HttpResponse, HttpError> {
-    let (name, body) = (check(name)?, body.into_inner());
+    let name = check(name)?;
+    let body = body.into_inner();
     let mut amendment = Amendment::new(body.ttl, body.command)?;
     let session = match body.session {
         Some(session) => session,
         None => open(&caller, mem::take(&mut amendment)).await?,
     };
     let if_held = if body.wait { IfHeld::Wait } else { IfHeld::Return };
-    let (mode, start) = (body.mode, None);
-    let command = LockCommand::Acquire { session, name: name.clone(), mode, if_held, start };
+    let mode = body.mode;
+    let command = LockCommand::Acquire { session, name: name.clone(), mode, if_held, start: None };
     let mut state = match caller.execute::<LockServiceV2>(&command).await? {
         Ok(Done::State(state)) if state != LockState::Taken => state,
         refused => {
@@ -232,7 +233,8 @@ fn unconfirmed(error: ClientError) -> ClientError {
 }
 
 async fn open(caller: &HttpCaller, wanted: Amendment) -> Result<LockSession, HttpError> {
-    let (ttl, command) = (wanted.ttl.unwrap_or(DEFAULT_TTL), wanted.command.unwrap_or_default());
+    let ttl = wanted.ttl.unwrap_or(DEFAULT_TTL);
+    let command = wanted.command.unwrap_or_default();
     let host = format!("a web client of node {}", caller.node().0);
     let client = ClientInfo { host, user: String::new(), process: 0, command };
     let times = SessionTimes { ttl, grace: Duration::ZERO };
@@ -274,7 +276,8 @@ async fn renew(
     session: Path<LockSession>,
     body: Arguments<Renew>,
 ) -> Result<HttpResponse, HttpError> {
-    let (session, body) = (*session, body.into_inner());
+    let session = *session;
+    let body = body.into_inner();
     body.check_is_for(session)?;
     let amendment = Amendment::new(body.ttl, body.command)?;
     let command = LockCommand::Renew { session };
@@ -331,7 +334,8 @@ async fn show(
     name: Path<String>,
     query: Arguments<Show>,
 ) -> Result<HttpResponse, HttpError> {
-    let (name, level) = (check(name)?, query.read);
+    let name = check(name)?;
+    let level = query.read;
     let locks = LockClient::new(caller.client().clone());
     if !query.follow {
         let read = locks.show(&name, level).await?;
@@ -362,8 +366,11 @@ async fn show(
 )]
 async fn list(caller: HttpCaller, query: Arguments<Listing>) -> Result<HttpResponse, HttpError> {
     let Listing { read: level, prefix, after, limit } = query.into_inner();
-    let (prefix, limit) = (prefix.unwrap_or_default(), limit.unwrap_or(usize::MAX));
-    let (mut locks, mut after, mut first) = (Vec::new(), after.unwrap_or_default(), None);
+    let prefix = prefix.unwrap_or_default();
+    let limit = limit.unwrap_or(usize::MAX);
+    let mut locks = Vec::new();
+    let mut after = after.unwrap_or_default();
+    let mut first = None;
     loop {
         let query = Query::List { prefix: prefix.clone(), after };
         let read = caller.query::<LockServiceV2>(&query, level).await?;

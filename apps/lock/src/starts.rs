@@ -144,7 +144,8 @@ impl StartTable {
         {
             self.starts.remove(&first);
         }
-        let (at_ms, period_end) = (request.at_ms, now.after(request.period.length));
+        let at_ms = request.at_ms;
+        let period_end = now.after(request.period.length);
         let start = Start { at_ms, token, has_ended: false, since: now, period_end };
         self.starts.insert(name.to_owned(), start);
         self.ends.insert((period_end, name.to_owned()));

@@ -60,7 +60,8 @@ impl Scenario {
         let genesis = Driver::<LockServiceV2>::in_version(version).replica.configurations().clone();
         let mut driver = Driver::empty();
         driver.replica = Replica::new(genesis);
-        (driver.stamp, driver.leader.round) = (Time(1), 1);
+        driver.stamp = Time(1);
+        driver.leader.round = 1;
         let mut scenario =
             Scenario { driver, events: Vec::new(), sequences: [0; 3], first_number: 1 };
         scenario.operate(0, Operation::Open);
@@ -119,8 +120,9 @@ impl Scenario {
         mode: LockMode,
         if_held: IfHeld,
     ) -> Result<LockState, LockServiceError> {
-        let (name, start) = (name.to_owned(), None);
-        match self.run(&Command::Acquire { session, name, mode, if_held, start })? {
+        let command =
+            Command::Acquire { session, name: name.to_owned(), mode, if_held, start: None };
+        match self.run(&command)? {
             Done::State(standing) => Ok(standing),
             other => panic!("{other:?}"),
         }
@@ -177,8 +179,13 @@ impl Scenario {
 
 /// A request for an exclusive lock that waits.
 fn acquire(session: LockSession, name: &str) -> Command {
-    let (name, if_held) = (name.to_owned(), IfHeld::Wait);
-    Command::Acquire { session, name, mode: LockMode::Exclusive, if_held, start: None }
+    Command::Acquire {
+        session,
+        name: name.to_owned(),
+        mode: LockMode::Exclusive,
+        if_held: IfHeld::Wait,
+        start: None,
+    }
 }
 
 fn held(token: u64) -> Result<LockState, LockServiceError> {

@@ -114,8 +114,8 @@ impl Guard {
     pub async fn release(self) -> Result<(), AcquireError> {
         self.renewing.abort();
         let Hold { client, name, session, token, .. } = &*self.hold;
-        let (session, name, token) = (*session, name.clone(), *token);
-        client.execute(&LockCommand::Release { session, name, token }).await?;
+        let release = LockCommand::Release { session: *session, name: name.clone(), token: *token };
+        client.execute(&release).await?;
         self.close().await
     }
 }

@@ -329,7 +329,8 @@ impl LockClient {
             } else {
                 IfHeld::Wait
             };
-            let (name, mode) = (name.to_owned(), options.mode);
+            let name = name.to_owned();
+            let mode = options.mode;
             let start = options.period.map(StartRequest::now);
             let command =
                 LockCommand::Acquire { session, name: name.clone(), mode, if_held, start };
@@ -437,8 +438,11 @@ impl OpenSession {
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        if let (false, Ok(runtime)) = (self.is_detached, Handle::try_current()) {
-            let (client, session) = (self.client.clone(), self.session);
+        if !self.is_detached
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let client = self.client.clone();
+            let session = self.session;
             runtime.spawn(async move { client.close(session).await.ok() });
         }
     }

@@ -77,7 +77,8 @@ mod tests {
     const START: Time = Time(7_000_000);
 
     fn times(ttl: u64, grace: u64) -> SessionTimes {
-        let (ttl, grace) = (Duration::from_millis(ttl), Duration::from_millis(grace));
+        let ttl = Duration::from_millis(ttl);
+        let grace = Duration::from_millis(grace);
         SessionTimes { ttl, grace }.checked().unwrap()
     }
 
@@ -90,7 +91,8 @@ mod tests {
     fn a_lock_with_acknowledged_renewals_is_kept_for_any_grace_period() {
         for times in all_times() {
             let mut schedule = RenewalSchedule::new(times, START);
-            let (mut now, mut renewals) = (START, 0);
+            let mut now = START;
+            let mut renewals = 0;
             while now < START.after(times.ttl * 10) {
                 match schedule.next_step(now) {
                     RenewalStep::Wait(wait) => now = now.after(wait),

@@ -47,7 +47,8 @@ impl AcquireLock {
     /// # Errors
     /// If the cluster does not answer, or another session holds the lock.
     pub fn run(&self, output: &Output) -> anyhow::Result<Exit> {
-        let (name, options) = (self.lock.name.as_str(), self.lock.options()?);
+        let name = self.lock.name.as_str();
+        let options = self.lock.options()?;
         with_locks(&self.common, async |locks| {
             check_wait_ends(locks, name, options).await?;
             let mut signals = Signals::catch()?;

@@ -63,7 +63,8 @@ impl Fence {
         let FenceAction::Check { name, token, common } = &self.action;
         let show = async |locks: &LockClient| Ok(locks.show(name, ReadLevel::Linearizable).await?);
         let lock = with_locks(common, show)?.answer;
-        let (token, last) = (*token, lock.last);
+        let token = *token;
+        let last = lock.last;
         let held = lock.mode.map(|_| last);
         let current = held == Some(token);
         let checked = Checked { name, token, current, last };

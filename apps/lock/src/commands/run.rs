@@ -184,7 +184,8 @@ impl RunOptions {
             Ok(guard) => guard,
             Err(exit) => return Ok(exit),
         };
-        let (name, token) = (&self.lock.name, guard.token());
+        let name = &self.lock.name;
+        let token = guard.token();
         let treatment = Treatment {
             on_lost: if self.on_lost == OnLost::Kill { Signal::KILL } else { Signal::TERM },
             grace: options.times.grace,

@@ -63,7 +63,8 @@ fn text(lock: &LockView) -> String {
     }];
     lines.extend(lock.holders.iter().map(|holder| {
         let HolderView { session, identity, client, held_ms, left_ms } = holder;
-        let (held, left) = (seconds(*held_ms), seconds(*left_ms));
+        let held = seconds(*held_ms);
+        let left = seconds(*left_ms);
         format!(
             "session {session}  {identity}  for {held}, for {left} more unless renewed  {client}"
         )

@@ -267,7 +267,8 @@ impl<'a> Supervision<'a> {
 
     /// Stops all processes of the command that SIGTSTP does not stop, and returns them.
     fn stop_running(&self) -> Vec<ProcessInfo> {
-        let (begun, mut stopped) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut stopped = Vec::new();
         loop {
             let running = descendants().into_iter().filter(|process| !process.is_stopped());
             let running: Vec<_> = running.collect();

@@ -90,7 +90,8 @@ pub fn suspend() {
 /// That is the case if an ancestor in the same session has another process group.
 pub fn has_job_control() -> bool {
     let Ok(session) = getsid(None) else { return false };
-    let (session, group) = (session.as_raw(), getpgrp().as_raw());
+    let session = session.as_raw();
+    let group = getpgrp().as_raw();
     let mut ancestor = getppid().and_then(|parent| system::process(parent.as_raw_nonzero().get()));
     while let Some(process) = ancestor {
         if process.session != session || process.group != group {

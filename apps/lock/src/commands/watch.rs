@@ -139,8 +139,13 @@ impl WatchLock {
             output.message(format_args!("showing {} holders{hidden}", lock.holders.len()));
         }
         lock.holders.iter().try_for_each(|holder| {
-            let (session, identity) = (Some(holder.session), Some(holder.identity.as_str()));
-            let line = Line { event: "granted", session, identity, mode: lock.mode, ..free };
+            let line = Line {
+                event: "granted",
+                session: Some(holder.session),
+                identity: Some(holder.identity.as_str()),
+                mode: lock.mode,
+                ..free
+            };
             self.print(output, &line, left)
         })
     }
@@ -233,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_shared_lock_stays_held_until_its_last_holder_releases_it() {
-        let (session, mode) = (LockSession(1), LockMode::Shared);
+        let session = LockSession(1);
+        let mode = LockMode::Shared;
         let granted = |token| LockEvent::Granted {
             session,
             token: Token(token),

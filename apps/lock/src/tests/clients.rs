@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn cli2_the_lock_of_a_crashed_client_is_free_at_its_deadline_in_replicated_time() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     assert_eq!(scenario.acquire(a, "x"), held(1));
     assert_eq!(scenario.acquire(b, "x"), Ok(LockState::Waiting(1)));
     scenario.advance(SPAN - 1);

@@ -80,7 +80,8 @@ fn outlasts_a_late_batch(mut scenario: Scenario) {
 #[test]
 fn f4_a_former_holder_cannot_release_the_lock() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     scenario.acquire(a, "x").unwrap();
     scenario.advance(SPAN / 2);
     scenario.acquire(b, "x").unwrap();
@@ -101,7 +102,8 @@ fn f4_a_former_holder_cannot_release_the_lock() {
 #[test]
 fn f5_a_repeated_acquire_returns_the_same_token_or_place() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     let command = acquire(a, "x");
     let first = scenario.run(&command);
     // The same request again, then a new request with the same content.
@@ -203,7 +205,8 @@ fn commands_for_another_clients_session_are_rejected() {
 #[test]
 fn acquire_without_waiting_returns_taken() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     scenario.acquire(a, "x").unwrap();
     let refused = scenario.request(b, "x", LockMode::Exclusive, IfHeld::Return);
     assert_eq!(refused, Ok(LockState::Taken));

@@ -147,7 +147,8 @@ fn old_versions_keep_their_rule_until_the_upgrade() {
 
 #[test]
 fn a_service_that_contains_the_first_type_keeps_the_old_rule_in_any_version() {
-    let (mut locks, mut events) = (LockService::default(), Vec::new());
+    let mut locks = LockService::default();
+    let mut events = Vec::new();
     let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/0", &mut events)
         .with_framework_version(FrameworkVersion::LATEST);
     context.version = 7;
@@ -218,11 +219,13 @@ fn a_dead_holder_expires_within_twice_its_ttl_of_time_with_a_leader() {
         scenario.advance(random.below(60 * SECOND));
         scenario.hold("x", times);
 
-        let (mut with_leader, mut left) = (0, random.below(longest_leadership));
+        let mut with_leader = 0;
+        let mut left = random.below(longest_leadership);
         while scenario.holder("x").is_some() {
             let wait = scenario.next_batch_in();
             if wait <= left {
-                (with_leader, left) = (with_leader + wait, left - wait);
+                with_leader += wait;
+                left -= wait;
                 scenario.advance(wait);
             } else {
                 with_leader += left;

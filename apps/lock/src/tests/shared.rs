@@ -63,7 +63,8 @@ fn shared_requests_join_when_the_exclusive_one_before_them_leaves() {
 #[test]
 fn a_session_cannot_change_the_mode_of_its_lock() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     let other_mode = Err(LockServiceError::OtherMode { name: "x".to_owned() });
     scenario.share(a).unwrap();
     assert_eq!(scenario.acquire(a, "x"), other_mode);
@@ -75,13 +76,17 @@ fn a_session_cannot_change_the_mode_of_its_lock() {
 #[test]
 fn an_admin_takes_a_lock_from_its_holder_before_all_waiting_sessions() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     scenario.acquire(a, "x").unwrap();
     scenario.acquire(a, "y").unwrap();
     scenario.acquire(b, "x").unwrap();
-    let steal = |session, mode| {
-        let (name, if_held) = ("x".to_owned(), IfHeld::Steal);
-        Command::Acquire { session, name, mode, if_held, start: None }
+    let steal = |session, mode| Command::Acquire {
+        session,
+        name: "x".to_owned(),
+        mode,
+        if_held: IfHeld::Steal,
+        start: None,
     };
     let open = Command::Open { times: TERMS, client: ClientInfo::default() };
     let Ok(Done::Opened(foreign)) = scenario.run_as(1, &open) else { panic!("it opens") };
@@ -104,7 +109,8 @@ fn an_admin_takes_a_lock_from_its_holder_before_all_waiting_sessions() {
 #[test]
 fn a_client_revokes_only_its_own_locks_and_an_admin_every_lock() {
     let mut scenario = Scenario::new();
-    let (a, b) = (scenario.open(), scenario.open());
+    let a = scenario.open();
+    let b = scenario.open();
     let revoke = Command::Revoke { name: "x".to_owned() };
     assert_eq!(scenario.run(&revoke), Err(LockServiceError::Free { name: "x".to_owned() }));
     scenario.share(a).unwrap();
@@ -126,8 +132,13 @@ fn a_lock_is_granted_once_per_period_unless_its_command_was_killed() {
     let request = |session, repeats_killed| {
         let period = Period { length: Duration::from_secs(3600), repeats_killed };
         let start = Some(StartRequest { at_ms: 7, period });
-        let (name, if_held) = ("x".to_owned(), IfHeld::Wait);
-        Command::Acquire { session, name, mode: LockMode::Exclusive, if_held, start }
+        Command::Acquire {
+            session,
+            name: "x".to_owned(),
+            mode: LockMode::Exclusive,
+            if_held: IfHeld::Wait,
+            start,
+        }
     };
     let state = |state| Ok(Done::State(state));
     assert_eq!(scenario.run(&request(a, false)), state(LockState::Held(Token(1))));
@@ -153,8 +164,13 @@ fn only_exclusive_locks_are_granted_once_per_period() {
     let mut scenario = Scenario::new();
     let session = scenario.open();
     let period = Period { length: Duration::from_secs(60), repeats_killed: true };
-    let (name, start) = ("x".to_owned(), Some(StartRequest::now(period)));
-    let (mode, if_held) = (LockMode::Shared, IfHeld::Wait);
-    let refused = scenario.run(&Command::Acquire { session, name, mode, if_held, start });
+    let start = Some(StartRequest::now(period));
+    let refused = scenario.run(&Command::Acquire {
+        session,
+        name: "x".to_owned(),
+        mode: LockMode::Shared,
+        if_held: IfHeld::Wait,
+        start,
+    });
     assert_eq!(refused, Err(LockServiceError::BadPeriod));
 }

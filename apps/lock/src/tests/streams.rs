@@ -93,7 +93,8 @@ impl Observer {
 proptest! {
     #[test]
     fn no_stream_of_commands_breaks_an_invariant(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut scenario, mut observer) = (Scenario::new(), Observer::default());
+        let mut scenario = Scenario::new();
+        let mut observer = Observer::default();
         for step in steps {
             match step {
                 Step::Run(client, command) => drop(scenario.run_as(client, &command)),

@@ -28,7 +28,8 @@ pub fn adopt_orphans() {
 
 /// Reaps adopted processes that have ended. `own` is the child that is reaped elsewhere.
 pub fn reap_orphans(own: Pid) {
-    let (this, own) = (getpid().as_raw_nonzero().get(), own.as_raw_nonzero().get());
+    let this = getpid().as_raw_nonzero().get();
+    let own = own.as_raw_nonzero().get();
     let is_orphan =
         |process: &ProcessInfo| process.parent == this && process.id != own && process.is_zombie();
     for orphan in processes().into_iter().filter(is_orphan) {
@@ -55,7 +56,9 @@ fn parse(text: &str) -> Option<ProcessInfo> {
     let mut fields = rest.split(' ');
     let state = fields.next()?.chars().next()?;
     let mut number = || fields.next()?.parse().ok();
-    let (parent, group, session) = (number()?, number()?, number()?);
+    let parent = number()?;
+    let group = number()?;
+    let session = number()?;
     Some(ProcessInfo { id: id.parse().ok()?, name: name.to_owned(), state, parent, group, session })
 }
 

@@ -48,7 +48,9 @@ fn list() -> io::Result<Vec<ProcessInfo>> {
 fn parse(line: &str) -> Option<ProcessInfo> {
     let mut fields = line.split_whitespace();
     let mut number = || fields.next()?.parse().ok();
-    let (id, parent, group) = (number()?, number()?, number()?);
+    let id = number()?;
+    let parent = number()?;
+    let group = number()?;
     let state = fields.next()?.chars().next()?;
     let name = fields.collect::<Vec<_>>().join(" ");
     Some(ProcessInfo { id, name, state, parent, group, session: session_of(id) })
