@@ -112,7 +112,8 @@ impl StatementArguments {
         query.named = named;
         query.cursor = getrandom::u64().ok();
         let read = self.common.with_typed_client(async |client: &ClientOf<Service>| {
-            let (level, mut rows) = (level.apply_to(client)?, Vec::new());
+            let level = level.apply_to(client)?;
+            let mut rows = Vec::new();
             loop {
                 let mut read = match client.read(&query, level).await {
                     // A node of release 0.3.0 does not know the field.
