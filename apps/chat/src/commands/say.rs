@@ -208,7 +208,7 @@ fn incomplete_character(bytes: &[u8]) -> usize {
 fn message(part: &str, is_first: bool) -> Option<&str> {
     let part = part.strip_suffix('\n').unwrap_or(part);
     let part = part.strip_suffix('\r').unwrap_or(part);
-    let part = part.strip_prefix('\u{feff}').filter(|_| is_first).unwrap_or(part);
+    let part = if is_first { part.strip_prefix('\u{feff}').unwrap_or(part) } else { part };
     (!part.is_empty()).then_some(part)
 }
 
