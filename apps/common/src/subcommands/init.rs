@@ -132,8 +132,10 @@ impl InitCommand {
 
 /// A warning if a cluster with witnesses has too few nodes that store the state.
 fn replica_warning(membership: &Membership) -> Option<String> {
-    let needed =
-        membership.replicas_needed().filter(|_| !membership.can_have_enough_snapshots())?;
+    let needed = membership.replicas_needed()?;
+    if membership.can_have_enough_snapshots() {
+        return None;
+    }
     let count = membership.replicas().count();
     Some(format!(
         "warning: the number of nodes that store the state is {count}, but must be at least \

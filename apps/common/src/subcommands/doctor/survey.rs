@@ -53,7 +53,10 @@ impl SurveyedNode {
         lease: Duration,
     ) -> Self {
         let measure = |(peer, link): (&NodeId, &LinkReport)| {
-            let micros = link.rtt_us.filter(|_| link.up && !is_loopback(link))?;
+            let micros = link.rtt_us?;
+            if !link.up || is_loopback(link) {
+                return None;
+            }
             Some((*peer, LinkMeasurement::of_round_trip(Duration::from_micros(micros))))
         };
         let mut network = NetworkDetails::default();

@@ -410,7 +410,8 @@ fn change(
 /// Rejects a change after which too few members store the state: witnesses could no longer trim
 /// their logs, and no removal would complete. A cluster that already has too few can be changed.
 fn check_replica_count(known: &Membership, next: &Membership) -> anyhow::Result<()> {
-    if let Some(needed) = next.replicas_needed().filter(|_| !next.can_have_enough_snapshots())
+    if let Some(needed) = next.replicas_needed()
+        && !next.can_have_enough_snapshots()
         && known.can_have_enough_snapshots()
     {
         let count = next.replicas().count();

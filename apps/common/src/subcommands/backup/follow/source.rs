@@ -171,7 +171,10 @@ impl<'a> LogSource<'a> {
             matches!(Exit::of_code(error.exit_code()), Exit::Certificate | Exit::Configuration)
         };
         let is_hopeless = is_whole_round && misses.iter().all(is_lasting);
-        match misses.into_iter().next().filter(|_| is_hopeless) {
+        if !is_hopeless {
+            return Ok(());
+        }
+        match misses.into_iter().next() {
             Some(Miss::Failed(ClientError::Refused(Refused::Unsupported))) => {
                 let text = "no node sends its log: that needs release 0.3.0 or later, and a state";
                 Err(Fault::new(Exit::Configuration, text).into())
