@@ -211,7 +211,10 @@ async fn list(
     let after = query.after.clone().max(last_name_before(prefix));
     let limit = query.limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
     let Read { answer: mut page, source } = read_page(&caller, after, query.read).await?;
-    if let Some((last, _)) = page.last().filter(|_| page.len() == limit && limit == PAGE_MAX) {
+    if page.len() == limit
+        && limit == PAGE_MAX
+        && let Some((last, _)) = page.last()
+    {
         page.extend(read_page(&caller, Some(last.clone()), query.read).await?.answer);
     }
     page.retain(|(name, _)| name.starts_with(prefix));
