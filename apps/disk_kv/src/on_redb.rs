@@ -162,8 +162,10 @@ fn insert(entries: &mut Entries<'_>, key: &str, value: &str) -> io::Result<()> {
 }
 
 fn verified<'a>(key: &str, (sum, value): (u32, &'a [u8])) -> io::Result<&'a str> {
-    let text = str::from_utf8(value).ok().filter(|_| sum == checksum(key, value));
-    text.ok_or_else(|| failed(format!("the entry {key:?} is damaged")))
+    match str::from_utf8(value) {
+        Ok(text) if sum == checksum(key, value) => Ok(text),
+        _ => Err(failed(format!("the entry {key:?} is damaged"))),
+    }
 }
 
 fn checksum(key: &str, value: &[u8]) -> u32 {
