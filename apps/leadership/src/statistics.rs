@@ -130,8 +130,10 @@ pub fn bootstrap(sample: &[f64], statistic: impl Fn(&[f64]) -> f64) -> Estimate 
 /// events are independent of each other.
 pub fn rate(events: u64, hours: f64) -> Estimate {
     let bound = |degrees: u64, p: f64| {
-        let chi = ChiSquared::new(degrees as f64).ok().filter(|_| degrees > 0);
-        chi.map_or(0.0, |chi| chi.inverse_cdf(p) / 2.0)
+        if degrees == 0 {
+            return 0.0;
+        }
+        ChiSquared::new(degrees as f64).map_or(0.0, |chi| chi.inverse_cdf(p) / 2.0)
     };
     Estimate {
         value: events as f64 / hours,

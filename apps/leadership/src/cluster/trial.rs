@@ -162,9 +162,11 @@ impl Trial<'_> {
         for ((one, other), link) in &network.links {
             cluster.set_link(*one, *other, *link);
         }
-        for client in (0..CLIENTS).filter(|_| !network.is_plain()) {
-            for node in cluster.nodes() {
-                cluster.set_client_link(node, client, network.link(NodeId(1 + client), node));
+        if !network.is_plain() {
+            for client in 0..CLIENTS {
+                for node in cluster.nodes() {
+                    cluster.set_client_link(node, client, network.link(NodeId(1 + client), node));
+                }
             }
         }
         Ok(cluster)

@@ -60,7 +60,10 @@ fn draw_outages(area: &Area<'_>, summaries: &[CellSummary]) -> Drawn {
         .y_label_area_size(70)
         .build_cartesian_2d(0.0..SCENARIOS.len() as f64, (low / 1.5..high * 1.5).log_scale())?;
     let title = |x: &f64| {
-        let scenario = SCENARIOS.get(*x as usize).filter(|_| x.fract() == 0.5);
+        if x.fract() != 0.5 {
+            return String::new();
+        }
+        let scenario = SCENARIOS.get(*x as usize);
         scenario.map_or(String::new(), |(.., title)| (*title).to_owned())
     };
     chart

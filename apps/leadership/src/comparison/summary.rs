@@ -95,8 +95,11 @@ impl CellSummary {
 /// the same network and faults.
 fn paired(cell: &Cell, all: &[Cell]) -> Option<Estimate> {
     let heartbeat = TunedPolicy { policy: ElectionPolicy::Heartbeat, ..cell.tuned };
+    if cell.tuned == heartbeat {
+        return None;
+    }
     let matches = |other: &&Cell| other.tuned == heartbeat && other.scenario == cell.scenario;
-    let other = all.iter().find(matches).filter(|_| cell.tuned != heartbeat)?;
+    let other = all.iter().find(matches)?;
     let differences: Vec<_> = cell
         .runs
         .iter()

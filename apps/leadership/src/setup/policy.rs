@@ -24,7 +24,7 @@ pub struct Policy {
 impl Policy {
     /// `suspect_after` is the limit of the detector, or the default if that has none.
     pub fn new(detector: Tuned, order: CampaignOrder) -> Self {
-        let limit = detector.limit().filter(|_| detector.family != Family::Oracle);
+        let limit = if detector.family == Family::Oracle { None } else { detector.limit() };
         let suspect_after = limit.unwrap_or(5 * detector.interval);
         Policy { detector, order, suspect_after }
     }
