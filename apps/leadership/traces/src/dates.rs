@@ -172,7 +172,10 @@ pub(crate) fn serial_date(text: &str) -> Option<i64> {
 /// Reads a time such as `20260504093000` or `2026-05-04_09-30-00`.
 fn without_colons(text: &str) -> Option<i64> {
     let digits = text.replace(['-', '_', '.', ' ', 'T'], "");
-    let (date, time) = digits.split_at_checked(8).filter(|_| digits.len() == 14)?;
+    if digits.len() != 14 {
+        return None;
+    }
+    let (date, time) = digits.split_at_checked(8)?;
     let timestamp: Timestamp = format!("{date}T{time}Z").parse().ok()?;
     date.starts_with("20").then(|| timestamp.as_microsecond())
 }

@@ -26,7 +26,10 @@ impl Numbering {
 
     /// Whether this number is the first of another run.
     pub(crate) fn ends_before(&self, number: u64) -> bool {
-        let Some(highest) = self.highest.filter(|_| number < WRAP) else { return false };
+        let Some(highest) = self.highest else { return false };
+        if number >= WRAP {
+            return false;
+        }
         let is_first = number <= FIRST_MAX && self.nearest(number) + 2 * FIRST_MAX < highest;
         let jumps_back = number + LATE_MAX < highest % WRAP;
         let wraps = highest % WRAP >= WRAP - LATE_MAX;
@@ -35,7 +38,10 @@ impl Numbering {
 
     /// The number without wraps that lies nearest to the highest one.
     pub(crate) fn nearest(&self, number: u64) -> u64 {
-        let Some(highest) = self.highest.filter(|_| number < WRAP) else { return number };
+        let Some(highest) = self.highest else { return number };
+        if number >= WRAP {
+            return number;
+        }
         let oldest = highest.saturating_sub(LATE_MAX);
         oldest + number.wrapping_sub(oldest) % WRAP
     }

@@ -86,7 +86,7 @@ impl<'a> PingLine<'a> {
         if let Some(sequence) = sequence.or(timed_out) {
             return Ok(PingLine::Failure(fields::sequence(sequence)?));
         }
-        let summary = PingSummary::read(line).filter(|_| pairs.is_empty());
+        let summary = if pairs.is_empty() { PingSummary::read(line) } else { None };
         Ok(summary.map_or_else(|| read_prose(line), PingLine::Summary))
     }
 }

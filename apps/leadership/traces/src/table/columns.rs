@@ -202,7 +202,7 @@ impl Columns {
         }
         let Some(Candidate { column, sample, .. }) = found else { return Ok(()) };
         let has_unit = !self.is_sent_inferred || sample.form == Form::Number;
-        self.sent = Some(Column { unit: column.unit.filter(|_| has_unit), ..column });
+        self.sent = Some(Column { unit: if has_unit { column.unit } else { None }, ..column });
         self.needs_order = sample.needs_order();
         if sample.form == Form::Clock
             && let Some(date) = take_first(rest, |candidate| candidate.sample.form == Form::Date)

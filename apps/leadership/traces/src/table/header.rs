@@ -56,7 +56,9 @@ impl HeaderSearch {
             ..TableHeader::of(line.number, line.text)
         };
         let has_values = header.titles.iter().any(|cell| is_value(cell));
-        if let Some((number, comment)) = self.comment.take().filter(|_| has_values) {
+        if let Some((number, comment)) = self.comment.take()
+            && has_values
+        {
             self.best = Some(TableHeader::of(number, &comment)).filter(|header| header.is_known);
         }
         let Some(best) = &self.best else {

@@ -93,10 +93,10 @@ impl LinkRows {
             return if self.has_sequence { Ok(()) } else { self.number_by_time(rows) };
         }
         let stated = self.interval.map(|interval| interval.as_micros() as f64);
-        let step =
-            arrival_step(rows).filter(|_| self.has_received).or(stated).ok_or_else(|| {
-                TraceError::of_file("it has no times: add a column sent_ms, or use --interval")
-            })?;
+        let of_arrivals = if self.has_received { arrival_step(rows) } else { None };
+        let step = of_arrivals.or(stated).ok_or_else(|| {
+            TraceError::of_file("it has no times: add a column sent_ms, or use --interval")
+        })?;
         for row in rows {
             row.sent = (row.sequence as f64 * step).min(1e18) as i64;
             if !self.has_received {

@@ -126,7 +126,8 @@ impl<'a> Table<'a> {
         let mut key = String::new();
         let mut previous = None::<&LinkSurvey>;
         let left_out = records::for_each(text, header, usize::MAX, |record| {
-            if let Some(text) = columns.ambiguous_time(record).filter(|_| header.delimiter == b',')
+            if let Some(text) = columns.ambiguous_time(record)
+                && header.delimiter == b','
             {
                 return Err(format!(
                     "the comma in \"{text}\" is ambiguous: remove it, or write a point"

@@ -38,7 +38,9 @@ pub(super) fn for_each(
     let titles: Vec<_> = header.titles.iter().map(|title| Title::of(title)).collect();
     let mut notes = Vec::new();
     text.rewind()?;
-    while let Some(line) = text.next_line()?.filter(|_| rows < most) {
+    while let Some(line) = text.next_line()?
+        && rows < most
+    {
         if line.number <= header.line || is_comment(line.text) {
             continue;
         }

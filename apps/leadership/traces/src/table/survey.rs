@@ -61,7 +61,7 @@ impl RowSurvey {
 
     pub(super) fn add(&mut self, columns: &Columns, record: &Cells<'_>) -> Result<(), String> {
         // The next pass reports a value that is not understood.
-        let column = columns.round_trip.filter(|_| columns.are_echoes());
+        let column = if columns.are_echoes() { columns.round_trip } else { None };
         let round_trip = column.and_then(|column| row::duration(record, column).ok()?);
         for status in &mut self.statuses {
             status.add(record.line, record.cell(status.place), round_trip);

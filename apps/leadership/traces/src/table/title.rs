@@ -124,7 +124,10 @@ impl Title {
         let joined = ["ms", "inms", "us", "ns", "sec", "seconds", "milliseconds"]
             .into_iter()
             .find_map(|suffix| {
-                let purpose = purpose_of(name.strip_suffix(suffix).filter(|_| unit.is_none())?)?;
+                if unit.is_some() {
+                    return None;
+                }
+                let purpose = purpose_of(name.strip_suffix(suffix)?)?;
                 Some(Title { purpose, unit: fields::unit(suffix.trim_start_matches("in")) })
             });
         // Zabbix has the fraction of its clock in a column `ns`.
