@@ -311,12 +311,11 @@ impl RunOptions {
     ) -> anyhow::Result<ExitCode> {
         let is_conflict = matches!(error, AcquireError::NotAcquired(_) | AcquireError::Late(_));
         let error = not_acquired(locks, &self.lock.name, error).await;
-        match self.conflict_exit_code.filter(|_| is_conflict) {
-            Some(code) => {
-                output.message(error);
-                Ok(ExitCode::from(code))
-            }
-            None => Err(error),
+        if is_conflict && let Some(code) = self.conflict_exit_code {
+            output.message(error);
+            Ok(ExitCode::from(code))
+        } else {
+            Err(error)
         }
     }
 

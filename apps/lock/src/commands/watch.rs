@@ -200,7 +200,8 @@ impl State {
             }
             LockEvent::Released { token, .. } | LockEvent::Expired { token, .. } => {
                 let holding = self.holding.saturating_sub(1);
-                State { holding, mode: self.mode.filter(|_| holding > 0), last: *token }
+                let mode = if holding > 0 { self.mode } else { None };
+                State { holding, mode, last: *token }
             }
             LockEvent::Gone { .. } | LockEvent::Queued { .. } | LockEvent::Left { .. } => self,
         }
