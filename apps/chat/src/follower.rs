@@ -234,7 +234,9 @@ impl Follower {
         let to = self.node().to_owned();
         self.config.via = Some(to.clone());
         self.client = connect(&self.config)?;
-        self.cursor.iter_mut().for_each(Cursor::lag);
+        if let Some(cursor) = &mut self.cursor {
+            cursor.lag();
+        }
         self.marked = false;
         if self.nodes.len() > 1 {
             self.notes.push_back(FollowerEvent::Moved { from, to, why });

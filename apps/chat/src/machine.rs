@@ -317,7 +317,9 @@ impl Chat {
         if lines.is_empty() || lines.len() > LINES_MAX {
             return Err(ChatError::Count { count: lines.len() as u64 });
         }
-        lines.iter().try_for_each(|line| check_text(&line.text))?;
+        for line in &lines {
+            check_text(&line.text)?;
+        }
         if self.rooms.get(name).is_none_or(Room::is_deleted) && self.existing().count() >= ROOMS_MAX
         {
             return Err(ChatError::TooMany);
