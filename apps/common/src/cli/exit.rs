@@ -18,13 +18,13 @@ use thiserror::Error;
 pub enum Exit {
     /// The command succeeded.
     Done = 0,
-    /// The command ran, but a comparison or check failed.
+    /// A comparison or check failed, or the service refused the request.
     CheckFailed = 1,
     /// The command line is wrong, or names something that does not exist.
     Usage = 64,
     /// No quorum of the nodes could be reached.
     NoQuorum = 69,
-    /// An error that should never happen: a bug.
+    /// A fault in the service or the framework, or a reply that is too large.
     Internal = 70,
     /// A disk on this machine failed or is full.
     Disk = 74,
@@ -32,7 +32,7 @@ pub enum Exit {
     TryAgain = 75,
     /// A lock was lost while the command ran.
     LockLost = 76,
-    /// The certificate was rejected.
+    /// The certificate was rejected, or access was denied.
     Certificate = 77,
     /// The configuration is wrong.
     Configuration = 78,
@@ -47,14 +47,14 @@ pub enum Exit {
 /// All exit codes in ascending order, with their descriptions.
 const EXITS: [(Exit, &str); 13] = [
     (Exit::Done, "success"),
-    (Exit::CheckFailed, "the command ran, but a comparison or check failed"),
+    (Exit::CheckFailed, "a comparison or check failed, or the service refused the request"),
     (Exit::Usage, "usage error: see --help"),
     (Exit::NoQuorum, "no quorum, or the outcome is unknown: the message says which"),
-    (Exit::Internal, "internal error: please report it"),
+    (Exit::Internal, "a fault in the service or the framework, or a reply that is too large"),
     (Exit::Disk, "local disk error: free some space, or check the disk"),
     (Exit::TryAgain, "busy or timed out: try again"),
     (Exit::LockLost, "a lock was lost while the command ran"),
-    (Exit::Certificate, "certificate rejected: use one that this cluster issued"),
+    (Exit::Certificate, "certificate rejected, or access denied: the message says which"),
     (Exit::Configuration, "configuration error: the message names the file or option"),
     (Exit::Interrupted, "stopped by SIGINT"),
     (Exit::ClosedPipe, "the reader of the output closed the pipe"),

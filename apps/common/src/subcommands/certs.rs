@@ -369,7 +369,10 @@ fn user_folder(beside: &Path, name: &str) -> Result<PathBuf, Fault> {
 /// Saves a changed authority, also in the folders that trust it.
 fn save(beside: &Path, authority: &Authority) -> anyhow::Result<()> {
     authority.save_again(&beside.join(AUTHORITY_FOLDER))?;
-    folders(beside)?.iter().try_for_each(|folder| Ok(authority.update_trust(folder)?))
+    for folder in &folders(beside)? {
+        authority.update_trust(folder)?;
+    }
+    Ok(())
 }
 
 /// The folders beside the cluster file that contain a certificate, in order.
@@ -388,7 +391,9 @@ fn folders(beside: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 fn show(common: &Common, output: &Output) -> anyhow::Result<()> {
     let here = folders(&beside(&common.cluster_path()))?;
-    here.iter().try_for_each(|folder| print(output, folder))?;
+    for folder in &here {
+        print(output, folder)?;
+    }
     let own = common.client_config().map(|config| config.credentials.report());
     let reports = common.with_client(async |client| Ok(client.statuses().await));
     let reports = match reports {

@@ -170,7 +170,9 @@ impl DevCommand {
             result = announced => result,
         };
         // Every node stops, so none has a successor.
-        nodes.iter().for_each(NodeHandle::abort);
+        for node in nodes {
+            node.abort();
+        }
         for node in nodes {
             stop_in_time(node).await;
         }

@@ -119,7 +119,9 @@ impl InitCommand {
             paxos_actors::init_with::<S>(&options, &self.quorums.extended()?)?;
         let created = CreatedFiles::of(&self.dir, &cluster);
         output.result(created.text(), &created)?;
-        tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
+        for line in tolerance(&membership.quorums) {
+            output.message(line);
+        }
         if let Some(warning) = replica_warning(&membership) {
             output.message(warning);
         }

@@ -150,7 +150,10 @@ struct Line<'a> {
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{} {} {}", self.segment, self.offset, self.group, self.record)?;
-        self.commands.iter().try_for_each(|command| write!(f, "; {command}"))
+        for command in &self.commands {
+            write!(f, "; {command}")?;
+        }
+        Ok(())
     }
 }
 

@@ -47,7 +47,9 @@ impl NodeTasks {
     pub(super) async fn failure(&self, nodes: &[NodeHandle]) -> anyhow::Error {
         let mut tasks = JoinSet::new();
         for node in nodes {
-            self.0.iter().for_each(|task| drop(tasks.spawn_local(task(node.clone()))));
+            for task in &self.0 {
+                tasks.spawn_local(task(node.clone()));
+            }
         }
         while let Some(ended) = tasks.join_next().await {
             if let Err(error) = ended.unwrap_or_else(|panic| Err(panic.into())) {

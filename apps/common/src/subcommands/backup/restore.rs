@@ -105,7 +105,9 @@ impl RestoreCommand {
         if let Some(warning) = untested {
             output.message(format_args!("warning: {warning}"));
         }
-        tolerance(&membership.quorums).iter().for_each(|line| output.message(line));
+        for line in tolerance(&membership.quorums) {
+            output.message(line);
+        }
         if membership.lease.is_zero() && options.preset.lease != Some(Duration::ZERO) {
             output.message("leases stay disabled, as in the old cluster; --lease overrides that");
         } else if let Some(warning) = LeaseOption::warning(&options.preset) {

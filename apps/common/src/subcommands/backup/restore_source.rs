@@ -133,7 +133,9 @@ fn salvage(
     let salvaged = node.salvage(last, scratch).map_err(|error| {
         Fault::new(Exit::Disk, format!("cannot restore {}: {error}", path.display()))
     })?;
-    salvaged.damage.iter().for_each(|text| warn(text));
+    for text in &salvaged.damage {
+        warn(text);
+    }
     if let Some(database) = &salvaged.database {
         warn(&format!(
             "the state comes from {}, which is newer than the last export with its log. Changed \

@@ -93,7 +93,9 @@ impl DoctorCommand {
             Answers::default()
         });
         let Answers { by_node, membership, health, versions, round_trip, .. } = &answers;
-        versions.lines().into_iter().for_each(|line| output.message(line));
+        for line in versions.lines() {
+            output.message(line);
+        }
         if round_trip.is_none() && self.common.timeout < ClientConfig::TIMEOUT {
             output.message("warning: no node has answered; distant nodes need a longer --timeout");
         }

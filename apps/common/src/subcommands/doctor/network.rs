@@ -109,7 +109,9 @@ pub(super) fn explain(
 fn resolve(address: &str) -> Vec<SocketAddr> {
     let mut found: Vec<_> = address.to_socket_addrs().into_iter().flatten().collect();
     // Earlier releases report IPv4 addresses as IPv6 ones.
-    found.iter_mut().for_each(|address| address.set_ip(address.ip().to_canonical()));
+    for address in &mut found {
+        address.set_ip(address.ip().to_canonical());
+    }
     found
 }
 

@@ -61,7 +61,9 @@ pub(super) fn run(common: &Common, output: &Output) -> anyhow::Result<Exit> {
         Ok((listed, report.membership.quorums, lease.is_some()))
     })?;
     output.result(listed.table(), &listed)?;
-    tolerance(&quorums).iter().for_each(|line| output.message(line));
+    for line in tolerance(&quorums) {
+        output.message(line);
+    }
     if !listed.confirmed {
         output.message("warning: not confirmed by a quorum: a newer membership may be in effect");
     } else if !knows_lease {

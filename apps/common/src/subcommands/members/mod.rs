@@ -351,8 +351,12 @@ impl Replace {
 
 fn show_change(output: &Output, changed: &Changed, text: &str) -> anyhow::Result<Exit> {
     output.result(text, changed)?;
-    tolerance(&changed.quorums).iter().for_each(|line| output.message(line));
-    changed.warning.iter().for_each(|text| output.message(format_args!("warning: {text}")));
+    for line in tolerance(&changed.quorums) {
+        output.message(line);
+    }
+    if let Some(text) = &changed.warning {
+        output.message(format_args!("warning: {text}"));
+    }
     Ok(Exit::Done)
 }
 

@@ -255,7 +255,10 @@ fn remove_expired(paths: &[PathBuf], output: &Output) -> io::Result<()> {
         }
         output.message(format_args!("deleting files older than --keep: {files}"));
     }
-    paths.iter().try_for_each(|path| remove(path))
+    for path in paths {
+        remove(path)?;
+    }
+    Ok(())
 }
 
 fn remove(path: &Path) -> io::Result<()> {
