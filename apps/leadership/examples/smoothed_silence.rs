@@ -55,7 +55,9 @@ impl Detector for SmoothedSilence {
     }
 
     fn discount_pause(&mut self, late: Duration, now: Time) {
-        self.peers.values_mut().for_each(|peer| peer.heard = peer.heard.after(late).min(now));
+        for peer in self.peers.values_mut() {
+            peer.heard = peer.heard.after(late).min(now);
+        }
     }
 
     fn retain(&mut self, peers: &BTreeSet<NodeId>) {

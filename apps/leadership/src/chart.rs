@@ -54,7 +54,10 @@ pub fn panels<T>(items: &[T], draw: impl Fn(&Area<'_>, &T) -> Drawn) -> anyhow::
     let (width, height) = if columns == 1 { (PANEL.0 * 3 / 2, PANEL.1 * 4 / 3) } else { PANEL };
     svg((width * columns as u32, height * rows as u32), |area| {
         let areas = area.split_evenly((rows, columns));
-        areas.iter().zip(items).try_for_each(|(area, item)| draw(area, item))
+        for (area, item) in areas.iter().zip(items) {
+            draw(area, item)?;
+        }
+        Ok(())
     })
 }
 

@@ -107,9 +107,13 @@ impl Scenario {
             Scenario::VaryingDelay => vary_delay(world, leader, end).await?,
             Scenario::OneWayCut => {
                 let others = world.others(leader);
-                others.iter().for_each(|other| world.cluster.cut(leader, *other));
+                for other in &others {
+                    world.cluster.cut(leader, *other);
+                }
                 world.pass_with_fault(leader, "its messages are lost", end - AFTER_CUT).await?;
-                others.iter().for_each(|other| world.cluster.reconnect(leader, *other));
+                for other in &others {
+                    world.cluster.reconnect(leader, *other);
+                }
             }
             Scenario::SlowFollower => starve_follower(world, leader, end).await?,
             Scenario::ShortPauses => pause_leaders(world, leader, end).await?,
@@ -123,9 +127,13 @@ impl Scenario {
                 let mut lost = world.others(leader);
                 let quorum = world.cluster.nodes().len() / 2 + 1;
                 lost.truncate(lost.len() + 2 - quorum);
-                lost.iter().for_each(|other| world.set_cut(leader, *other, true));
+                for other in &lost {
+                    world.set_cut(leader, *other, true);
+                }
                 world.pass_with_fault(leader, "it reaches no quorum", end - AFTER_CUT).await?;
-                lost.iter().for_each(|other| world.set_cut(leader, *other, false));
+                for other in &lost {
+                    world.set_cut(leader, *other, false);
+                }
             }
         }
         world.pass(end).await

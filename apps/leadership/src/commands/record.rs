@@ -64,7 +64,9 @@ impl RecordTrace {
             .common
             .with_client(async |client| self.record(client, &nodes, &mut recording).await);
         if recording.count == 0 {
-            self.out.iter().for_each(|path| drop(std::fs::remove_file(path)));
+            if let Some(path) = &self.out {
+                std::fs::remove_file(path).ok();
+            }
             done?;
             let text = "no node has reported a heartbeat: start the nodes, or raise --duration";
             return Err(Fault::new(Exit::NoQuorum, text).into());

@@ -32,7 +32,10 @@ impl fmt::Display for ReplayText<'_> {
         write_table(f, self.sweep.curves.iter().map(|curve| &curve.matched))?;
         self.write_advice(f)?;
         writeln!(f, "\nWhat this trace cannot tell:")?;
-        self.limits().iter().try_for_each(|limit| writeln!(f, "- {}", wrapped(limit, "  ")))
+        for limit in &self.limits() {
+            writeln!(f, "- {}", wrapped(limit, "  "))?;
+        }
+        Ok(())
     }
 }
 
@@ -58,7 +61,10 @@ impl ReplayText<'_> {
         }
         let longest = self.trace.silences().max().unwrap_or_default();
         writeln!(f, "longest silence {} ms", rounded(millis(longest)))?;
-        notes.iter().try_for_each(|note| writeln!(f, "{}", wrapped(note, "")))
+        for note in notes {
+            writeln!(f, "{}", wrapped(note, ""))?;
+        }
+        Ok(())
     }
 
     fn write_advice(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

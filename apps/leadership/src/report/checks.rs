@@ -101,7 +101,9 @@ fn first_campaign(followers: u64, seed: u64) -> Duration {
             }
         }
         now = roles.iter().filter_map(Role::next_deadline).min().expect("heartbeats never end");
-        roles.iter_mut().for_each(|role| role.handle(now, Input::Timeout, &mut effects));
+        for role in &mut roles {
+            role.handle(now, Input::Timeout, &mut effects);
+        }
     }
 }
 
