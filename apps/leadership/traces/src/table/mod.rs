@@ -40,7 +40,9 @@ pub(crate) fn parse(
     }
     let mut samples = vec![Sample::default(); header.titles.len()];
     let sampled = records::for_each(text, header, sample::ROWS, |record| {
-        samples.iter_mut().enumerate().for_each(|(place, sample)| sample.add(record.cell(place)));
+        for (place, sample) in samples.iter_mut().enumerate() {
+            sample.add(record.cell(place));
+        }
         Ok(())
     });
     let titles = extra_rows::with_units(&header.titles, &header.units)
@@ -82,7 +84,9 @@ impl<'a> Table<'a> {
     ) -> Result<Self, TraceError> {
         let mut survey = RowSurvey::new(&columns);
         records::for_each(text, header, usize::MAX, |record| survey.add(&columns, record))?;
-        survey.statuses.iter_mut().try_for_each(|status| status.resolve())?;
+        for status in &mut survey.statuses {
+            status.resolve()?;
+        }
         Ok(Table { header, columns, survey })
     }
 

@@ -83,7 +83,9 @@ impl StatusColumn {
     pub(super) fn resolve(&mut self) -> Result<(), TraceError> {
         // Then one of the values is an unknown word for "no".
         if self.meaning == Meaning::Failure && self.values.values().all(Value::is_lost) {
-            self.values.values_mut().for_each(|value| value.fate = None);
+            for value in self.values.values_mut() {
+                value.fate = None;
+            }
         }
         // The loss can be a flag. Rows with 1 % would have the same round trips as the others.
         if self.meaning == Meaning::LossShare
