@@ -138,7 +138,7 @@ impl WatchLock {
         if !hidden.is_empty() {
             output.message(format_args!("showing {} holders{hidden}", lock.holders.len()));
         }
-        lock.holders.iter().try_for_each(|holder| {
+        for holder in &lock.holders {
             let line = Line {
                 event: "granted",
                 session: Some(holder.session),
@@ -146,8 +146,9 @@ impl WatchLock {
                 mode: lock.mode,
                 ..free
             };
-            self.print(output, &line, left)
-        })
+            self.print(output, &line, left)?;
+        }
+        Ok(())
     }
 
     /// Prints a line unless its token is too low, or no more lines are `left` to print.
