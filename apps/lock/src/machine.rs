@@ -236,7 +236,7 @@ impl StateMachine for LockServiceV2 {
                 state.sessions.open(context, expiry, times, client).map(Done::Opened)
             }
             LockCommand::Acquire { session, name, mode, if_held, start } => {
-                state.acquire(context, session, &name, (mode, if_held), start).map(Done::State)
+                state.acquire(context, session, &name, mode, if_held, start).map(Done::State)
             }
             LockCommand::Renew { session } => {
                 state.sessions.renew(expiry, session, context.identity)?;
@@ -376,7 +376,8 @@ impl LockService {
         context: &mut Context<'_>,
         id: LockSession,
         name: &str,
-        (mode, if_held): (LockMode, IfHeld),
+        mode: LockMode,
+        if_held: IfHeld,
         start: Option<StartRequest>,
     ) -> Result<LockState, LockServiceError> {
         if !is_name(name) {

@@ -165,7 +165,7 @@ impl RunOptions {
         }
         let command: Vec<_> = command.iter().map(|word| word.display().to_string()).collect();
         let locks = LockClient::new(self.common.client()?).with_command(&command.join(" "));
-        let exit = self.run_with(&locks, (options, period), control_group, signals, output).await;
+        let exit = self.run_with(&locks, options, period, control_group, signals, output).await;
         // A node would count the connection until its idle timeout.
         locks.client().close().await;
         exit
@@ -174,7 +174,8 @@ impl RunOptions {
     async fn run_with(
         &self,
         locks: &LockClient,
-        (options, period): (AcquireOptions, Option<&PeriodOptions>),
+        options: AcquireOptions,
+        period: Option<&PeriodOptions>,
         control_group: Option<ControlGroup>,
         mut signals: Receiver<Signal>,
         output: &Output,
@@ -196,7 +197,7 @@ impl RunOptions {
             Ok(group) => {
                 let supervision = Supervision::new(&guard, group, treatment, output);
                 let end = supervision.run(&mut signals).await;
-                self.finish(guard, (end, period.is_some()), locks, output).await
+                self.finish(guard, end, period.is_some(), locks, output).await
             }
             Err(error) => {
                 close_briefly(locks, guard).await;
@@ -267,7 +268,8 @@ impl RunOptions {
     async fn finish(
         &self,
         guard: Guard,
-        (end, is_periodic): (io::Result<CommandEnd>, bool),
+        end: io::Result<CommandEnd>,
+        is_periodic: bool,
         locks: &LockClient,
         output: &Output,
     ) -> anyhow::Result<ExitCode> {
