@@ -78,7 +78,7 @@ pub struct Follower {
     /// Receives events once the cursor has caught up.
     watcher: Watcher,
     /// Whether [`FollowerEvent::CaughtUp`] was reported for the current node.
-    marked: bool,
+    reported_caught_up: bool,
     news: VecDeque<RoomUpdate>,
     notes: VecDeque<FollowerEvent>,
 }
@@ -118,7 +118,7 @@ impl Follower {
                 Start::At(id) => Some(Cursor::before(id)),
                 Start::Newest(_) => None,
             },
-            marked: false,
+            reported_caught_up: false,
             news: VecDeque::new(),
             notes: VecDeque::new(),
         })
@@ -215,8 +215,8 @@ impl Follower {
         cursor.read(next, read.answer, &mut self.news).map_err(disorder)?;
         if cursor.is_caught_up() {
             self.watcher = watch(&self.client, &self.room, next);
-            if !self.marked {
-                self.marked = true;
+            if !self.reported_caught_up {
+                self.reported_caught_up = true;
                 self.notes.push_back(FollowerEvent::CaughtUp(newest));
             }
         }
@@ -237,7 +237,7 @@ impl Follower {
         if let Some(cursor) = &mut self.cursor {
             cursor.lag();
         }
-        self.marked = false;
+        self.reported_caught_up = false;
         if self.nodes.len() > 1 {
             self.notes.push_back(FollowerEvent::Moved { from, to, why });
         }
