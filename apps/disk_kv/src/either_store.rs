@@ -48,9 +48,10 @@ impl EitherStore {
         if is_redb && !ReadyStore::is_in(folder) {
             let config = StoreConfig { cache_bytes: config.cache_bytes as usize };
             return Store::open(&config, folder)
-                .map(|(store, mark)| (Self::Redb(store.into()), mark));
+                .map(|(store, position)| (Self::Redb(store.into()), position));
         }
-        ReadyStore::open(config, folder).map(|(store, mark)| (Self::Ready(store.into()), mark))
+        ReadyStore::open(config, folder)
+            .map(|(store, position)| (Self::Ready(store.into()), position))
     }
 }
 
@@ -100,12 +101,12 @@ impl DiskStateMachine for EitherStore {
         command.adds_data()
     }
 
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
-        either!(self, store => store.commit(mark))
+    fn commit(&mut self, position: &[u8]) -> io::Result<()> {
+        either!(self, store => store.commit(position))
     }
 
-    fn commit_unsynced(&mut self, next: Slot, mark: &[u8]) -> io::Result<bool> {
-        either!(self, store => store.commit_unsynced(next, mark))
+    fn commit_unsynced(&mut self, next: Slot, position: &[u8]) -> io::Result<bool> {
+        either!(self, store => store.commit_unsynced(next, position))
     }
 
     fn sync(&mut self, done: SyncCallback) {

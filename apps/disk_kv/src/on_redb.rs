@@ -14,7 +14,7 @@ pub(crate) const FILE: &str = "store.redb";
 
 /// Each value has a checksum, because redb verifies its own only in a scan of the whole file.
 const ENTRIES: TableDefinition<&str, (u32, &[u8])> = TableDefinition::new("entries");
-const MARK: TableDefinition<(), &[u8]> = TableDefinition::new("mark");
+const APPLIED_POSITION: TableDefinition<(), &[u8]> = TableDefinition::new("mark");
 
 type Entries<'a> = Table<'a, &'static str, (u32, &'static [u8])>;
 
@@ -70,11 +70,11 @@ impl DiskStateMachine for Store {
         let database = builder.set_cache_size(config.cache_bytes).create(folder.join(FILE));
         let database = database.map_err(failed)?;
         let open = database.begin_write().map_err(failed)?;
-        let marks = open.open_table(MARK).map_err(failed)?;
-        let mark = marks.get(()).map_err(failed)?.map(|mark| mark.value().to_vec());
-        drop(marks);
+        let table = open.open_table(APPLIED_POSITION).map_err(failed)?;
+        let position = table.get(()).map_err(failed)?.map(|position| position.value().to_vec());
+        drop(table);
         open.open_table(ENTRIES).map_err(failed)?;
-        Ok((Store { open: Some(open), database }, mark))
+        Ok((Store { open: Some(open), database }, position))
     }
 
     fn apply(&mut self, _: &mut Context<'_>, command: StoreCommand) -> io::Result<StoreReply> {
@@ -118,9 +118,9 @@ impl DiskStateMachine for Store {
         Ok(found)
     }
 
-    fn commit(&mut self, mark: &[u8]) -> io::Result<()> {
+    fn commit(&mut self, position: &[u8]) -> io::Result<()> {
         let mut open = self.open.take().ok_or_else(|| failed("a commit has failed"))?;
-        open.open_table(MARK).map_err(failed)?.insert((), mark).map_err(failed)?;
+        open.open_table(APPLIED_POSITION).map_err(failed)?.insert((), position).map_err(failed)?;
         // Otherwise redb would read the whole file after a crash.
         open.set_quick_repair(true);
         open.commit().map_err(failed)?;
