@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use paxos_core::ReadLevel;
+use paxos_actors::client::ReadLevel;
 use paxos_net::client::{Client, ClientError, Read};
 
 use crate::compat::member_lists::{WHOLE_LIST, list_name};

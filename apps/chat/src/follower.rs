@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
-use paxos_core::{Position, ReadLevel, Slot};
+use paxos_actors::client::ReadLevel;
+use paxos_actors::service::Position;
+use paxos_core::Slot;
 use paxos_net::client::{Client, ClientConfig, ClientError, Read, ReadSource, Watched, Watcher};
 use tokio::time::sleep;
 

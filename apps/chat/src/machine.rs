@@ -10,10 +10,10 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::migrated::StoredPart;
-use paxos_core::{
-    Access, AccessContext, Context, FrameworkVersion, NodeId, StateMachine, Time, TopicFilter,
-};
+use paxos_actors::client::TopicFilter;
+use paxos_actors::service::migrated::StoredPart;
+use paxos_core::base::FrameworkVersion;
+use paxos_core::{Access, AccessContext, Context, NodeId, StateMachine, Time};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 

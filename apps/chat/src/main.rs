@@ -6,8 +6,8 @@ mod routes;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use paxos_actors::Preset;
-use paxos_actors::gateway::GatewayOptions;
+use paxos_actors::driver::gateway::GatewayOptions;
+use paxos_actors::node::bootstrap::Preset;
 use paxos_app::Program;
 use paxos_core::service::batch::COMMAND_MAX;
 

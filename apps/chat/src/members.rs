@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use paxos_core::{AccessContext, ClusterId};
-use paxos_net::Identity;
+use paxos_core::AccessContext;
+use paxos_core::base::ids::ClusterId;
+use paxos_net::pki::identity::Identity;
 
 /// Maximum number of members of a room.
 pub const MEMBERS_MAX: usize = 500;

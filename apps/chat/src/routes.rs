@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use actix_web::HttpResponse;
 use actix_web::web::{Path, ServiceConfig, delete, get, post};
+use paxos_actors::client::ReadLevel;
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, ServerEvent, answer, answer_from,
 };
-use paxos_core::ReadLevel;
 use paxos_net::client::{Client, ClientError, Watched, Watcher};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};

@@ -5,11 +5,11 @@ use chat::comparison::{Comparison, Difference};
 use chat::message::ChatMessage;
 use chat::room::{Digest, PAGE_MESSAGES_MAX, Span};
 use clap::Args;
+use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use paxos_app::timestamp::time_of_day;
-use paxos_core::ReadLevel;
 use paxos_net::client::Client;
 use serde::Serialize;
 

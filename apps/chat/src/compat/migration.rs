@@ -1,6 +1,6 @@
 //! The commands and replies of release 24bdc03. Its state has today's encoding.
 
-use paxos_core::migrated::{StoredPart, convert};
+use paxos_actors::service::migrated::{StoredPart, convert};
 use serde::Deserialize;
 
 use crate::machine::{ChatError, Command, MessageIds};

@@ -32,7 +32,7 @@ pub(crate) mod in_cursor {
 }
 
 pub(crate) mod in_follower {
-    use paxos_core::ReadLevel;
+    use paxos_actors::client::ReadLevel;
     use paxos_net::client::{Client, ClientError, Read};
 
     use crate::cursor::Cursor;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{Random, SessionId, Slot, Time};
+use paxos_actors::service::SessionId;
+use paxos_core::base::random::Random;
+use paxos_core::{Slot, Time};
 use paxos_testkit::Local;
 
 use super::*;

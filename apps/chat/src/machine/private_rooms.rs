@@ -1,6 +1,8 @@
 //! Private rooms: the access rule, and the commands that change their members.
 
-use paxos_core::{Access, AccessContext, Context, FrameworkVersion, TopicFilter};
+use paxos_actors::client::TopicFilter;
+use paxos_core::base::FrameworkVersion;
+use paxos_core::{Access, AccessContext, Context};
 
 use super::{
     Chat, ChatCommand, ChatError, MessageIds, NO_MESSAGES, PRIVATE_ROOMS_MAX, Query,
