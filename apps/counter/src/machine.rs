@@ -8,7 +8,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use paxos_core::migrated::StoredPart;
+use paxos_actors::service::migrated::StoredPart;
 use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use clap::Args;
+use paxos_actors::service::SessionId;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
-use paxos_core::SessionId;
 use paxos_net::client::ClientError;
 
 use counter::{CounterCommand, CounterError, CounterService};

@@ -1,6 +1,6 @@
 //! The counter service with short calls.
 
-use paxos_core::migrated::StoredPart;
+use paxos_actors::service::migrated::StoredPart;
 use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 

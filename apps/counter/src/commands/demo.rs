@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use paxos_actors::client::ReadLevel;
 use paxos_app::app::block_on;
 use paxos_app::children::Layout;
 use paxos_app::dash::is_interactive;
@@ -12,7 +13,6 @@ use paxos_app::output::Output;
 use paxos_app::policy::PolicyOptions;
 use paxos_app::signals::unless_stopped;
 use paxos_app::timeline::grouped;
-use paxos_core::ReadLevel;
 use paxos_net::client::{ClientConfig, ClientOf};
 
 use counter::CounterService;

@@ -1,10 +1,10 @@
 //! `get`: reads a counter.
 
 use clap::Args;
+use paxos_actors::client::ReadLevel;
 use paxos_app::exit::Exit;
 use paxos_app::options::{Common, ReadOption, print_read};
 use paxos_app::output::Output;
-use paxos_core::ReadLevel;
 use paxos_net::client::{ClientError, ClientOf, Read};
 
 use counter::{Answer, CounterService, Query};

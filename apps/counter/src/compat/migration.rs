@@ -1,6 +1,6 @@
 //! The commands of release 24bdc03. Its state and its replies have today's encoding.
 
-use paxos_core::migrated::{StoredPart, convert};
+use paxos_actors::service::migrated::{StoredPart, convert};
 use serde::Deserialize;
 
 use crate::machine::Command;

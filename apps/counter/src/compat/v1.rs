@@ -3,8 +3,9 @@
 //! Both have the same encoding, so its clients and nodes work in a cluster of any version.
 
 use load::CountingService;
-use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, ServiceVisitor, StateMachine};
+use paxos_actors::service::migrated::StoredPart;
+use paxos_core::service::state_machine::ServiceVisitor;
+use paxos_core::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Answer, CounterCommand, CounterError, CounterService, Counters, Query};
