@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use paxos_actors::http::HttpError;
+use paxos_actors::service::IdempotencyKey;
 use paxos_app::options::parse_seconds;
-use paxos_core::IdempotencyKey;
 use paxos_net::{Client, ClientError};
 use serde::Deserialize;
 use utoipa::ToSchema;

@@ -272,7 +272,8 @@ impl LockTable {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{SessionId, Slot};
+    use paxos_actors::service::SessionId;
+    use paxos_core::Slot;
 
     use super::*;
 

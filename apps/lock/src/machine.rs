@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, FrameworkVersion, StateMachine, Time};
+use paxos_actors::service::migrated::StoredPart;
+use paxos_core::base::FrameworkVersion;
+use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -8,12 +8,12 @@ use std::env;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use paxos_actors::Preset;
-use paxos_actors::gateway::GatewayOptions;
+use paxos_actors::driver::gateway::GatewayOptions;
+use paxos_actors::election::{ElectionOptions, ElectionPolicy};
 use paxos_actors::log::SnapshotOptions;
+use paxos_actors::node::bootstrap::Preset;
 use paxos_app::Program;
 use paxos_app::output::Output;
-use paxos_core::{ElectionOptions, ElectionPolicy};
 
 use lock::LockServiceV2;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::{Path, ServiceConfig, delete, get, post, put};
 use actix_web::{HttpRequest, HttpResponse};
+use paxos_actors::client::{ReadLevel, TopicFilter};
 use paxos_actors::http::{
     Arguments, HttpCaller, HttpError, ReadParameter, Routes, WithSource, answer, answer_from,
 };
-use paxos_core::{ReadLevel, TopicFilter};
 use paxos_net::ClientError;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, OpenApi, ToSchema};

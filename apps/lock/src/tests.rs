@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxos_core::{Operation, Outcome, Rejection, Replica, SessionId, StateMachine, Time};
+use paxos_actors::service::{Rejection, SessionId};
+use paxos_core::service::batch::Operation;
+use paxos_core::service::replica::Outcome;
+use paxos_core::{Replica, StateMachine, Time};
 use paxos_testkit::Driver;
 
 use crate::machine::{Command, Done, LockServiceV2, Query};

@@ -23,8 +23,10 @@ mod schedule;
 
 use std::time::Duration;
 
-use paxos_actors::clock::Clock;
-use paxos_core::{Position, ReadLevel, Time, TopicFilter};
+use paxos_actors::client::{ReadLevel, TopicFilter};
+use paxos_actors::driver::clock::Clock;
+use paxos_actors::service::Position;
+use paxos_core::Time;
 use paxos_net::client::{Client, ClientError, Read, Watched, Watcher};
 use thiserror::Error;
 use tokio::runtime::Handle;

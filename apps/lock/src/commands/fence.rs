@@ -1,10 +1,10 @@
 //! `fence`: checks whether a fencing token is current.
 
 use clap::{Args, Subcommand};
+use paxos_actors::client::ReadLevel;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_core::ReadLevel;
 use serde::Serialize;
 
 use lock::{LockClient, Token};

@@ -6,10 +6,10 @@ use std::future::pending;
 use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
+use paxos_actors::client::ReadLevel;
 use paxos_app::exit::{Exit, Fault};
 use paxos_app::options::Common;
 use paxos_app::output::Output;
-use paxos_core::ReadLevel;
 use tokio::time::{sleep, timeout};
 
 use lock::locks::is_name;

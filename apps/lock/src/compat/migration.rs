@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos_core::migrated::{StoredPart, convert};
+use paxos_actors::service::migrated::{StoredPart, convert};
 use paxos_core::{Context, Time};
 use serde::{Deserialize, Serialize};
 

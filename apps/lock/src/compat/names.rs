@@ -5,7 +5,8 @@
 #![allow(deprecated, missing_docs, reason = "each old name refers to a documented one")]
 #![allow(non_upper_case_globals, reason = "constants replace renamed variants")]
 
-use paxos_core::{ReadLevel, Time};
+use paxos_actors::client::ReadLevel;
+use paxos_core::Time;
 use paxos_net::{ClientError, Read};
 
 use crate::client::OpenSession;
@@ -105,7 +106,8 @@ impl LockServiceError {
 mod tests {
     use std::time::Duration;
 
-    use paxos_core::{Context, SessionId, Slot, StateMachine};
+    use paxos_actors::service::SessionId;
+    use paxos_core::{Context, Slot, StateMachine};
 
     use super::*;
     use crate::{ClientInfo, Command};

@@ -2,8 +2,9 @@
 //! So [`LockService`] remains that version, and runs its commands as those of [`LockServiceV2`].
 //! Both have the same encoding, so its clients and nodes work in a cluster of any version.
 
-use paxos_core::migrated::StoredPart;
-use paxos_core::{Context, ServiceVisitor, StateMachine, Time};
+use paxos_actors::service::migrated::StoredPart;
+use paxos_core::service::state_machine::ServiceVisitor;
+use paxos_core::{Context, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{AcquireError, LockClient};

@@ -1,6 +1,8 @@
 //! Known faults of other lock services, see `tests/docs/faults.md`.
 
-use paxos_core::{NodeId, Origin, Value};
+use paxos_core::NodeId;
+use paxos_core::base::ids::Origin;
+use paxos_core::protocol::value::Value;
 
 use super::*;
 
@@ -138,7 +140,7 @@ fn f6_tokens_rise_across_snapshots_leaders_and_memberships() {
 fn change_membership(scenario: &mut Scenario) {
     let configurations = scenario.driver.replica.configurations();
     let (base, newest) = configurations.newest();
-    let change = Box::new(paxos_core::Reconfigure {
+    let change = Box::new(paxos_core::cluster::membership::Reconfigure {
         base: *base,
         membership: newest.clone(),
         origin: Origin { node: NodeId(1), incarnation: 1, number: 0 },

@@ -1,6 +1,8 @@
 //! Sessions expire although the leader keeps changing, and never too early.
 
-use paxos_core::{Context, FrameworkVersion, Random, Slot};
+use paxos_core::base::FrameworkVersion;
+use paxos_core::base::random::Random;
+use paxos_core::{Context, Slot};
 
 use super::*;
 use crate::{LockCommand, LockService};

@@ -1,7 +1,7 @@
 //! HTTP requests in a cluster that still has nodes of release 056cc99.
 
 use actix_web::HttpRequest;
-use paxos_core::Rejection;
+use paxos_actors::service::Rejection;
 use paxos_net::ClientError;
 
 /// Whether the replies to a request may be stored ones, which prove nothing about the present.
