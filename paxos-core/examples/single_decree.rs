@@ -57,7 +57,8 @@ impl Story {
     /// Delivers the oldest message from a proposer to an acceptor, and then the answer.
     fn exchange(&mut self, proposer: NodeId, acceptor: NodeId) {
         for link in [(proposer, acceptor), (acceptor, proposer)] {
-            let place = self.in_flight.iter().position(|it| (it.from, it.to) == link);
+            let place =
+                self.in_flight.iter().position(|envelope| (envelope.from, envelope.to) == link);
             let envelope = self.in_flight.remove(place.expect("a message waits on this link"));
             self.draw(&envelope);
             self.handle(envelope);
@@ -76,7 +77,9 @@ impl Story {
             match effect {
                 Effect::Send(envelope) => self.send(envelope),
                 // A real acceptor syncs the records first.
-                Effect::Persist(persist) => persist.then.into_iter().for_each(|it| self.send(it)),
+                Effect::Persist(persist) => {
+                    persist.then.into_iter().for_each(|envelope| self.send(envelope))
+                }
                 Effect::Apply { value, .. } => {
                     self.say(&format!("{to} learns that {value} is chosen."))
                 }

@@ -32,7 +32,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 
 /// Whether a comma, as in `3,600s`, can be a decimal mark or a separator of thousands.
 fn may_have_thousands(text: &str) -> bool {
-    let mut numbers = text.split(|it: char| !it.is_ascii_digit() && it != ',');
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit() && character != ',');
     numbers.any(|number| {
         number.split_once(',').is_some_and(|(high, low)| {
             (1..=3).contains(&high.len()) && !high.starts_with('0') && low.len() == 3

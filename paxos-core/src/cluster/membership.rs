@@ -341,7 +341,8 @@ impl Membership {
 
     /// Checks that `base` may be changed into this membership.
     fn check_change_from(&self, base: &Membership) -> Result<(), ChangeError> {
-        let fixed_settings = |it: &Membership| (it.alpha, it.lease, it.drift_ppm);
+        let fixed_settings =
+            |membership: &Membership| (membership.alpha, membership.lease, membership.drift_ppm);
         if fixed_settings(self) != fixed_settings(base)
             || self.service != base.service
             || self.service_version < base.service_version

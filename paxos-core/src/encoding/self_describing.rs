@@ -65,7 +65,8 @@ pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(
 /// Within `tag`, `untagged` and `flatten`, serde drops unknown fields without a report. That shows
 /// only if the decoded value is encoded `again`: it then has less content than `stored`.
 pub(crate) fn check_nothing_dropped<T>(stored: &[u8], again: &[u8]) -> Result<(), EncodingError> {
-    let content = |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|it| it.1.content);
+    let content =
+        |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|(_, survey)| survey.content);
     if stored.len() != again.len() && content(again)? < content(stored)? {
         return Err(unknown::<T>(None));
     }

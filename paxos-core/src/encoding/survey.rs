@@ -296,8 +296,8 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
 
     /// serde has no sets, so only the name of the type shows that its order has no meaning.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Result<(), Stop> {
-        let is_set =
-            HASHES && type_name::<I>().split('<').next().is_some_and(|it| it.ends_with("HashSet"));
+        let is_set = HASHES
+            && type_name::<I>().split('<').next().is_some_and(|name| name.ends_with("HashSet"));
         let mut elements = elements.into_iter();
         let (least, most) = elements.size_hint();
         let mut collection = self.serialize_seq(most.filter(|most| *most == least))?;

@@ -34,7 +34,8 @@ impl Value {
             Value::Commands(batch) => batch.bytes.len(),
             Value::Reconfigure(change) => {
                 let members = change.membership.members.values();
-                40 + change.by.len() + members.map(|it| it.address.len() + 32).sum::<usize>()
+                40 + change.by.len()
+                    + members.map(|member| member.address.len() + 32).sum::<usize>()
             }
         }
     }

@@ -281,7 +281,8 @@ impl SnapshotSync {
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
         let Some(newest) = self.newest() else { return };
-        let files = self.exports.iter().chain(&self.stored).filter(|it| !it.is_unexported());
+        let files =
+            self.exports.iter().chain(&self.stored).filter(|manifest| !manifest.is_unexported());
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
         // Two nodes export different slots, so the peer should look for the one that it began with.
         let may_begin_again = offset == 0 || !self.exports_on_demand;
@@ -304,8 +305,9 @@ impl SnapshotSync {
 
     /// A peer has no file for the requested offset.
     fn on_unexported(&mut self, now: Time, from: NodeId, offset: u64) {
-        let is_asked =
-            |it: &&mut Fetching| it.peer == from && it.is_requested && it.offset == offset;
+        let is_asked = |fetching: &&mut Fetching| {
+            fetching.peer == from && fetching.is_requested && fetching.offset == offset
+        };
         let Some(fetching) = self.fetching.as_mut().filter(is_asked) else { return };
         fetching.progressed_at = now;
         if offset > 0 {

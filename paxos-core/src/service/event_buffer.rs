@@ -183,7 +183,8 @@ impl EventBuffer {
         let events = if events.iter().all(|event| size(event) <= small_max) {
             SlotEvents::new(slot, events)
         } else {
-            let events: Vec<_> = events.iter().map(|it| self.without_large_content(it)).collect();
+            let events: Vec<_> =
+                events.iter().map(|event| self.without_large_content(event)).collect();
             SlotEvents::new(slot, &events)
         };
         self.count += events.count;
@@ -272,7 +273,9 @@ impl EventBuffer {
         let matching = self
             .events_from(after.slot)
             .skip_while(|(place, _)| place.position <= after)
-            .map(|(_, event)| filters.iter().any(|it| it.matches(event.topic)).then_some(event))
+            .map(|(_, event)| {
+                filters.iter().any(|filter| filter.matches(event.topic)).then_some(event)
+            })
             .take_while(|event| continues(event.is_some()))
             .flatten();
         self.page_of(matching, after, max, is_hidden)
@@ -442,7 +445,8 @@ mod tests {
         add_after_small(&mut buffer, &"b".repeat(20_000_000), &Bytes::new());
         assert_eq!(found(page_from(&buffer, "a", 1)).0, [(1, 1), (2, 1)]);
         let Page::Events { events, .. } = page_from(&buffer, "b", 1) else { panic!() };
-        let reasons: Vec<_> = events.iter().filter_map(|it| marks::failure_in(&it.bytes)).collect();
+        let reasons: Vec<_> =
+            events.iter().filter_map(|event| marks::failure_in(&event.bytes)).collect();
         let size = "its size of 33554433 bytes exceeds the limit of 33554432 bytes";
         let topic = "its topic of 20000000 bytes exceeds the limit of 524288 bytes";
         assert_eq!(reasons, [size, topic]);

@@ -109,7 +109,8 @@ impl KeyedReplies {
     /// Returns whether a reply has expired.
     pub(crate) fn expire_after(&mut self, lifetime: Duration, now: Time) -> bool {
         let before = self.first;
-        while let Some(oldest) = self.replies.pop_front_if(|it| it.at.after(lifetime) <= now) {
+        while let Some(oldest) = self.replies.pop_front_if(|reply| reply.at.after(lifetime) <= now)
+        {
             self.bytes -= oldest.size();
             self.numbers.remove(&oldest.key);
             self.first += 1;

@@ -31,7 +31,9 @@ impl LargeEvents {
 
     /// Removes the events of the slots below `begin`.
     pub(super) fn trim(&mut self, begin: Slot) {
-        while let Some(oldest) = self.contents.first_entry().filter(|it| it.key().slot < begin) {
+        while let Some(oldest) =
+            self.contents.first_entry().filter(|entry| entry.key().slot < begin)
+        {
             self.bytes -= oldest.remove().len();
         }
         while self.dropped.first().is_some_and(|oldest| oldest.slot < begin) {

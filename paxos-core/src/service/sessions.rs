@@ -468,7 +468,8 @@ mod tests {
     #[test]
     fn the_identity_with_the_most_sessions_makes_room_for_others() {
         let mut sessions = Sessions::default();
-        let others: Vec<_> = ["client/bob", "client/cleo"].map(|it| sessions.open(NOW, it)).into();
+        let others: Vec<_> =
+            ["client/bob", "client/cleo"].map(|owner| sessions.open(NOW, owner)).into();
         let greedy: Vec<_> = (0..6).map(|_| sessions.open(NOW, ADA)).collect();
         run(&mut sessions, greedy[0], 1, b"a");
         assert_eq!(sessions.make_room(8), [greedy[1]], "the longest unused one");

@@ -153,7 +153,8 @@ impl SnapshotSchedule {
     /// state, the followers take turns, and all of them do it for an irregular snapshot. No command
     /// waits for a follower.
     pub fn encodes_live_state(&self, turn: Option<Turn>) -> bool {
-        let has_turn = |turn: Turn| self.round.is_none_or(|it| it % turn.followers == turn.place);
+        let has_turn =
+            |turn: Turn| self.round.is_none_or(|round| round % turn.followers == turn.place);
         self.has_small_state() || turn.is_some_and(has_turn)
     }
 

@@ -105,7 +105,7 @@ impl DivergenceCheck {
         // The peer may have returned with a corrected program.
         self.found.retain(|(node, _), (run, _)| *node != peer || *run >= theirs.incarnation);
         let log: Vec<_> =
-            theirs.log.iter().filter_map(|it| Some((self.at(it.next)?, *it))).collect();
+            theirs.log.iter().filter_map(|point| Some((self.at(point.next)?, *point))).collect();
         let mut differences = vec![(DivergedPart::Values, values_differ(&log))];
         // Other values explain all other differences.
         if differences[0].1.is_none() && theirs.family == self.own.family {

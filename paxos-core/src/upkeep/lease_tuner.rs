@@ -80,8 +80,11 @@ impl LeaseTuner {
         if !(grows || (shrinks && may_shrink)) {
             return None;
         }
-        let mut trend =
-            previous.filter(|it| it.grows == grows).unwrap_or(Trend { since: now, grows, length });
+        let mut trend = previous.filter(|trend| trend.grows == grows).unwrap_or(Trend {
+            since: now,
+            grows,
+            length,
+        });
         trend.length = if grows { trend.length.min(length) } else { trend.length.max(length) };
         if now.since(trend.since) < if grows { GROW_AFTER } else { SHRINK_AFTER } {
             self.trend = Some(trend);

@@ -133,7 +133,7 @@ impl Upgrader {
         // A new or migrated cluster requires a version before its log has switched to it. That
         // switch needs no round, and precedes the first command.
         let offer = self.leading.and_then(|_| self.common_offer(known));
-        let version = offer.map_or(self.required, |it| it.max(self.required));
+        let version = offer.map_or(self.required, |offer| offer.max(self.required));
         if version <= self.applied {
             return None;
         }

@@ -74,7 +74,9 @@ impl<'de> Visitor<'de> for PairVisitor {
         let pair = match parts.next_element::<Slot>()? {
             None => return Err(A::Error::invalid_length(0, &self)),
             Some(LIVES) => parts.next_element()?.map(Pair::Lives),
-            Some(from) => parts.next_element()?.map(|it| Pair::Membership(from, it)),
+            Some(from) => {
+                parts.next_element()?.map(|membership| Pair::Membership(from, membership))
+            }
         };
         pair.ok_or_else(|| A::Error::invalid_length(1, &self))
     }

@@ -32,7 +32,7 @@ impl Election {
     /// A far link would add its jitter to the heartbeats of this node.
     pub(super) fn join_beat(&mut self, now: Time, leader: NodeId, out: &mut Vec<Effect>) {
         let is_near = self.measured.links().get(&leader).is_some_and(|link| !link.is_far());
-        if let Some(beat) = self.beat.as_mut().filter(|it| is_near && it.answers_from <= now) {
+        if let Some(beat) = self.beat.as_mut().filter(|beat| is_near && beat.answers_from <= now) {
             beat.answers_from = now.after(self.options.heartbeat_interval / 2);
             self.send_heartbeats(now, out);
             self.heartbeat_at = now.after(self.late_after());
@@ -46,7 +46,9 @@ impl Election {
             punctual.retain(|peer| self.peers.last_heartbeat(*peer).is_some_and(is_recent));
             // Out of step, the next beat would notice a missing heartbeat of the leader too late.
             let is_in_step = self.heartbeat_at == self.now.after(self.late_after());
-            punctual.retain(|peer| is_in_step || self.leader.is_some_and(|it| it.node != *peer));
+            punctual.retain(|peer| {
+                is_in_step || self.leader.is_some_and(|leader| leader.node != *peer)
+            });
             ExtendedEffect::Beat { punctual }
         })
     }

@@ -508,7 +508,9 @@ impl Election {
             LocalMessage::Resigned { ballot, reason } => self.on_resigned(now, ballot, reason, out),
             LocalMessage::Transfer { to } => self.on_transfer(now, to, out),
             LocalMessage::ProposalsChosen { ballot, next } => {
-                if let Some(transfer) = self.transfer.as_mut().filter(|it| it.ballot == ballot) {
+                if let Some(transfer) =
+                    self.transfer.as_mut().filter(|transfer| transfer.ballot == ballot)
+                {
                     transfer.proposals_chosen(next);
                     self.send_heartbeats(now, out);
                 }

@@ -294,13 +294,15 @@ impl PeerTable {
             _ => self.next,
         };
         let counted = |node| node == self.me || (self.can_node_lead(node) && counts(node));
-        let candidates = members.iter().filter(|(node, it)| it.role.leads() && counted(**node));
-        let candidates: Vec<_> = candidates.map(|(node, it)| (*node, it.role.accepts())).collect();
+        let candidates =
+            members.iter().filter(|(node, member)| member.role.leads() && counted(**node));
+        let candidates: Vec<_> =
+            candidates.map(|(node, member)| (*node, member.role.accepts())).collect();
         let newest = candidates.iter().map(|(node, _)| known(*node)).max().unwrap_or(self.next);
         let key = |(node, is_acceptor): (NodeId, bool)| {
             (known(node).plus(MAX_LAG) < newest, Reverse(priority(node)), !is_acceptor, node)
         };
-        let is_acceptor = members.get(&self.me).is_some_and(|it| it.role.accepts());
+        let is_acceptor = members.get(&self.me).is_some_and(|member| member.role.accepts());
         let mine = key((self.me, is_acceptor));
         candidates.into_iter().filter(|other| key(*other) < mine).count() as u32
     }

@@ -80,7 +80,8 @@ impl Placement {
     ) {
         let Some(preferred) = self.nodes.get_mut(&from) else { return };
         let incarnation = heartbeat.incarnation;
-        let continues = |it: &Steady| it.incarnation == incarnation && now <= it.goal.due;
+        let continues =
+            |steady: &Steady| steady.incarnation == incarnation && now <= steady.goal.due;
         let mut steady =
             preferred.steady.filter(continues).unwrap_or(Steady { since: now, incarnation, goal });
         if heartbeat.next >= steady.goal.next {
@@ -104,9 +105,11 @@ impl Placement {
         let (node, preferred) = self
             .nodes
             .iter_mut()
-            .filter(|(_, it)| it.priority > mine && is_due(it, now.after(PROBATION / 2)))
-            .max_by_key(|(_, it)| (it.priority, is_due(it, now)))
-            .filter(|(_, it)| is_due(it, now))?;
+            .filter(|(_, steady)| {
+                steady.priority > mine && is_due(steady, now.after(PROBATION / 2))
+            })
+            .max_by_key(|(_, steady)| (steady.priority, is_due(steady, now)))
+            .filter(|(_, steady)| is_due(steady, now))?;
         preferred.hand_backs = preferred.recent_hand_backs(now) + 1;
         preferred.last_hand_back = now;
         preferred.steady = None;

@@ -27,7 +27,8 @@ pub(super) struct ProposerTimers {
 impl Proposer {
     pub(super) fn on_measured(&mut self, measured: &Measurements) {
         let governing = self.configurations.from(self.next);
-        let slowest = measured.slowest(governing.flat_map(|it| it.quorums.acceptors()));
+        let slowest =
+            measured.slowest(governing.flat_map(|membership| membership.quorums.acceptors()));
         let quorum = measured.to_quorum(self.me, &self.configurations.at(self.next).quorums);
         self.timers = ProposerTimers {
             timeout: slowest.timeout(),
@@ -44,17 +45,25 @@ impl Proposer {
         let lease = lease::held_duration(self.lease, self.configurations.at(self.next));
         let lease_lasts = lease.is_zero() || wait + self.timers.timeout.max(lease / 3) <= lease;
         let may_share = lease_lasts && self.timers.read_spacing.is_none();
-        let Some(leadership) = self.leadership.as_mut().filter(|it| it.elected) else { return };
+        let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.elected)
+        else {
+            return;
+        };
         // A transfer sends many more heartbeats, and load can delay a round.
         if !may_share || now < leadership.paused_until || !leadership.in_flight.is_empty() {
             return;
         }
         leadership.rounds.due = now;
         self.on_time(now, out);
-        let Some(leadership) = self.leadership.as_mut().filter(|it| it.elected) else { return };
+        let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.elected)
+        else {
+            return;
+        };
         leadership.rounds.due = now.after(wait);
-        let mut acceptors =
-            self.configurations.from(self.next).flat_map(|it| it.quorums.acceptors());
+        let mut acceptors = self
+            .configurations
+            .from(self.next)
+            .flat_map(|membership| membership.quorums.acceptors());
         if acceptors.all(|acceptor| leadership.next_page(acceptor).is_none()) {
             leadership.prepare_at = leadership.prepare_at.max(leadership.rounds.due);
         }

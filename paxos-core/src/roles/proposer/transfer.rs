@@ -23,7 +23,10 @@ impl Proposer {
             .leadership
             .as_mut()
             .filter(|leadership| leadership.elected && leadership.ballot == ballot);
-        let Some(leadership) = leadership.filter(|it| it.paused_until <= until) else { return };
+        let Some(leadership) = leadership.filter(|leadership| leadership.paused_until <= until)
+        else {
+            return;
+        };
         (leadership.paused_until, leadership.reported_all_chosen) = (until, false);
         for waiting in std::mem::take(&mut self.queue) {
             self.refuse(&waiting, Refusal::NotLeader, out);

@@ -59,7 +59,9 @@ impl KeyTable {
         let range = index_entry(fingerprint, 0)..=index_entry(fingerprint, u32::MAX);
         let mut candidates = self.index.range(range).map(|entry| self.queue.at(*entry as u32));
         let own_bytes = owner.map_or(0, |owner| self.owners[owner].bytes);
-        match candidates.find(|it| it.fingerprint == fingerprint && Some(&it.owner) == owner) {
+        match candidates
+            .find(|entry| entry.fingerprint == fingerprint && Some(&entry.owner) == owner)
+        {
             Some(known) if known.request != request_check(key) => Err(Rejection::KeyReused),
             Some(known) => Ok(Some(Bytes::copy_from_slice(known.reply))),
             // To delete a reply early could run its command twice.
@@ -159,7 +161,8 @@ impl KeyTable {
         })?;
         // In place. The stable sort of `BTreeSet::from_iter` then has nothing to do.
         entries.sort_unstable();
-        let numbers = owners.iter().map(|(number, it)| (it.identity.clone(), *number)).collect();
+        let numbers =
+            owners.iter().map(|(number, owner)| (owner.identity.clone(), *number)).collect();
         let bytes = owners.values().map(|owner| owner.bytes).sum();
         Some(KeyTable {
             limits,

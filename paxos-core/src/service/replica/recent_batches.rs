@@ -40,13 +40,15 @@ impl RecentBatches {
         let is_recent = |earlier: Slot| earlier.plus(alpha) > slot;
         self.batches.retain(|earlier| is_recent(earlier.slot) && earlier.by != batch.by);
         self.batches.push(RecentBatch { slot, by: batch.by, stamp: batch.stamp });
-        self.expiry = has_expired.then_some(slot).or(self.expiry.filter(|it| is_recent(*it)));
+        self.expiry =
+            has_expired.then_some(slot).or(self.expiry.filter(|expiry| is_recent(*expiry)));
     }
 
     /// Whether a key may have expired since the last batch was proposed: one has expired recently,
     /// and a batch with a higher ballot or a later stamp has overtaken this one.
     pub(super) fn may_have_lost_keys(&self) -> bool {
         let Some((last, earlier)) = self.batches.split_last() else { return false };
-        self.expiry.is_some() && earlier.iter().any(|it| it.by > last.by || it.stamp > last.stamp)
+        self.expiry.is_some()
+            && earlier.iter().any(|batch| batch.by > last.by || batch.stamp > last.stamp)
     }
 }

@@ -130,7 +130,7 @@ fn keys_from_before_and_after_the_switch_run_once_for_the_lifetime_that_is_set()
     };
     let add_once = |at, keys: &[&str]| {
         let key = |key: &&str| IdempotencyKey::new(key, b"add 1");
-        let operation = |it| Operation::RunOnce { key: key(it), command: encode(&1u64) };
+        let operation = |name| Operation::RunOnce { key: key(name), command: encode(&1u64) };
         batch(at, keys.iter().map(operation).collect())
     };
     let lifetime = 2 * KEY_LIFETIME;

@@ -22,7 +22,8 @@ impl<S: StateMachine> Replica<S> {
         };
         let bytes = self.encoded_machine();
         // The service may call postcard itself.
-        let is_postcard = || compact::encode_checked(&self.machine).is_ok_and(|it| it == bytes);
+        let is_postcard =
+            || compact::encode_checked(&self.machine).is_ok_and(|encoded| encoded == bytes);
         match marks::failure_in(&bytes) {
             Some(reason) => Err(RestoreError(reason.to_owned())),
             None if Encoding::of(&bytes).is_compact() && is_postcard() => {
@@ -66,7 +67,7 @@ impl<S: StateMachine> Replica<S> {
         StateDigest {
             next: self.next,
             bytes,
-            content: survey.and_then(Result::ok).map(|it| it.hash),
+            content: survey.and_then(Result::ok).map(|survey| survey.hash),
         }
     }
 
