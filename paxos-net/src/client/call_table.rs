@@ -200,7 +200,8 @@ impl CallTable {
         waiting.closed = Some(reason);
         waiting.unanswered.clear();
         waiting.extended.clear();
-        let wakers: Vec<_> = waiting.calls.iter_mut().filter_map(|it| it.1.waker.take()).collect();
+        let wakers: Vec<_> =
+            waiting.calls.iter_mut().filter_map(|(_, call)| call.waker.take()).collect();
         wake(waiting, wakers);
     }
 
@@ -258,7 +259,9 @@ impl SentCall {
 
     /// Takes the response if it has arrived and matches.
     pub(crate) fn take_if(&mut self, matches: fn(&Response) -> bool) -> Option<ClientResponse> {
-        self.table.waiting.lock().calls[self.key].response.take_if(|it| matches(&it.response))
+        self.table.waiting.lock().calls[self.key]
+            .response
+            .take_if(|received| matches(&received.response))
     }
 
     fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {

@@ -139,7 +139,8 @@ impl Client {
 
     /// The outcome of a command or the answer to a query, if it has arrived.
     fn take_success(&self, call: &Call, attempt: &mut Attempt) -> Option<Response> {
-        let is_success = |it: &Response| matches!(it, Response::Done(_) | Response::Answer { .. });
+        let is_success =
+            |response: &Response| matches!(response, Response::Done(_) | Response::Answer { .. });
         let answer = attempt.sent.take_if(is_success)?;
         self.inner.nodes.set_leader(answer.leader);
         if matches!(call, Call::Operate(_)) {

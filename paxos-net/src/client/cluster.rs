@@ -222,7 +222,8 @@ impl Client {
         let mut addresses = self.inner.nodes.addresses();
         let mut answers = self.answers_of(addresses.keys().copied().collect()).await;
         if let Some(MembersReport { from, membership, .. }) = newest_members(&answers) {
-            let members = membership.members.iter().map(|(node, it)| (*node, it.address.clone()));
+            let members =
+                membership.members.iter().map(|(node, member)| (*node, member.address.clone()));
             let mut members: BTreeMap<_, _> = members.collect();
             if members.keys().any(|node| !addresses.contains_key(node)) {
                 self.inner.nodes.add_addresses(*from, &members);

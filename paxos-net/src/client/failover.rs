@@ -40,7 +40,8 @@ impl Failover {
                 }
             }
         }
-        let mut all: Vec<_> = best.into_values().map(|(_, it)| it.with_text()).collect();
+        let mut all: Vec<_> =
+            best.into_values().map(|(_, failover)| failover.with_text()).collect();
         all.sort_by_key(|failover| failover.at_ms);
         all
     }

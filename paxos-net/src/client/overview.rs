@@ -47,17 +47,19 @@ impl Overview {
                 .get(&node.node)
                 .into_iter()
                 .chain(details.values())
-                .find_map(|it| it.network.as_ref())
+                .find_map(|details| details.network.as_ref())
         };
         let suspects = status.nodes.iter().map(|node| {
             let level = network(node).map_or(1000, |network| suspected_from(network));
-            let suspected = node.suspicion.iter().filter(|(_, it)| **it >= level);
+            let suspected = node.suspicion.iter().filter(|(_, suspicion)| **suspicion >= level);
             (node.node, suspected.map(|(NodeId(peer), _)| *peer).collect())
         });
         Overview {
             headline: headline(status, rate),
             commands_per_second: rate.map(|rate| rate.per_second),
-            latency_us: rate.and_then(|rate| rate.latency).map(|it| it.as_micros() as u64),
+            latency_us: rate
+                .and_then(|rate| rate.latency)
+                .map(|latency| latency.as_micros() as u64),
             suspects: suspects.collect(),
             failovers,
             observation,
@@ -85,7 +87,7 @@ fn headline(status: &ClusterStatus, rate: Option<CommandRate>) -> String {
     let mut text = format!("{health}, node {} leads", leader.node);
     text.extend(rate.map(|rate| format!(", {} commands/s", rate.per_second)));
     let latency = rate.filter(|rate| rate.per_second > 0).and_then(|rate| rate.latency);
-    text.extend(latency.map(|it| format!(", latency {:.1} ms", it.as_secs_f64() * 1e3)));
+    text.extend(latency.map(|latency| format!(", latency {:.1} ms", latency.as_secs_f64() * 1e3)));
     text
 }
 

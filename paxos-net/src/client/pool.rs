@@ -106,7 +106,8 @@ impl Pool {
     pub(super) fn current_wire(&mut self, is_pinned: bool) -> Option<Arc<Wire>> {
         let node = self.current?;
         let contact = self.contacts.get(&node)?;
-        let is_best = contact.avoided_until.is_none() && self.leader.is_none_or(|it| it == node);
+        let is_best =
+            contact.avoided_until.is_none() && self.leader.is_none_or(|leader| leader == node);
         let wire = contact.wires.get(self.calls % self.connections)?;
         ((is_best || is_pinned) && wire.is_responsive()).then(|| {
             // The turn of a missing connection ends only in `choose`, which dials it.
@@ -170,12 +171,16 @@ impl Pool {
         nodes.sort_by_cached_key(|node| self.rank(*node));
         match nodes.iter().find(|node| self.ready(**node).is_some()) {
             Some(standby) => {
-                for (node, contact) in self.contacts.iter_mut().filter(|it| *it.0 != current) {
+                for (node, contact) in
+                    self.contacts.iter_mut().filter(|(node, _)| **node != current)
+                {
                     contact.wires.truncate(usize::from(node == standby));
                 }
             }
             None => {
-                nodes.sort_by_key(|node| self.contacts[node].failure.as_ref().map(|it| it.at));
+                nodes.sort_by_key(|node| {
+                    self.contacts[node].failure.as_ref().map(|failure| failure.at)
+                });
                 self.dial_in_turn(&nodes, &dial);
             }
         }
@@ -192,7 +197,8 @@ impl Pool {
                 contact.wires.push(Arc::new(wire));
             }
             Err(error) => {
-                let delay = earlier.map_or(REDIAL_DELAY, |it| (2 * it.delay).min(REDIAL_DELAY_MAX));
+                let delay = earlier
+                    .map_or(REDIAL_DELAY, |failure| (2 * failure.delay).min(REDIAL_DELAY_MAX));
                 let at = Instant::now();
                 let redial_at = at + delay / 2 + delay / 2000 * (random % 1000);
                 contact.failure = Some(DialFailure { error, at, delay, redial_at });
@@ -291,8 +297,9 @@ impl Pool {
     /// Until when it pays to wait for one of the `better` nodes instead of using `wire`.
     fn end_of_wait(&self, better: &[NodeId], wire: &Wire, round_trip: Duration) -> Option<Instant> {
         let contacts = better.iter().map(|node| &self.contacts[node]);
-        let promising = contacts.filter(|it| it.failure.is_none() && it.avoided_until.is_none());
-        let began = promising.filter_map(|it| Some(it.dial.as_ref()?.began)).max()?;
+        let promising =
+            contacts.filter(|contact| contact.failure.is_none() && contact.avoided_until.is_none());
+        let began = promising.filter_map(|contact| Some(contact.dial.as_ref()?.began)).max()?;
         if self.is_new() {
             return Some(wire.opened() + LEADER_WAIT.max(wire.round_trip()));
         }

@@ -89,7 +89,8 @@ impl<C: ReplicatedSetting> SettingCall<'_, C> {
         }
         while Instant::now() < deadline {
             let status = status_at::<C>(&wire, next, deadline).await?;
-            match status.filter(|it| self.change.is_none_or(|change| change.is_applied(it))) {
+            match status.filter(|status| self.change.is_none_or(|change| change.is_applied(status)))
+            {
                 Some(status) => return Ok(status),
                 None => sleep(RETRY_DELAY).await,
             }

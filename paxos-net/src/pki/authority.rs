@@ -236,8 +236,9 @@ impl Authority {
         let name = |certificate: &[u8], of: fn(&X509Certificate<'_>) -> Vec<u8>| {
             X509Certificate::from_der(certificate).map(|(_, parsed)| of(&parsed)).ok()
         };
-        let subject = name(&self.signers[0].certificate, |it| it.subject().as_raw().to_vec());
-        name(&credentials.chain()[0], |it| it.issuer().as_raw().to_vec()) == subject
+        let subject =
+            name(&self.signers[0].certificate, |parsed| parsed.subject().as_raw().to_vec());
+        name(&credentials.chain()[0], |parsed| parsed.issuer().as_raw().to_vec()) == subject
     }
 
     /// Revokes a certificate. Nodes refuse it once they have the new file, and close its

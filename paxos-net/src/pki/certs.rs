@@ -92,7 +92,7 @@ pub fn serials(folder: &Path) -> Result<Vec<Serial>, CertsError> {
     let paths = [CERTIFICATE_FILE, EARLIER_FILE].map(|name| folder.join(name));
     for path in paths.iter().filter(|path| path.exists()) {
         let certificates = credentials::certificates(&read(path)?, path)?;
-        serials.extend(certificates.iter().map(|it| credentials::serial(it)));
+        serials.extend(certificates.iter().map(|certificate| credentials::serial(certificate)));
     }
     Ok(serials)
 }

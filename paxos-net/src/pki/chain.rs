@@ -66,9 +66,9 @@ impl Certificate {
         intermediates: &'a [Certificate],
         trusted: &'a [Certificate],
     ) -> &'a Certificate {
-        let intermediates = intermediates.iter().map(|it| (false, it));
+        let intermediates = intermediates.iter().map(|certificate| (false, certificate));
         let authorities: Vec<_> =
-            intermediates.chain(trusted.iter().map(|it| (true, it))).collect();
+            intermediates.chain(trusted.iter().map(|certificate| (true, certificate))).collect();
         self.best_path(&authorities).1
     }
 
@@ -76,7 +76,7 @@ impl Certificate {
     /// authority comes with whether it is trusted.
     fn best_path<'a>(&'a self, authorities: &[(bool, &'a Certificate)]) -> (bool, &'a Certificate) {
         let (issuers, others): (Vec<_>, Vec<_>) =
-            authorities.iter().copied().partition(|(_, it)| self.is_issued_by(it));
+            authorities.iter().copied().partition(|(_, authority)| self.is_issued_by(authority));
         let paths = issuers.into_iter().map(|(is_trusted, issuer)| {
             let above = if issuer.is_root() { &[][..] } else { &others[..] };
             let (has_trusted, first) = issuer.best_path(above);

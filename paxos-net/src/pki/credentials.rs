@@ -329,7 +329,7 @@ impl Credentials {
 
 /// The serial number of a certificate; empty if it cannot be parsed.
 pub(crate) fn serial(certificate: &[u8]) -> Serial {
-    Certificate::parse(certificate).map(|it| Serial(it.serial)).unwrap_or_default()
+    Certificate::parse(certificate).map(|parsed| Serial(parsed.serial)).unwrap_or_default()
 }
 
 /// The serial numbers in a revocation list.
@@ -398,7 +398,9 @@ mod tests {
         let ada = Identity::client(CLUSTER, "ada").unwrap();
         let (client, ca) = (folder_of(&ada), tempfile::tempdir().unwrap());
         Authority::create(CLUSTER).unwrap().save(ca.path()).unwrap();
-        for file in [&client, &ca].into_iter().flat_map(|it| fs::read_dir(it.path()).unwrap()) {
+        for file in
+            [&client, &ca].into_iter().flat_map(|folder| fs::read_dir(folder.path()).unwrap())
+        {
             let path = file.unwrap().path();
             fs::write(&path, format!("\u{feff}{}", fs::read_to_string(&path).unwrap())).unwrap();
         }

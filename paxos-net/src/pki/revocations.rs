@@ -20,7 +20,8 @@ impl Revocations {
         let mut revoked = BTreeMap::<Vec<u8>, BTreeSet<Vec<u8>>>::new();
         for list in lists {
             let (_, list) = CertificateRevocationList::from_der(list.as_ref()).ok()?;
-            let serials = list.iter_revoked_certificates().map(|it| it.raw_serial().to_vec());
+            let serials =
+                list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec());
             revoked.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
         }
         Some(Revocations(revoked))
@@ -32,7 +33,7 @@ impl Revocations {
 
     /// Whether a list names this certificate.
     pub(crate) fn contains(&self, certificate: &Certificate) -> bool {
-        self.0.get(&certificate.issuer).is_some_and(|it| it.contains(&certificate.serial))
+        self.0.get(&certificate.issuer).is_some_and(|serials| serials.contains(&certificate.serial))
     }
 
     /// Whether every path from a certificate through these authorities has a revoked certificate.

@@ -333,7 +333,8 @@ mod tests {
             for codec in [Codec::Binary, Codec::Json] {
                 let sent = [codec.encode(&frame), codec.encode(&ExtendedFrame::wrap(id, &other))];
                 let received = sent.map(|bytes| ExtendedFrame::response(codec, &bytes));
-                assert_eq!(received, [&of_page, &other].map(|it| Some((id, Some(it.clone())))));
+                let expected = [&of_page, &other].map(|value| Some((id, Some(value.clone()))));
+                assert_eq!(received, expected);
             }
         }
     }

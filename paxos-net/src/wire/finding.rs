@@ -153,7 +153,7 @@ impl HealthFinding {
 
     /// Puts the most severe findings first.
     pub(crate) fn sort(findings: &mut [Self]) {
-        findings.sort_by_key(|it| (Reverse(it.severity), it.symptom, it.node));
+        findings.sort_by_key(|finding| (Reverse(finding.severity), finding.symptom, finding.node));
     }
 }
 

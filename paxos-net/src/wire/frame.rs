@@ -263,7 +263,8 @@ impl FrameReader {
             read.add(*lane, self.chunks[..count].iter().map(Bytes::len).sum());
         }
         self.unread = 0..count;
-        self.decoder.allocates_early = self.incomplete.as_ref().is_none_or(|it| it.total.is_low());
+        self.decoder.allocates_early =
+            self.incomplete.as_ref().is_none_or(|incomplete| incomplete.total.is_low());
         Ok(())
     }
 }

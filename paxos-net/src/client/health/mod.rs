@@ -87,7 +87,10 @@ impl ClusterHealth {
             });
             too_old.or_else(|| own.refused_by.get(peer).cloned())
         };
-        self.details.iter().filter_map(|(peer, it)| Some((*peer, reason(peer, it)?))).collect()
+        self.details
+            .iter()
+            .filter_map(|(peer, details)| Some((*peer, reason(peer, details)?)))
+            .collect()
     }
 
     fn findings_of(&self, node: NodeId) -> Vec<HealthFinding> {
@@ -129,7 +132,7 @@ impl ClusterHealth {
         // Nodes of earlier releases do not measure their lag.
         let leader = self.status.leader.and_then(|leader| self.report(NodeId(leader)));
         let lag = leader.map_or(0, |leader| leader.status.next.0.saturating_sub(report.next.0));
-        let is_explained = findings.iter().any(|it| it.severity >= Severity::Unreliable);
+        let is_explained = findings.iter().any(|finding| finding.severity >= Severity::Unreliable);
         if lag > MAX_LAG && report.hosts.contains(&RoleKind::Learner) && !is_explained {
             let text = format!("it is {lag} slots behind the leader: wait until it has caught up");
             findings.push(finding(Symptom::Behind, text));
@@ -140,15 +143,16 @@ impl ClusterHealth {
     fn findings_of_cluster(&self) -> Vec<HealthFinding> {
         let mut findings = Vec::new();
         let mut add = |symptom, text: &str| findings.push(HealthFinding::new(symptom, None, text));
-        let reaches = self.reports.values().flatten().map(|it| Unavailable::of(&it.status));
-        let (Some(reach), Some(members)) = (reaches.max_by_key(|it| it.reached), &self.members)
+        let reaches = self.reports.values().flatten().map(|report| Unavailable::of(&report.status));
+        let (Some(reach), Some(members)) =
+            (reaches.max_by_key(|reach| reach.reached), &self.members)
         else {
             return findings;
         };
         let shortfall = self.evidence(survival::has_stopped).shortfall(&members.membership);
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
-            let is_new = self.findings.iter().all(|it| it.text != reach.to_string());
+            let is_new = self.findings.iter().all(|finding| finding.text != reach.to_string());
             match reach.reached < reach.needed && is_new {
                 true => add(Symptom::NoLeader, &reach.to_string()),
                 false => add(Symptom::NoLeader, "the cluster has no leader"),
@@ -174,7 +178,9 @@ impl ClusterHealth {
     /// Adds to the status what only the findings show.
     fn correct_status(&mut self) {
         for line in &mut self.status.nodes {
-            for finding in self.findings.iter().filter(|it| it.node == Some(NodeId(line.node))) {
+            for finding in
+                self.findings.iter().filter(|finding| finding.node == Some(NodeId(line.node)))
+            {
                 match finding.symptom {
                     Symptom::Forked | Symptom::FormerLife => line.state = "stopped",
                     Symptom::Refused if !line.up => line.why = Some(finding.text.clone()),
@@ -217,9 +223,13 @@ impl ClusterHealth {
 /// Whether only small packets pass. Heartbeats keep such a link open, but values do not arrive.
 pub fn has_small_mtu(link: &LinkReport) -> bool {
     let address = link.address.as_ref().and_then(|address| address.parse().ok());
-    address.is_some_and(|it| link.last_error == Some(DialError::SmallMtu(it).to_string()))
+    address.is_some_and(|address| link.last_error == Some(DialError::SmallMtu(address).to_string()))
 }
 
 pub(super) fn newest_members(answers: &AnswersByNode) -> Option<&MembersReport> {
-    answers.values().flatten().map(|it| &it.members).max_by_key(|it| (it.from, it.settled))
+    answers
+        .values()
+        .flatten()
+        .map(|answer| &answer.members)
+        .max_by_key(|members| (members.from, members.settled))
 }

@@ -17,7 +17,8 @@ impl HealthFinding {
     /// The findings about a node of any release, the most severe first.
     pub fn of_node(report: &NodeReport, details: &NodeDetails) -> Vec<Self> {
         let node = Some(report.node);
-        let own = |it: &Self| HealthFinding { node, text: printable(&it.text), ..*it };
+        let own =
+            |finding: &Self| HealthFinding { node, text: printable(&finding.text), ..*finding };
         let mut findings: Vec<_> = details.findings.iter().map(own).collect();
         let mut add = |symptom, text: &str| findings.push(Self::new(symptom, node, text));
         for alarm in &details.alarms {
@@ -62,7 +63,8 @@ fn is_cut_off(report: &NodeReport) -> bool {
     let Status { leader, reached, reached_weight, total_weight, needed_weight, .. } =
         &report.status;
     // A witness counts only the first members, so it may follow a leader without a quorum.
-    let follows = leader.is_some_and(|it| it.node != report.node && reached.contains(&it.node));
+    let follows =
+        leader.is_some_and(|leader| leader.node != report.node && reached.contains(&leader.node));
     !follows && (*total_weight == 0 || reached_weight < needed_weight)
 }
 
@@ -77,6 +79,8 @@ fn prefer_causes(findings: &mut Vec<HealthFinding>) {
     });
     if has(Symptom::DiskStalled) || has(Symptom::DiskHung) {
         // A database waits for the same disk, and so would a new process.
-        findings.iter_mut().for_each(|it| it.severity = it.severity.min(Severity::Unready));
+        findings
+            .iter_mut()
+            .for_each(|finding| finding.severity = finding.severity.min(Severity::Unready));
     }
 }

@@ -63,7 +63,9 @@ impl ClusterHealth {
     /// The nodes on which the cluster can count after these have stopped.
     fn evidence_without(&self, stopped: &[NodeId]) -> ClusterEvidence {
         let mut evidence = self.evidence(|finding| finding.severity >= Severity::Unreliable);
-        if let Some(leader) = self.status.leader.map(NodeId).filter(|it| !stopped.contains(it)) {
+        if let Some(leader) =
+            self.status.leader.map(NodeId).filter(|leader| !stopped.contains(leader))
+        {
             evidence.keep_leader(leader);
         }
         for node in stopped {

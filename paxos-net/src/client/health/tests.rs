@@ -17,14 +17,20 @@ impl Cluster {
     fn of(roles: &[MemberRole]) -> Self {
         let members = roles.iter().map(|role| Member { role: *role, address: String::new() });
         let membership = Membership::of((1..).map(NodeId).zip(members).collect()).unwrap();
-        Cluster(membership.members.keys().map(|it| (*it, Ok(healthy(*it, &membership)))).collect())
+        Cluster(
+            membership
+                .members
+                .keys()
+                .map(|node| (*node, Ok(healthy(*node, &membership))))
+                .collect(),
+        )
     }
 
     fn weighted(weights: &[u64], phase1: u64, phase2: u64) -> Self {
         let by_node = (1..).map(NodeId).zip(weights.iter().copied()).collect();
-        Cluster::of(&vec![Voter; weights.len()]).with(1, |it| {
-            it.members.from = Slot(5);
-            it.members.membership.quorums = Quorums::weighted(by_node, phase1, phase2).unwrap();
+        Cluster::of(&vec![Voter; weights.len()]).with(1, |answer| {
+            answer.members.from = Slot(5);
+            answer.members.membership.quorums = Quorums::weighted(by_node, phase1, phase2).unwrap();
         })
     }
 
@@ -34,7 +40,9 @@ impl Cluster {
     }
 
     fn with_symptom(self, node: u64, symptom: Symptom) -> Self {
-        self.with(node, |it| it.details.findings.push(HealthFinding::new(symptom, None, "")))
+        self.with(node, |answer| {
+            answer.details.findings.push(HealthFinding::new(symptom, None, ""))
+        })
     }
 
     fn crash(mut self, node: u64) -> Self {
@@ -124,7 +132,7 @@ fn a_node_that_can_lead_must_remain() {
     Cluster::of(&[Voter, Witness, Witness, ReadReplica]).assert_survives(0, &[2, 3, 4]);
     Cluster::of(&[Voter, Witness, Witness, Learner]).assert_survives(1, &[1, 2, 3, 4]);
     Cluster::of(&[Voter, Voter, Witness])
-        .with(2, |it| it.report.hosts.retain(|role| *role != RoleKind::Proposer))
+        .with(2, |answer| answer.report.hosts.retain(|role| *role != RoleKind::Proposer))
         .assert_survives(0, &[2, 3]);
 }
 
@@ -135,9 +143,9 @@ fn a_node_that_answers_may_still_not_count() {
         assert!(!three().with_symptom(3, symptom).health().is_healthy());
     }
     let changes: [fn(&mut NodeAnswers); 3] = [
-        |it| it.report.next = Slot(9),
-        |it| it.details.elects_after = Some(Duration::from_secs(1)),
-        |it| it.report.hosts.retain(|role| *role != RoleKind::Acceptor),
+        |answer| answer.report.next = Slot(9),
+        |answer| answer.details.elects_after = Some(Duration::from_secs(1)),
+        |answer| answer.report.hosts.retain(|role| *role != RoleKind::Acceptor),
     ];
     changes.into_iter().for_each(|change| three().with(3, change).assert_survives(0, &[3]));
     three().with_symptom(3, Symptom::DiskSlow).assert_survives(1, &[1, 2, 3]);
@@ -145,7 +153,7 @@ fn a_node_that_answers_may_still_not_count() {
 
 #[test]
 fn followers_that_do_not_hear_each_other_need_their_leader() {
-    let deaf = three().with(3, |it| it.report.status.reached.retain(|node| node.0 != 2));
+    let deaf = three().with(3, |answer| answer.report.status.reached.retain(|node| node.0 != 2));
     deaf.assert_survives(0, &[2, 3]);
 }
 
@@ -173,29 +181,35 @@ fn a_link_with_a_small_mtu_counts_as_down() {
     let last_error = Some(DialError::SmallMtu(address.parse().unwrap()).to_string());
     let link =
         LinkReport { up: true, address: Some(address.into()), last_error, ..LinkReport::default() };
-    let narrow = || three().with(3, |it| it.report.links = [(NodeId(2), link.clone())].into());
+    let narrow =
+        || three().with(3, |answer| answer.report.links = [(NodeId(2), link.clone())].into());
     assert_eq!(narrow().symptoms(), [Symptom::LinkDown]);
     narrow().assert_survives(0, &[2, 3]);
 }
 
 #[test]
 fn no_node_can_be_stopped_during_a_change_of_the_membership() {
-    let changing =
-        || three().with(2, |it| (it.members.from, it.members.settled) = (Slot(9), false));
+    let changing = || {
+        three().with(2, |answer| (answer.members.from, answer.members.settled) = (Slot(9), false))
+    };
     changing().assert_survives(0, &[]);
     assert!(!changing().health().is_healthy());
 }
 
 #[test]
 fn a_node_without_a_quorum_is_cut_off_unless_it_follows_a_leader() {
-    let few = || three().with(3, |it| it.report.status.reached_weight = 1);
+    let few = || three().with(3, |answer| answer.report.status.reached_weight = 1);
     assert_eq!(few().symptoms(), []);
-    assert_eq!(few().with(3, |it| it.report.status.leader = None).symptoms(), [Symptom::CutOff]);
+    assert_eq!(
+        few().with(3, |answer| answer.report.status.leader = None).symptoms(),
+        [Symptom::CutOff]
+    );
 }
 
 #[test]
 fn a_restart_helps_a_blocked_service_unless_its_disk_hangs() {
-    let blocked = || three().with(3, |it| it.details.alarms.push(UpkeepStatus::BLOCKED.to_owned()));
+    let blocked =
+        || three().with(3, |answer| answer.details.alarms.push(UpkeepStatus::BLOCKED.to_owned()));
     assert_eq!(blocked().health().findings[0].severity, Severity::Stuck);
     let hung = blocked().with_symptom(3, Symptom::DiskHung).health().findings.remove(0);
     assert_eq!((hung.symptom, hung.severity), (Symptom::DiskHung, Severity::Unready));
@@ -204,8 +218,9 @@ fn a_restart_helps_a_blocked_service_unless_its_disk_hangs() {
 #[test]
 fn an_old_node_is_refused_only_after_the_switch() {
     let mixed = |framework| {
-        let old = Cluster::of(&[Voter; 2]).with(1, |it| it.details.versions = Versions::of_v1(1));
-        old.with(2, |it| it.details.versions.cluster_framework = framework).health()
+        let old =
+            Cluster::of(&[Voter; 2]).with(1, |answer| answer.details.versions = Versions::of_v1(1));
+        old.with(2, |answer| answer.details.versions.cluster_framework = framework).health()
     };
     assert!(mixed(FrameworkVersion::V1).is_healthy());
     let after = mixed(FrameworkVersion::V2);
@@ -216,18 +231,22 @@ fn an_old_node_is_refused_only_after_the_switch() {
 #[test]
 fn a_finding_of_a_later_release_keeps_its_severity() {
     let json = r#"{"symptom":"hot","severity":"unready","node":3,"text":"\u001b"}"#;
-    let later =
-        || three().with(3, |it| it.details.findings.push(serde_json::from_str(json).unwrap()));
+    let later = || {
+        three().with(3, |answer| answer.details.findings.push(serde_json::from_str(json).unwrap()))
+    };
     later().assert_survives(0, &[3]);
     assert!(!later().health().findings[0].text.contains('\u{1b}'));
 }
 
 #[test]
 fn a_lost_quorum_is_reported_once() {
-    let alone = three().crash(1).crash(2).with(3, |it| {
-        (it.report.status.leader, it.report.status.reached_weight) = (None, 1);
+    let alone = three().crash(1).crash(2).with(3, |answer| {
+        (answer.report.status.leader, answer.report.status.reached_weight) = (None, 1);
     });
     let findings = alone.health().findings;
-    assert_eq!(findings.iter().filter(|it| it.text.contains("no quorum: reached 1")).count(), 1);
-    assert!(findings.iter().any(|it| it.symptom == Symptom::NoLeader));
+    assert_eq!(
+        findings.iter().filter(|finding| finding.text.contains("no quorum: reached 1")).count(),
+        1
+    );
+    assert!(findings.iter().any(|finding| finding.symptom == Symptom::NoLeader));
 }

@@ -86,7 +86,9 @@ impl Link {
         let connection = state.connection();
         LinkReport {
             up: connection.is_some(),
-            address: connection.as_ref().map(|it| canonical(it.remote_address()).to_string()),
+            address: connection
+                .as_ref()
+                .map(|connection| canonical(connection.remote_address()).to_string()),
             sent: state.sent.load(Ordering::Relaxed),
             dropped: state.dropped.load(Ordering::Relaxed),
             last_error: state.last_error.lock().clone(),

@@ -250,7 +250,9 @@ impl LinkState {
             self.count(false);
             return false;
         }
-        self.push_once(lane, key, |it| it.push_sharing(self.codec, frame, batch, PEER_FRAME_MAX))
+        self.push_once(lane, key, |outbox| {
+            outbox.push_sharing(self.codec, frame, batch, PEER_FRAME_MAX)
+        })
     }
 
     /// Calls `push` unless a copy is under way. The caller holds the lock of the connection.

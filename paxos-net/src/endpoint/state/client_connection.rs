@@ -90,7 +90,9 @@ impl ClientConnection {
         let replies = Replies::to(move |mut responses| {
             client.requests_done(responses.len());
             responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
-            responses.retain_mut(|it| !(it.is_large() && client.queue_large(it, frame_max)));
+            responses.retain_mut(|response| {
+                !(response.is_large() && client.queue_large(response, frame_max))
+            });
             if version <= FrameworkVersion::V2 {
                 responses.iter_mut().for_each(ClientResponse::restrict_to_v2);
             }

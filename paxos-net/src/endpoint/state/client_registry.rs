@@ -93,7 +93,8 @@ impl ClientRegistry {
             return;
         }
         let clients = self.connections.lock();
-        let longest = clients.iter().filter_map(Weak::upgrade).max_by_key(|it| it.queue_size());
+        let longest =
+            clients.iter().filter_map(Weak::upgrade).max_by_key(|client| client.queue_size());
         if let Some(client) = longest {
             client.close_as_slow();
         }

@@ -45,7 +45,8 @@ impl ChainVerifier {
         let known: Vec<_> = authorities.iter().collect();
         let mut anchors = RootCertStore::empty();
         let valid = credentials.authorities().iter().filter(|der| {
-            Certificate::parse(der).is_none_or(|it| !revocations.block_all_paths(&it, &known))
+            Certificate::parse(der)
+                .is_none_or(|certificate| !revocations.block_all_paths(&certificate, &known))
         });
         anchors.add_parsable_certificates(valid.cloned());
         let anchors = Arc::new(anchors);
@@ -68,11 +69,12 @@ impl ChainVerifier {
         let leaf = Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?;
         let sent: Vec<_> =
             intermediates.iter().filter_map(|der| Some((der, Certificate::parse(der)?))).collect();
-        let known: Vec<_> = sent.iter().map(|(_, it)| it).chain(&self.authorities).collect();
+        let known: Vec<_> =
+            sent.iter().map(|(_, certificate)| certificate).chain(&self.authorities).collect();
         if self.revocations.contains(&leaf) || self.revocations.block_all_paths(&leaf, &known) {
             return Err(CertificateError::Revoked);
         }
-        let valid = sent.iter().filter(|(_, it)| !self.revocations.contains(it));
+        let valid = sent.iter().filter(|(_, certificate)| !self.revocations.contains(certificate));
         Ok(valid.map(|(der, _)| CertificateDer::clone(der)).collect())
     }
 }

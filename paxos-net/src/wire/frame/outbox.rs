@@ -289,7 +289,10 @@ mod tests {
             }
             outbox.take(&mut chunks).await;
             assert!(chunks.concat() == expected && outbox.size() == expected.len());
-            assert_eq!(chunks.iter().filter(|it| it.as_ptr() == payload.as_ptr()).count(), shared);
+            assert_eq!(
+                chunks.iter().filter(|chunk| chunk.as_ptr() == payload.as_ptr()).count(),
+                shared
+            );
         }
     }
 

@@ -121,7 +121,8 @@ impl ClientResponse {
             bytes.clear();
         }
         if let Response::Watched(Page::Events { events, .. }) = &mut self.response {
-            let failed = events.iter_mut().filter(|it| marks::failure_in(&it.bytes).is_some());
+            let failed =
+                events.iter_mut().filter(|event| marks::failure_in(&event.bytes).is_some());
             failed.for_each(|event| event.bytes.clear());
         }
     }
