@@ -28,7 +28,9 @@ pub(crate) fn check_invariants<S: StateMachine>(
     invariants: &[Condition<'_, S>],
     state: &S,
 ) -> Result<(), Finding> {
-    let Some(broken) = invariants.iter().find(|it| !it.holds(state)) else { return Ok(()) };
+    let Some(broken) = invariants.iter().find(|invariant| !invariant.holds(state)) else {
+        return Ok(());
+    };
     let problem =
         format!("The invariant at {} is broken.\n  state: {}", broken.place, shown(state));
     Err(Finding::new(FindingKind::Invariant, problem))

@@ -41,13 +41,15 @@ fn differing_part<'a>(one: &'a Value, other: &'a Value) -> Option<(String, &'a V
                 |(key, part): (&'a String, &'a Value)| Some((key.clone(), part, other.get(key)?));
             one.iter().map(pair).collect::<Option<_>>()?
         }
-        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
-            (0..).zip(one.iter().zip(other)).map(|(at, it)| (at.to_string(), it.0, it.1)).collect()
-        }
+        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => (0..)
+            .zip(one.iter().zip(other))
+            .map(|(at, (one, other))| (at.to_string(), one, other))
+            .collect(),
         _ => return None,
     };
     parts.retain(|(_, one, other)| one != other);
-    let has_other_elements = parts.iter().position(|it| sorted_text(it.1) != sorted_text(it.2));
+    let has_other_elements =
+        parts.iter().position(|&(_, one, other)| sorted_text(one) != sorted_text(other));
     parts.into_iter().nth(has_other_elements.unwrap_or(0))
 }
 

@@ -154,7 +154,8 @@ impl<S: StateMachine> Local<S> {
     #[track_caller]
     pub fn take_events<E: DeserializeOwned>(&mut self, topic: &str) -> Vec<E> {
         let events = self.driver.events.extract_if(.., |event| event.topic == topic);
-        let decoded: Result<_, _> = events.map(|it| Encoding::decode_known(&it.bytes)).collect();
+        let decoded: Result<_, _> =
+            events.map(|event| Encoding::decode_known(&event.bytes)).collect();
         expect(decoded.map_err(|error| unreadable("An event", error)))
     }
 

@@ -35,7 +35,8 @@ fn extend_hook() {
     let previous = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         let store = |caught: &RefCell<Option<Option<String>>>| {
-            let place = panic.location().map(|it| format!(" at {it}")).unwrap_or_default();
+            let place =
+                panic.location().map(|location| format!(" at {location}")).unwrap_or_default();
             let message = panic.payload_as_str().unwrap_or("no message");
             caught.borrow_mut().as_mut()?.get_or_insert(format!("Panic{place}: {message}"));
             Some(())

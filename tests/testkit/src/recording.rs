@@ -107,7 +107,8 @@ pub(crate) fn write<'a, S: StateMachine>(
             Ok(RecordedReply { json: json_of(&reply), bytes: bytes.clone() })
         };
         let replies = replies_in(&applied.outcomes).map(recorded).collect::<io::Result<_>>()?;
-        let commands = LoggedCommand::all_in::<S>(value).into_iter().filter_map(|it| it.command);
+        let commands =
+            LoggedCommand::all_in::<S>(value).into_iter().filter_map(|logged| logged.command);
         lines.push(Line::Slot { commands: commands.collect(), replies, value: value.clone() });
         if count % SNAPSHOT_INTERVAL == 0 {
             lines.push(Line::Snapshot(replica.snapshot()));
@@ -215,9 +216,9 @@ fn differ_in_new_fields(read: &Json, new: &Json, old: &Json) -> bool {
     let is_explained = match (read, new, old) {
         (Json::Object(read), Json::Object(new), Json::Object(old)) => {
             read.keys().eq(new.keys())
-                && old
-                    .iter()
-                    .all(|(key, old)| read.get(key).is_some_and(|it| fits(it, &new[key], old)))
+                && old.iter().all(|(key, old)| {
+                    read.get(key).is_some_and(|value| fits(value, &new[key], old))
+                })
         }
         (Json::Array(read), Json::Array(new), Json::Array(old)) => {
             read.len() == new.len()

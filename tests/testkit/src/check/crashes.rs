@@ -23,7 +23,7 @@ pub(super) fn check_crashes<S: StateMachine>(script: &Script) -> Result<(), Find
         if Database::of(&mut replica).is_none() {
             return Ok(());
         }
-        for actions in script.actions.split_inclusive(|it| matches!(it, Action::Snapshot)) {
+        for actions in script.actions.split_inclusive(|action| matches!(action, Action::Snapshot)) {
             done += actions.len();
             let committed = state_of(&replica);
             let mut crashed = replica;

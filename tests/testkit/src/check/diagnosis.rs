@@ -68,7 +68,7 @@ impl LateReplays {
         self,
         generators: &Generators<'_, S>,
     ) -> Result<(), Finding> {
-        sleep(CLOCK_STEP.saturating_sub(self.last_kept.map_or(CLOCK_STEP, |it| it.elapsed())));
+        sleep(CLOCK_STEP.saturating_sub(self.last_kept.map_or(CLOCK_STEP, |kept| kept.elapsed())));
         for (seed, steps, script, observed) in &self.runs {
             if difference(observed, &detailed::<S>(script, false)).is_some() {
                 return Err(Finding { seed: Some(*seed), ..of_twins(generators, steps) });

@@ -194,7 +194,10 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
         let steps = source.shrink(|steps: &[Step]| {
             let script = Script::of(&self.generators, steps);
             let found = (0..rounds).find_map(|_| compare(&script, &self.invariants).err());
-            found.filter(|it| it.kind() == kind).map(|it| smallest = it).is_some()
+            found
+                .filter(|finding| finding.kind() == kind)
+                .map(|finding| smallest = finding)
+                .is_some()
         });
         match smallest {
             Mismatch::Found(finding) => finding,

@@ -86,7 +86,7 @@ pub(super) fn compare<S: StateMachine>(
     }
     let first = [&replica, &twin]
         .into_iter()
-        .filter_map(|it| Some((it.observed.len(), it.ended_by.clone()?)));
+        .filter_map(|run| Some((run.observed.len(), run.ended_by.clone()?)));
     let first = first.min_by_key(|(index, _)| *index);
     match first.or_else(|| Some((script.actions.len(), script.ended_by.clone()?))) {
         None => check_crashes::<S>(script).map(|()| replica.observed).map_err(Mismatch::Found),

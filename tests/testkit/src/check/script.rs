@@ -104,7 +104,8 @@ impl Script {
                 let clients = identities.iter().map(String::as_str).cycle().skip(client);
                 let commands = seeds.iter().map(|seed| command(*seed, local.state()));
                 let batch: Vec<_> = clients.zip(commands).collect();
-                self.denials.extend(local.run_batch(&batch)?.iter().map(|it| it.is_denial()));
+                self.denials
+                    .extend(local.run_batch(&batch)?.iter().map(|outcome| outcome.is_denial()));
             }
             Step::KeyedCommand { seed } => {
                 self.note("the next command has a session of its own".to_owned());

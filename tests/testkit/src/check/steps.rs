@@ -64,7 +64,12 @@ impl StepSource {
         // proptest tries to remove each step only once, but a removal can allow an earlier one.
         loop {
             let kept = vec![proptest::bool::weighted(1.0); steps.len()].prop_map(|kept| {
-                steps.iter().zip(kept).filter(|(_, kept)| *kept).map(|it| it.0.clone()).collect()
+                steps
+                    .iter()
+                    .zip(kept)
+                    .filter(|(_, kept)| *kept)
+                    .map(|(step, _)| step.clone())
+                    .collect()
             });
             let mut tree = kept.new_tree(&mut self.runner).expect("no value is rejected");
             let fewer = simplest(&mut tree, &mut fails);

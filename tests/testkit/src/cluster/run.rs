@@ -89,10 +89,10 @@ impl<S: StateMachine> StateCheck for Reference<'_, S> {
             let checked = panics::catch(|| {
                 let applied = self.replica.apply(self.replica.next(), &value);
                 let applied = applied.map_err(|error| values::unreadable("A command", error))?;
-                self.has_commands |= applied
-                    .outcomes
-                    .iter()
-                    .any(|it| matches!(it, Outcome::Replied(reply) if !marks::is_denial(reply)));
+                self.has_commands |= applied.outcomes.iter().any(|outcome| match outcome {
+                    Outcome::Replied(reply) => !marks::is_denial(reply),
+                    _ => false,
+                });
                 check_invariants(self.invariants, self.replica.machine())
             });
             if let Err(finding) = checked {
