@@ -72,7 +72,11 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a node that lacks trimmed slots lets a more complete node lead",
         source: "B26",
         detected_by: Scenario(a_candidate_lacks_trimmed_slots),
-        bug: || ignoring(RoleKind::Election, |it| matches!(it, LocalMessage::MissingSlots { .. })),
+        bug: || {
+            ignoring(RoleKind::Election, |message| {
+                matches!(message, LocalMessage::MissingSlots { .. })
+            })
+        },
     },
     Canary {
         id: "leads-with-a-stalled-disk",
@@ -80,7 +84,11 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a leader with a stalled disk transfers leadership",
         source: "B19",
         detected_by: Scenario(a_disk_of_the_leader_stalls),
-        bug: || ignoring(RoleKind::Election, |it| matches!(it, LocalMessage::DiskCondition { .. })),
+        bug: || {
+            ignoring(RoleKind::Election, |message| {
+                matches!(message, LocalMessage::DiskCondition { .. })
+            })
+        },
     },
     Canary {
         id: "ready-before-elected-is-dropped",

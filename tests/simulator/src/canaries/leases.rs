@@ -72,7 +72,9 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "a leader gives up its lease if its clock stood still",
         source: "C13",
         detected_by: Scenario(lease_with_a_stopped_clock),
-        bug: || ignoring(RoleKind::Proposer, |it| matches!(it, LocalMessage::ClockStopped)),
+        bug: || {
+            ignoring(RoleKind::Proposer, |message| matches!(message, LocalMessage::ClockStopped))
+        },
     },
     Canary {
         id: "grants-the-initial-length",

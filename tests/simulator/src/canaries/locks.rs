@@ -241,7 +241,8 @@ fn reverses_queues() -> Box<dyn PlantedBug> {
 
 /// Whether a value may add a session to a queue.
 fn may_enqueue(value: &Value) -> bool {
-    let request = LoggedCommand::of(value, &[]).and_then(|it| LockRequest::decode(it.command));
+    let request =
+        LoggedCommand::of(value, &[]).and_then(|logged| LockRequest::decode(logged.command));
     matches!(request, Some(LockRequest::Acquire { .. }))
 }
 

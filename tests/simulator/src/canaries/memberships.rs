@@ -146,7 +146,7 @@ fn membership_change_is_immediate() -> Box<dyn PlantedBug> {
         if learner.configurations().newest().0 > next {
             edit(learner, |state| {
                 if let Some(newest) =
-                    state["configurations"].as_array_mut().and_then(|it| it.last_mut())
+                    state["configurations"].as_array_mut().and_then(|list| list.last_mut())
                 {
                     newest[0] = json!(next);
                 }

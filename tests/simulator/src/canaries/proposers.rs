@@ -126,7 +126,9 @@ pub(super) const CANARIES: &[Canary] = &[
         source: "CLI2",
         detected_by: Seeds(with_service_timers),
         bug: || {
-            ignoring(RoleKind::Proposer, |it| matches!(it, LocalMessage::ServiceDeadline { .. }))
+            ignoring(RoleKind::Proposer, |message| {
+                matches!(message, LocalMessage::ServiceDeadline { .. })
+            })
         },
     },
 ];

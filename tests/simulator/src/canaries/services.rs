@@ -77,7 +77,7 @@ fn deletes_silently() -> Box<dyn PlantedBug> {
     replicas(Comparison::ByBoth, |_, replica, slot, value| {
         let mut applied = replica.apply(slot, value)?;
         let request =
-            LoggedCommand::of(value, &[]).and_then(|it| CounterRequest::decode(it.command));
+            LoggedCommand::of(value, &[]).and_then(|logged| CounterRequest::decode(logged.command));
         if request.is_some_and(|request| matches!(request.change(), Change::Delete(_))) {
             applied.events.clear();
         }

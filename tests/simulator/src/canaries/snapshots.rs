@@ -115,7 +115,9 @@ pub(super) const CANARIES: &[Canary] = &[
         source: "CLUS5",
         detected_by: Seeds(frequent_snapshots),
         bug: || {
-            ignoring(RoleKind::SnapshotSync, |it| matches!(it, LocalMessage::MissingSlots { .. }))
+            ignoring(RoleKind::SnapshotSync, |message| {
+                matches!(message, LocalMessage::MissingSlots { .. })
+            })
         },
     },
     Canary {

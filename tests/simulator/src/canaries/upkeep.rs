@@ -51,7 +51,9 @@ pub(super) const CANARIES: &[Canary] = &[
         source: "the rule of `Placement`",
         detected_by: Seeds(planned_steps),
         bug: || {
-            without(|_, it| matches!(it, UpkeepEffect::Send(_, ExtendedMessage::Priority { .. })))
+            without(|_, effect| {
+                matches!(effect, UpkeepEffect::Send(_, ExtendedMessage::Priority { .. }))
+            })
         },
     },
     Canary {
@@ -60,7 +62,7 @@ pub(super) const CANARIES: &[Canary] = &[
         rule: "the roles learn the length of leases from the replica",
         source: "the duties of `Upkeep`",
         detected_by: Seeds(planned_steps),
-        bug: || without(|_, it| matches!(it, UpkeepEffect::Roles(ExtendedInput::Lease(_)))),
+        bug: || without(|_, effect| matches!(effect, UpkeepEffect::Roles(ExtendedInput::Lease(_)))),
     },
     Canary {
         id: "leads-with-a-blocked-service",
@@ -80,9 +82,9 @@ pub(super) const CANARIES: &[Canary] = &[
         property: Property::Progress,
         rule: "a leader gets a fencing number without a command",
         source: "the duties of `Upkeep`",
-        detected_by: Seeds(|it| Plan {
+        detected_by: Seeds(|plan| Plan {
             framework: FrameworkVersion::V1,
-            ..it.with_planned_steps()
+            ..plan.with_planned_steps()
         }),
         bug: || without(|_, effect| proposes(effect)),
     },

@@ -58,12 +58,14 @@ impl CommandLog {
         // The highest place that the first calls have seen, by their number.
         let mut seen = vec![0];
         for call in &calls {
-            let known = seen[calls.partition_point(|it| it.answered < call.invoked)];
+            let known = seen[calls.partition_point(|other| other.answered < call.invoked)];
             let place = match call.command {
                 Some(command) => (self.commands.get(&command))
                     .filter(|(place, reply)| *place > known && *reply == call.result)
                     .map(|(place, _)| *place),
-                None => (known..=self.answers.len()).find(|it| self.answer(*it) == call.result),
+                None => {
+                    (known..=self.answers.len()).find(|length| self.answer(*length) == call.result)
+                }
             };
             let place = place
                 .ok_or_else(|| format!("history: no place after command {known} has {call:?}"))?;

@@ -37,7 +37,8 @@ impl Counters {
         };
         self.0.get_mut(counter).into_iter().for_each(|value| *value = stored);
         let (name, new) = (COUNTER_NAMES[counter], stored.unwrap_or(0));
-        let published = events.iter().map(|it| (&*it.topic, postcard::from_bytes(&it.bytes).ok()));
+        let published =
+            events.iter().map(|event| (&*event.topic, postcard::from_bytes(&event.bytes).ok()));
         if reply == expected.encode()
             && published.eq((new != old).then_some((name, Some(new * UNIT))))
         {

@@ -43,7 +43,8 @@ impl Followers {
                 return Ok(());
             }
         };
-        let Some(skips) = room.messages[place.next..].iter().position(|it| it == message) else {
+        let Some(skips) = room.messages[place.next..].iter().position(|said| said == message)
+        else {
             return Err(format!("followers: {follower} receives {message:?}, which is not due"));
         };
         let index = place.next + skips;

@@ -165,8 +165,9 @@ impl Leases {
             let (ballot, promised) = promised.get(&held.ballot.node).unwrap_or(&none);
             clock_of(held.ballot).is_some_and(|now| now < held.until)
                 && *ballot == held.ballot
-                && quorums_of(held.ballot.node, held.reads_from)
-                    .is_some_and(|it| it.is_phase1(promised) && it.is_phase2(&held.by))
+                && quorums_of(held.ballot.node, held.reads_from).is_some_and(|quorums| {
+                    quorums.is_phase1(promised) && quorums.is_phase2(&held.by)
+                })
         };
         let lease = HeldLease { ballot, reads_from, until, by };
         let other = self.held.values().find(|held| held.ballot.node != ballot.node && valid(held));
@@ -174,7 +175,8 @@ impl Leases {
         if !valid(&lease) {
             self.ignored_an_overlap |= other.is_some()
                 && clock_of(ballot).is_some_and(|now| now < until)
-                && quorums_of(ballot.node, reads_from).is_some_and(|it| it.is_phase2(&lease.by));
+                && quorums_of(ballot.node, reads_from)
+                    .is_some_and(|quorums| quorums.is_phase2(&lease.by));
             return Ok(());
         }
         if let Some(other) = other {

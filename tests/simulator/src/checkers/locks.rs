@@ -138,8 +138,9 @@ impl Lock {
 
     /// Its holder starts the command. A repeat and a replacement stay in the old period.
     fn record_start(&mut self, now: Time) {
-        let continued = self.start.filter(|it| it.token == self.last || now < it.period_end);
-        let period_end = continued.map_or(now.after(PERIOD), |it| it.period_end);
+        let continued =
+            self.start.filter(|start| start.token == self.last || now < start.period_end);
+        let period_end = continued.map_or(now.after(PERIOD), |start| start.period_end);
         self.start = Some(Start { period_end, token: self.last, has_ended: false });
     }
 }
@@ -236,8 +237,8 @@ impl Locks {
             self.time = self.time.max(stamp);
             if by != self.leader {
                 self.leader = by;
-                for it in self.sessions.values_mut() {
-                    it.lifetime.on_leader_change(self.time, jump, it.times, version);
+                for session in self.sessions.values_mut() {
+                    session.lifetime.on_leader_change(self.time, jump, session.times, version);
                 }
             }
         }
@@ -274,10 +275,11 @@ impl Locks {
     /// Ends the sessions that must have expired, and those that may expire and did.
     fn expire_sessions(&mut self) -> CheckResult {
         let time = self.time;
-        let is_expired = |(id, it): (&u64, &Session)| {
+        let is_expired = |(id, session): (&u64, &Session)| {
             let gone = LockEvent::Gone { session: LockSession(*id) };
             let is_reported = self.unexplained.iter().any(|(_, event)| *event == gone);
-            let until = if is_reported { it.lifetime.earliest() } else { it.lifetime.latest() };
+            let until =
+                if is_reported { session.lifetime.earliest() } else { session.lifetime.latest() };
             (until <= time).then_some((until, *id))
         };
         let mut expired: Vec<_> = self.sessions.iter().filter_map(is_expired).collect();
@@ -287,7 +289,8 @@ impl Locks {
         for (until, id) in expired {
             let ended = self.end_session(id, true, &mut changed);
             ended.map_err(|broken| format!("{broken}: session {id} expired at {until}"))?;
-            if !self.take_event(&session_topic(id), |it| matches!(it, LockEvent::Gone { .. })) {
+            if !self.take_event(&session_topic(id), |event| matches!(event, LockEvent::Gone { .. }))
+            {
                 return Err(format!("session {id} expired at {until} without an event"));
             }
         }
@@ -298,25 +301,27 @@ impl Locks {
     fn end_session(&mut self, id: u64, has_expired: bool, changed: &mut Vec<u64>) -> CheckResult {
         self.sessions.remove(&id);
         for lock in self.locks.keys().copied().collect::<Vec<_>>() {
-            let Some(it) = self.locks.get_mut(&lock) else { continue };
-            let before = it.queue.len();
-            it.queue.retain(|(waiter, _)| *waiter != id);
-            if it.queue.len() < before {
+            let Some(state) = self.locks.get_mut(&lock) else { continue };
+            let before = state.queue.len();
+            state.queue.retain(|(waiter, _)| *waiter != id);
+            if state.queue.len() < before {
                 changed.push(lock);
                 self.counts.left += 1;
-                let left =
-                    |it: &LockEvent| matches!(it, LockEvent::Left { session } if session.0 == id);
+                let left = |event: &LockEvent| match event {
+                    LockEvent::Left { session } => session.0 == id,
+                    _ => false,
+                };
                 if !self.take_event(&lock_topic(lock), left) {
                     return Err(format!("{id} still waits for lock {lock}"));
                 }
-            } else if it.holders.remove(&id) {
-                let token = it.last;
+            } else if state.holders.remove(&id) {
+                let token = state.last;
                 changed.push(lock);
                 if has_expired {
                     self.expired_grants.push((lock, id));
                     self.counts.expired += 1;
                 }
-                let ended = |it: &LockEvent| match it {
+                let ended = |event: &LockEvent| match event {
                     LockEvent::Expired { session, token: by } if has_expired => {
                         (session.0, by.0) == (id, token)
                     }
@@ -338,7 +343,7 @@ impl Locks {
         while let Some((first, mode)) = self.next_in_queue(lock) {
             let token = self.take_grant(lock, first, mode)?;
             self.counts.from_queue += 1;
-            let notified = |it: &LockEvent| match it {
+            let notified = |event: &LockEvent| match event {
                 LockEvent::Granted { session, token: by, .. } => {
                     (session.0, by.0) == (first, token)
                 }
@@ -353,9 +358,9 @@ impl Locks {
 
     /// Removes the first waiting session from the queue if it can hold the lock now.
     fn next_in_queue(&mut self, lock: u64) -> Option<(u64, LockMode)> {
-        let it = self.locks.get_mut(&lock)?;
-        let (_, mode) = *it.queue.front()?;
-        if it.admits(mode) { it.queue.pop_front() } else { None }
+        let state = self.locks.get_mut(&lock)?;
+        let (_, mode) = *state.queue.front()?;
+        if state.admits(mode) { state.queue.pop_front() } else { None }
     }
 
     /// Checks the event that grants a lock to this session. Returns the token.
@@ -378,13 +383,13 @@ impl Locks {
                 "lock {lock} is granted to {session} as {granted:?}, but {to} is next as {mode:?}"
             ));
         }
-        let it = self.locks.entry(lock).or_default();
-        let joins = !it.holders.is_empty();
-        if if joins { token != it.last } else { token <= it.last } {
-            return Err(format!("lock {lock} is granted with {token} after {}", it.last));
+        let state = self.locks.entry(lock).or_default();
+        let joins = !state.holders.is_empty();
+        if if joins { token != state.last } else { token <= state.last } {
+            return Err(format!("lock {lock} is granted with {token} after {}", state.last));
         }
-        (it.last, it.mode) = (token, mode);
-        it.holders.insert(session);
+        (state.last, state.mode) = (token, mode);
+        state.holders.insert(session);
         self.counts.grants += 1;
         self.counts.joined += u64::from(joins);
         Ok(token)
@@ -444,11 +449,11 @@ impl Locks {
             }
             _ => request.session().unwrap_or_default(),
         };
-        let Some(it) = self.sessions.get_mut(&session) else {
+        let Some(state) = self.sessions.get_mut(&session) else {
             self.counts.late += 1;
             return Ok(LockReply::Expired);
         };
-        if it.owner != sender {
+        if state.owner != sender {
             if (sender, request) != (ADMIN, LockRequest::Close { session }) {
                 return Ok(LockReply::NotYours);
             }
@@ -456,12 +461,12 @@ impl Locks {
         }
         if let LockRequest::Amend { times: number, .. } = request {
             let ttl = times(number).ttl;
-            if ttl <= it.times.grace {
+            if ttl <= state.times.grace {
                 return Ok(LockReply::BadTimes);
             }
-            it.times.ttl = ttl;
+            state.times.ttl = ttl;
         }
-        it.lifetime.renew(self.time, it.times, self.version);
+        state.lifetime.renew(self.time, state.times, self.version);
         match request {
             LockRequest::Acquire { lock, mode, if_held, start, .. } => {
                 self.requested(sender, session, lock, (mode, if_held, start))
@@ -471,7 +476,7 @@ impl Locks {
             }
             LockRequest::Release { lock, token, .. } => self.released(session, lock, token),
             _ => {
-                let holds = |it: &Lock| it.holders.contains(&session);
+                let holds = |state: &Lock| state.holders.contains(&session);
                 self.counts.renewed += u64::from(self.locks.values().any(holds));
                 Ok(LockReply::Renewed)
             }
@@ -491,10 +496,10 @@ impl Locks {
     }
 
     fn released(&mut self, session: u64, lock: u64, token: u64) -> Result<LockReply, String> {
-        let it = self.locks.entry(lock).or_default();
-        it.holders.remove(&session);
-        it.start.iter_mut().for_each(|start| start.has_ended |= start.token == token);
-        let released = |it: &LockEvent| match it {
+        let state = self.locks.entry(lock).or_default();
+        state.holders.remove(&session);
+        state.start.iter_mut().for_each(|start| start.has_ended |= start.token == token);
+        let released = |event: &LockEvent| match event {
             LockEvent::Released { session: by, token: of } => (by.0, of.0) == (session, token),
             _ => false,
         };
@@ -518,7 +523,7 @@ impl Locks {
     /// The holders of a lock; `None` unless this client may close all their sessions.
     fn revocable_holders(&mut self, sender: u64, lock: u64) -> Option<Vec<u64>> {
         let holders = &self.locks.entry(lock).or_default().holders;
-        let is_own = |id| self.sessions.get(id).is_some_and(|it| it.owner == sender);
+        let is_own = |id| self.sessions.get(id).is_some_and(|session| session.owner == sender);
         (sender == ADMIN || holders.iter().all(is_own)).then(|| holders.iter().copied().collect())
     }
 
@@ -536,22 +541,25 @@ impl Locks {
         lock: u64,
         (mode, if_held, start): (LockMode, IfHeld, Option<bool>),
     ) -> Result<LockReply, String> {
-        let it = self.locks.entry(lock).or_default();
+        let state = self.locks.entry(lock).or_default();
         match start {
             Some(_) if mode == LockMode::Shared => return Ok(LockReply::BadPeriod),
-            Some(repeats) if !it.may_start(self.time, session, repeats) => {
+            Some(repeats) if !state.may_start(self.time, session, repeats) => {
                 return Ok(LockReply::AlreadyStarted);
             }
             _ => {}
         }
-        if if_held == IfHeld::Steal && !it.holders.is_empty() && !it.holders.contains(&session) {
+        if if_held == IfHeld::Steal
+            && !state.holders.is_empty()
+            && !state.holders.contains(&session)
+        {
             let Some(holders) = self.revocable_holders(sender, lock) else {
                 return Ok(LockReply::HeldByOther);
             };
-            let it = self.locks.entry(lock).or_default();
-            it.queue.retain(|(waiter, _)| *waiter != session);
-            it.queue.push_front((session, mode));
-            if !it.admits(mode) {
+            let state = self.locks.entry(lock).or_default();
+            state.queue.retain(|(waiter, _)| *waiter != session);
+            state.queue.push_front((session, mode));
+            if !state.admits(mode) {
                 self.revoked.extend(&holders);
                 self.close_sessions(&holders)?;
             }
@@ -571,29 +579,31 @@ impl Locks {
         mode: LockMode,
         waits: bool,
     ) -> Result<LockReply, String> {
-        let it = self.locks.entry(lock).or_default();
-        if it.holders.contains(&session) {
+        let state = self.locks.entry(lock).or_default();
+        if state.holders.contains(&session) {
             self.counts.renewed += 1;
-            return Ok(if it.mode == mode {
-                LockReply::Held(it.last)
+            return Ok(if state.mode == mode {
+                LockReply::Held(state.last)
             } else {
                 LockReply::OtherMode
             });
         }
-        if let Some(index) = it.queue.iter().position(|(waiter, _)| *waiter == session) {
+        if let Some(index) = state.queue.iter().position(|(waiter, _)| *waiter == session) {
             let place = LockReply::Waiting(index as u64 + 1);
-            return Ok(if it.queue[index].1 == mode { place } else { LockReply::OtherMode });
+            return Ok(if state.queue[index].1 == mode { place } else { LockReply::OtherMode });
         }
-        if it.queue.is_empty() && it.admits(mode) {
+        if state.queue.is_empty() && state.admits(mode) {
             return self.take_grant(lock, session, mode).map(LockReply::Held);
         }
         if !waits {
             return Ok(LockReply::Taken);
         }
-        it.queue.push_back((session, mode));
-        let ahead = it.queue.len() as u64;
-        let queued =
-            |it: &LockEvent| matches!(it, LockEvent::Queued { session: id } if id.0 == session);
+        state.queue.push_back((session, mode));
+        let ahead = state.queue.len() as u64;
+        let queued = |event: &LockEvent| match event {
+            LockEvent::Queued { session: id } => id.0 == session,
+            _ => false,
+        };
         match self.take_event(&lock_topic(lock), queued) {
             true => Ok(LockReply::Waiting(ahead)),
             false => Err(format!("lock {lock} is held, but {session} is not queued")),

@@ -81,7 +81,9 @@ impl Rooms {
     /// A description of the violation.
     pub fn check_list(&self, list: &[RoomSummary]) -> Result<(), String> {
         let stored = self.0.iter().filter_map(|(name, room)| Some((name, room.stored()?)));
-        let shown = list.iter().map(|it| (&it.room, MessageIds { first: it.first, last: it.last }));
+        let shown = list
+            .iter()
+            .map(|listed| (&listed.room, MessageIds { first: listed.first, last: listed.last }));
         if stored.eq(shown) { Ok(()) } else { Err(format!("rooms: a node lists {list:?}")) }
     }
 
@@ -96,12 +98,15 @@ impl Rooms {
         let event = event.filter(|event| event.topic == topic(name));
         let message = event.and_then(|event| postcard::from_bytes(&event.bytes).ok());
         let message = message.map(|ChatEvent::Said(message)| message);
-        let Some(message) = message.filter(|it| it.author == author && it.text == line.text) else {
+        let Some(message) =
+            message.filter(|message| message.author == author && message.text == line.text)
+        else {
             return Err(format!("rooms: {line:?} of {author} in {name} has the event {event:?}"));
         };
         let may_forget = self.may_forget();
         let room = self.0.entry(name.to_owned()).or_default();
-        let (last, chain) = room.messages.last().map_or((0, CHAIN_BEGINS), |it| (it.id, it.chain));
+        let (last, chain) =
+            room.messages.last().map_or((0, CHAIN_BEGINS), |message| (message.id, message.chain));
         let id = message.id;
         let is_next = id == last + 1 && message.continues(chain);
         let is_new_room = || match version {
@@ -123,7 +128,7 @@ impl Rooms {
         let may_forget = self.may_forget();
         let none_after = |last| encode_ids(MessageIds { first: last + 1, last });
         let Some(room) = self.0.get_mut(name) else { return vec![none_after(0)] };
-        let (stored, last) = (room.stored(), room.messages.last().map_or(0, |it| it.id));
+        let (stored, last) = (room.stored(), room.messages.last().map_or(0, |message| message.id));
         room.deleted = room.messages.len();
         match stored {
             Some(ids) => vec![encode_ids(ids)],

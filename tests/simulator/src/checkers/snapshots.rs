@@ -84,7 +84,7 @@ impl Snapshots {
         let possible: Vec<_> =
             quorums.iter().filter(|quorum| quorum.iter().all(has_disk)).collect();
         let intersects =
-            |quorum: &Vec<NodeId>, nodes: &[NodeId]| quorum.iter().any(|it| nodes.contains(it));
+            |quorum: &Vec<NodeId>, nodes: &[NodeId]| quorum.iter().any(|node| nodes.contains(node));
         let smallest = quorums.iter().map(Vec::len).min().unwrap_or_default();
         let losses = membership.quorums.acceptors().count() - smallest;
         let lost = replicas.iter().filter(|node| !has_disk(node)).count();
@@ -132,12 +132,17 @@ impl Snapshots {
         if below <= Slot::FIRST {
             return Ok(());
         }
-        let is_replica = |it: &Membership| it.members.get(&node).is_some_and(|it| it.role.learns());
+        let is_replica = |membership: &Membership| {
+            membership.members.get(&node).is_some_and(|member| member.role.learns())
+        };
         let last = Slot(below.0 - 1);
         let governing = self.memberships.range(..=last).next_back().map_or(last, |(from, _)| *from);
         let enough = match self.memberships.values().any(is_replica) {
             true => self.stored.get(&node).is_some_and(|end| *end >= below),
-            false => self.memberships.range(governing..).any(|(_, it)| self.is_covered(it, below)),
+            false => self
+                .memberships
+                .range(governing..)
+                .any(|(_, membership)| self.is_covered(membership, below)),
         };
         enough.then_some(()).ok_or_else(|| {
             format!(

@@ -135,7 +135,8 @@ impl Timeline {
     /// # Errors
     /// A description of the violation.
     pub fn check_snapshot(&self, first: Slot, last: Slot, interval: u64) -> Result<(), String> {
-        let passed = |slot| self.after(slot).and_then(|it| it.log_bytes).unwrap_or(0) / interval;
+        let passed =
+            |slot| self.after(slot).and_then(|state| state.log_bytes).unwrap_or(0) / interval;
         let passes_from = |slot: Slot| passed(last) > passed(Slot(slot.0 - 1));
         match passes_from(first) && !passes_from(last) {
             true => Err(format!("snapshots: the one of {first} to {last} skips a regular slot")),

@@ -52,7 +52,8 @@ impl Timers {
     /// # Errors
     /// A description of the violation.
     pub fn proposed(&mut self, now: Time, slot: Slot, batch: &Batch) -> Result<(), String> {
-        let idle = self.idle.take().filter(|(it, _)| it.next == slot && it.ballot == batch.by);
+        let idle =
+            self.idle.take().filter(|(idle, _)| idle.next == slot && idle.ballot == batch.by);
         let Some((leader, since)) = idle else { return Ok(()) };
         match leader.stamp.after(now.since(since)).since(batch.stamp) {
             Duration::ZERO => Ok(()),

@@ -138,7 +138,7 @@ impl ChatRequest {
             ],
             Kind::Delete => vec![delete(room)],
             Kind::Pass => (room..room + count)
-                .flat_map(|it| [say(it, PASSING_MESSAGES), delete(it)])
+                .flat_map(|room| [say(room, PASSING_MESSAGES), delete(room)])
                 .collect(),
         }
     }

@@ -75,7 +75,8 @@ impl CounterRequest {
 
     /// What it does.
     pub fn change(self) -> Change {
-        let (value, condition) = (self.0 >> 4 & 7, Some(self.0 & 0xf).filter(|it| *it < VALUES));
+        let (value, condition) =
+            (self.0 >> 4 & 7, Some(self.0 & 0xf).filter(|expected| *expected < VALUES));
         match self.0 >> 8 & 3 {
             0 | 1 => Change::Add(value / 2),
             2 => Change::Set(value, condition),

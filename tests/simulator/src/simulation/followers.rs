@@ -129,8 +129,8 @@ impl World<'_> {
                 RoomUpdate::Gone { first, .. } if *first <= passed => {
                     self.situations.record(Situation::FollowedRoomBeginsAgain);
                 }
-                RoomUpdate::Said(it)
-                    if 0 < passed && passed < it.id && it.continues(CHAIN_BEGINS) =>
+                RoomUpdate::Said(said)
+                    if 0 < passed && passed < said.id && said.continues(CHAIN_BEGINS) =>
                 {
                     self.situations.record(Situation::ForgottenRoomContinues);
                 }

@@ -105,7 +105,7 @@ impl World<'_> {
         let (from, newest) = self.agreement.memberships().newest();
         let is_lost = |node| self.hosts.get(node).is_some_and(|host| host.lost);
         let knows =
-            |node| self.hosts.get(node).is_some_and(|it| it.format == FrameworkVersion::LATEST);
+            |node| self.hosts.get(node).is_some_and(|host| host.format == FrameworkVersion::LATEST);
         // Excluded: the switch while a member is lost or the membership cannot settle. The
         // upgrader waits for every node that is still needed.
         !self.plan.mixed_frameworks

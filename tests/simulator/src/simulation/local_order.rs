@@ -63,7 +63,8 @@ impl World<'_> {
 
     pub(super) fn deliver_held(&mut self, held: HeldMessage) -> Result<(), String> {
         let HeldMessage { node, incarnation, receiver, message } = held;
-        let running = self.running.get_mut(&node).filter(|it| it.incarnation() == incarnation);
+        let running =
+            self.running.get_mut(&node).filter(|running| running.incarnation() == incarnation);
         let Some(running) = running else { return Ok(()) };
         if receiver == RoleKind::Proposer {
             running.service_timers.on_delivery(&message);

@@ -90,7 +90,9 @@ impl LockClient {
         match request {
             LockRequest::Close { session: closed } if closed == session => self.claims.clear(),
             LockRequest::Release { session, lock, token } => {
-                self.claims.retain(|it| (it.session, it.lock, it.token) != (session, lock, token));
+                self.claims.retain(|claim| {
+                    (claim.session, claim.lock, claim.token) != (session, lock, token)
+                });
             }
             _ => {}
         }
@@ -241,8 +243,9 @@ impl World<'_> {
         let claims = &self.clients[id].lock_client.claims;
         // Excluded: the claims of a revoked session. A revocation does not wait for the holder, so
         // only the token protects then.
-        let is_held = |it: &LockClaim| {
-            self.locks.is_held(it.lock, it.session, it.token) || self.locks.is_revoked(it.session)
+        let is_held = |claim: &LockClaim| {
+            self.locks.is_held(claim.lock, claim.session, claim.token)
+                || self.locks.is_revoked(claim.session)
         };
         self.holders.check_claims(self.now, id, claims, is_held)
     }
@@ -329,8 +332,10 @@ impl World<'_> {
                 let (lock, token) = newest;
                 // Excluded: a rejected token of a revoked grant. Its holder may not know of the
                 // revocation.
-                let claims = |it: &LockClaim| {
-                    it.lock == lock && it.until > self.now && !self.locks.is_revoked(it.session)
+                let claims = |claim: &LockClaim| {
+                    claim.lock == lock
+                        && claim.until > self.now
+                        && !self.locks.is_revoked(claim.session)
                 };
                 let is_claimed = lock_client.claims.iter().any(claims);
                 let accepted = self.holders.use_token(id, newest, is_claimed)?;

@@ -222,7 +222,7 @@ impl LockRequest {
                 let period = |repeats_killed| Period { length: PERIOD, repeats_killed };
                 // Excluded: periods that end by the clocks of hosts. These may end one early by
                 // design, so they stand still here.
-                let start = start.map(|it| StartRequest { at_ms: 0, period: period(it) });
+                let start = start.map(|repeats| StartRequest { at_ms: 0, period: period(repeats) });
                 LockCommand::Acquire { session, name: lock_name(lock), mode, if_held, start }
             }
             LockRequest::Renew { .. } => LockCommand::Renew { session },

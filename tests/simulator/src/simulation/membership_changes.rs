@@ -58,7 +58,7 @@ impl World<'_> {
         let index = self.random.below(self.replica_nodes.len() as u64) as usize;
         let node = self.replica_nodes[index];
         let Some(membership_status) =
-            self.running.get(&node).and_then(|it| it.membership_status.clone())
+            self.running.get(&node).and_then(|running| running.membership_status.clone())
         else {
             return false;
         };
@@ -218,7 +218,9 @@ impl World<'_> {
         // rightly waits for snapshots that no node can take.
         *from <= self.settled
             || !newest.can_have_enough_snapshots()
-            || memberships.since(self.settled).any(|it| it.members.keys().any(is_lost))
+            || memberships
+                .since(self.settled)
+                .any(|membership| membership.members.keys().any(is_lost))
     }
 
     /// Whether the cluster runs the highest version of the service that all members support.
@@ -258,7 +260,8 @@ impl World<'_> {
     /// Whether the receiver knows that the sender was removed. If so, it rejects the message, and
     /// the sender stops.
     pub(super) fn is_from_removed_node(&mut self, envelope: &Envelope) -> bool {
-        let receiver = self.running.get(&envelope.to).and_then(|it| it.membership_status.as_ref());
+        let receiver =
+            self.running.get(&envelope.to).and_then(|running| running.membership_status.as_ref());
         let Some(membership_status) =
             receiver.filter(|membership_status| membership_status.settled)
         else {
@@ -284,6 +287,6 @@ impl World<'_> {
 
 fn members(membership: &Membership) -> String {
     let members = membership.members.iter();
-    let members: Vec<_> = members.map(|(node, it)| format!("{node} {}", it.role)).collect();
+    let members: Vec<_> = members.map(|(node, member)| format!("{node} {}", member.role)).collect();
     members.join(", ")
 }

@@ -269,7 +269,7 @@ impl Running {
             host.role.learns().then(|| Learner::recover(me, options, restored, recovered));
         let membership_status = learner.as_ref().map(Learner::membership_status);
         let configurations =
-            membership_status.as_ref().map_or_else(initial, |it| it.configurations.clone());
+            membership_status.as_ref().map_or_else(initial, |status| status.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
         let learner = learner.map(|learner| learner.beside_acceptor(hosted.accepts));
         let retains = hosted.learns && host.release > FrameworkVersion::V1;

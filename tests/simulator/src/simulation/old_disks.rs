@@ -90,7 +90,8 @@ impl World<'_> {
     ) -> Result<(), String> {
         let is_lost = self.now < self.old_disks.reports_lost_until;
         let Some(running) = self.running.get_mut(&to).filter(|_| !is_lost) else { return Ok(()) };
-        let known = running.membership_status.as_ref().map(|it| &it.configurations.newest().1);
+        let known =
+            running.membership_status.as_ref().map(|status| &status.configurations.newest().1);
         running.forks.on_report(from, report, known.unwrap_or(&self.plan.membership));
         self.store_forks(to)
     }
@@ -139,7 +140,8 @@ impl World<'_> {
     fn send_commands(&mut self, longest: Duration) -> Result<(), String> {
         let end = self.now.after(self.random.duration_below(longest));
         while self.now < end {
-            let leaders = self.running.iter().filter(|(_, it)| it.leads_under().is_some());
+            let leaders =
+                self.running.iter().filter(|(_, running)| running.leads_under().is_some());
             for leader in leaders.map(|(node, _)| *node).collect::<Vec<_>>() {
                 // Excluded: commands of the service after old disks. Their checkers need a single
                 // log, and any value changes the hash of a history.
@@ -163,7 +165,7 @@ impl World<'_> {
                 return Err(format!("ancestry: {one} and {other} serve different histories"));
             }
             if let Some((node, _)) =
-                stopped.iter().find(|it| !self.running[one].forks.has_stopped(it.0))
+                stopped.iter().find(|entry| !self.running[one].forks.has_stopped(entry.0))
             {
                 return Err(format!("ancestry: {one} does not show that {node} has stopped"));
             }

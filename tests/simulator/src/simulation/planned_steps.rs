@@ -94,7 +94,7 @@ impl World<'_> {
         }
         let quorums = self.plan.membership.quorums.clone();
         for node in quorums.acceptors().filter(|node| *node != leader) {
-            let works = quorums.is_phase2(self.running.keys().filter(|it| **it != node));
+            let works = quorums.is_phase2(self.running.keys().filter(|other| **other != node));
             if works && self.random.below(4) > 0 {
                 self.take_down(node);
                 self.run_for(COMMAND_INTERVAL)?;
@@ -112,7 +112,8 @@ impl World<'_> {
             }
             1 => {
                 self.stall_disk(leader, stall);
-                let is_needed = !quorums.is_phase2(self.running.keys().filter(|it| **it != leader));
+                let is_needed =
+                    !quorums.is_phase2(self.running.keys().filter(|other| **other != leader));
                 let fault = if is_needed { stall } else { Duration::ZERO };
                 self.send_commands_after("a slow sync of the leader", fault)
             }
@@ -193,7 +194,8 @@ impl World<'_> {
         let mut outage = Outage::new(step, fault, self.now, self.applied_by_a_leader());
         let end = self.now.after(outage.limit() + NOTICED_WITHIN);
         while self.now < end {
-            let leaders = self.running.iter().filter(|(_, it)| it.leads_under().is_some());
+            let leaders =
+                self.running.iter().filter(|(_, running)| running.leads_under().is_some());
             for leader in leaders.map(|(node, _)| *node).collect::<Vec<_>>() {
                 self.propose(leader, IDENTITY, vec![Operation::Close { session: SessionId(0) }])?;
             }

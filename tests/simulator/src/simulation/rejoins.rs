@@ -97,9 +97,14 @@ impl World<'_> {
         let snapshots = &self.plan.settings.snapshots;
         let mut new = self.running.iter().filter(|(node, _)| self.hosts[*node].life > Life::FIRST);
         self.rejoins.waiting.is_empty()
-            && new.all(|(node, it)| {
-                memory::log(*node, it.values_in_memory(), snapshots.every_bytes, snapshots.keep)
-                    .is_ok()
+            && new.all(|(node, running)| {
+                memory::log(
+                    *node,
+                    running.values_in_memory(),
+                    snapshots.every_bytes,
+                    snapshots.keep,
+                )
+                .is_ok()
             })
     }
 
@@ -121,10 +126,11 @@ impl World<'_> {
     }
 
     fn switched_leaders(&self) -> Vec<(NodeId, Configurations)> {
-        let leaders = self.running.iter().filter(|(_, it)| {
-            it.leads_under().is_some() && it.replica.framework_version() >= FrameworkVersion::V3
+        let leaders = self.running.iter().filter(|(_, running)| {
+            running.leads_under().is_some()
+                && running.replica.framework_version() >= FrameworkVersion::V3
         });
-        leaders.map(|(node, it)| (*node, it.replica.configurations().clone())).collect()
+        leaders.map(|(node, running)| (*node, running.replica.configurations().clone())).collect()
     }
 
     fn start_life(&mut self, node: NodeId, known: &Configurations) -> Result<(), String> {

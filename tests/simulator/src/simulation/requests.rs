@@ -38,7 +38,11 @@ impl World<'_> {
             return;
         }
         let (id, attempt) = Client::parse_ticket(ticket);
-        if self.clients.get(id).is_some_and(|it| it.attempts == attempt && it.node == node) {
+        if self
+            .clients
+            .get(id)
+            .is_some_and(|client| client.attempts == attempt && client.node == node)
+        {
             self.schedule(Duration::from_millis(20), Event::AttemptTimeout(id, attempt));
         }
     }
@@ -99,7 +103,9 @@ impl World<'_> {
     }
 
     pub(super) fn answer_reads(&mut self, node: NodeId) -> Result<(), String> {
-        let Some(running) = self.running.get(&node).filter(|it| !it.busy) else { return Ok(()) };
+        let Some(running) = self.running.get(&node).filter(|running| !running.busy) else {
+            return Ok(());
+        };
         let next = running.replica.next();
         let value = running.replica.machine().query(());
         let (first, last) = ((node, Slot(0)), (node, next));

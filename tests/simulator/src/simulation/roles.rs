@@ -152,7 +152,9 @@ impl World<'_> {
         let mut effects = Vec::new();
         for kind in ROLE_KINDS {
             let running = self.running.get_mut(&node);
-            if running.is_some_and(|it| it.handle_extended(kind, now, input, &mut effects)) {
+            if running
+                .is_some_and(|running| running.handle_extended(kind, now, input, &mut effects))
+            {
                 self.schedule_timer(node, kind);
             }
         }

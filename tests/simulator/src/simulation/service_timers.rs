@@ -47,7 +47,11 @@ impl World<'_> {
 
     /// Ticks continue when a full disk has space again.
     pub(super) fn resume_ticks(&mut self, node: NodeId) {
-        if self.running.get(&node).is_some_and(|it| !it.service_timers.ticks && !it.busy) {
+        if self
+            .running
+            .get(&node)
+            .is_some_and(|running| !running.service_timers.ticks && !running.busy)
+        {
             self.report_deadline(node);
         }
     }
@@ -85,7 +89,7 @@ impl World<'_> {
 
     /// `None` if the service has no timer, or if anything may keep the node from proposing.
     fn idle_leader(&self, node: NodeId, now: Time) -> Option<IdleLeader> {
-        let running = self.running.get(&node).filter(|it| it.service_timers.ticks)?;
+        let running = self.running.get(&node).filter(|running| running.service_timers.ticks)?;
         let ServiceTimers { in_transit, paused_until, .. } = running.service_timers;
         let deadline = running.replica.machine().next_deadline()?;
         let next = running.replica.next();

@@ -91,7 +91,8 @@ impl StateMachine for Services {
             return reply;
         }
         let request = LockRequest::decode(command).map(LockRequest::to_command);
-        let reply = request.map(|it| LockReply::from_service(self.locks.apply(context, it)));
+        let reply =
+            request.map(|request| LockReply::from_service(self.locks.apply(context, request)));
         reply.unwrap_or(LockReply::Refused).encode()
     }
 
@@ -226,7 +227,10 @@ mod tests {
         let ids = MessageIds { first: 1, last: 2 };
         assert_eq!(apply(&mut services, request.encode()), encode_ids(ids));
         let all = services.page(2, (Span::After(0), 9)).messages;
-        assert_eq!(all.into_iter().map(|it| it.text).collect::<Vec<_>>(), ["3.9.0", "3.9.1"]);
+        assert_eq!(
+            all.into_iter().map(|message| message.text).collect::<Vec<_>>(),
+            ["3.9.0", "3.9.1"]
+        );
         assert_eq!((services.rooms().len(), services.query(())), (1, 7));
         assert_eq!(Services::restore(&services.snapshot(1), 1).unwrap(), services);
     }

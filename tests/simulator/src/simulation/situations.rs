@@ -81,7 +81,8 @@ impl Situations {
             Message::Proposer(ProposerMessage::Confirmed { ballot, granted, .. }) => {
                 if granted {
                     self.lease_holders.insert(envelope.from, ballot);
-                } else if self.lease_holders.get(&envelope.from).is_some_and(|it| *it < ballot) {
+                } else if self.lease_holders.get(&envelope.from).is_some_and(|held| *held < ballot)
+                {
                     self.record(Situation::HigherBallotGetsNoLease);
                 }
             }

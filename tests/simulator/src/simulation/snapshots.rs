@@ -76,7 +76,7 @@ impl World<'_> {
     /// Requests a snapshot from one replica. Returns false if none runs.
     pub(super) fn back_up(&mut self) -> Result<bool, String> {
         let mut replicas: Vec<_> =
-            self.running.iter_mut().filter(|(_, it)| it.hosted.learns).collect();
+            self.running.iter_mut().filter(|(_, running)| running.hosted.learns).collect();
         if replicas.is_empty() {
             return Ok(false);
         }

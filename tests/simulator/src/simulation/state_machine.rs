@@ -47,7 +47,8 @@ impl World<'_> {
     /// The same for exactly this time.
     pub(super) fn block_state_machine_for(&mut self, node: NodeId, duration: Duration) -> bool {
         let running = self.running.get_mut(&node);
-        let Some(running) = running.filter(|it| it.next().is_some() && !it.busy) else {
+        let Some(running) = running.filter(|running| running.next().is_some() && !running.busy)
+        else {
             return false;
         };
         running.busy = true;
@@ -63,7 +64,7 @@ impl World<'_> {
         incarnation: u64,
     ) -> Result<(), String> {
         let running = self.running.get_mut(&node);
-        let Some(running) = running.filter(|it| it.incarnation() == incarnation) else {
+        let Some(running) = running.filter(|running| running.incarnation() == incarnation) else {
             return Ok(());
         };
         running.busy = false;
@@ -190,7 +191,7 @@ impl World<'_> {
         let (Some(origin), [outcome]) = (origin, outcomes.as_slice()) else { return Ok(()) };
         let (id, _) = Client::parse_ticket(origin.number);
         let client = self.clients.get(id);
-        if origin.node != node || client.is_none_or(|it| it.ticket() != origin.number) {
+        if origin.node != node || client.is_none_or(|client| client.ticket() != origin.number) {
             return Ok(());
         }
         let value = match outcome {

@@ -78,8 +78,10 @@ impl World<'_> {
 
     /// The replica of a node has advanced.
     pub(super) fn report_applied_soon(&mut self, node: NodeId) {
-        let running = self.running.get_mut(&node).filter(|it| it.hosted.learns);
-        if running.is_some_and(|it| !std::mem::replace(&mut it.upkeep_driver.will_report, true)) {
+        let running = self.running.get_mut(&node).filter(|running| running.hosted.learns);
+        if running
+            .is_some_and(|running| !std::mem::replace(&mut running.upkeep_driver.will_report, true))
+        {
             self.schedule_upkeep(REPORT_DELAY, node, UpkeepEvent::ReportApplied);
         }
     }
@@ -158,7 +160,9 @@ impl World<'_> {
                 self.schedule_upkeep(delay, node, UpkeepEvent::StoreFormat(version));
             }
             UpkeepEffect::ReportHistory(peer) => {
-                if let Some(report) = self.running.get(&node).and_then(|it| it.forks.report()) {
+                if let Some(report) =
+                    self.running.get(&node).and_then(|running| running.forks.report())
+                {
                     self.send_extended(node, peer, ExtendedMessage::History(report));
                 }
             }
@@ -240,7 +244,7 @@ impl World<'_> {
             // Excluded: an unconfirmed leader, for as long as the largest measurement of the run
             // explains. A leader waits for a quorum up to 4 timeouts or 3 distances longer.
             let links = measured.links().values();
-            let waits = links.map(|it| (4 * it.timeout()).max(3 * it.distance()));
+            let waits = links.map(|link| (4 * link.timeout()).max(3 * link.distance()));
             let interval = self.plan.settings.election.heartbeat_interval;
             let heartbeats = waits.max().unwrap_or_default().as_micros() / interval.as_micros();
             self.leadership.allow_further_heartbeats(heartbeats as u64);
@@ -267,6 +271,10 @@ impl World<'_> {
 
     /// The nodes to which a node has links: all that may still run.
     fn peers_of(&self, node: NodeId) -> Vec<NodeId> {
-        self.hosts.values().filter(|it| it.me != node && !it.lost).map(|it| it.me).collect()
+        self.hosts
+            .values()
+            .filter(|host| host.me != node && !host.lost)
+            .map(|host| host.me)
+            .collect()
     }
 }

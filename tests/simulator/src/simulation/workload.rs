@@ -103,10 +103,10 @@ impl World<'_> {
             return Ok(());
         }
         *slots += 1;
-        let events: Vec<Event> = events.iter().filter(|it| !is_of_sum(it)).cloned().collect();
+        let events: Vec<Event> = events.iter().filter(|event| !is_of_sum(event)).cloned().collect();
         let events = events.as_slice();
-        let executed =
-            LoggedCommand::of(value, outcomes).and_then(|it| Some((it.command, it.reply?)));
+        let executed = LoggedCommand::of(value, outcomes)
+            .and_then(|logged| Some((logged.command, logged.reply?)));
         let executed = executed.filter(|(command, _)| *command >= COUNTER_REQUESTS);
         let is_new = executed.map_or(Ok(false), |(command, reply)| commands.add(command, reply))?;
         let Some((command, reply)) = executed.filter(|_| is_new) else {
