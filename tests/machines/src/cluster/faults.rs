@@ -79,7 +79,9 @@ impl VirtualCluster {
 
     /// Fills the disk of a node, or frees its space. Returns whether this changed anything.
     pub fn fill_disk(&mut self, node: NodeId, full: bool) -> bool {
-        let Some(machine) = self.nodes.get(&node).filter(|it| !it.damaged) else { return false };
+        let Some(machine) = self.nodes.get(&node).filter(|machine| !machine.damaged) else {
+            return false;
+        };
         let changed = std::mem::replace(&mut machine.disk.lock().faults.no_space, full) != full;
         if changed {
             self.trace.action(&node.to_string(), &("full", full), || {
@@ -163,7 +165,8 @@ impl VirtualCluster {
     pub fn report_suspicion(&self, node: NodeId, suspected: Option<&str>) {
         self.trace.action(&node.to_string(), &suspected, || format!("suspicion: {suspected:?}"));
         let others = self.nodes.iter().filter(|(other, _)| **other != node);
-        let active = others.map(|(_, machine)| machine).filter(|it| !it.clock.is_paused());
+        let active =
+            others.map(|(_, machine)| machine).filter(|machine| !machine.clock.is_paused());
         for running in active.filter_map(|machine| machine.running.as_ref()) {
             let detector = running.node.external_detector();
             // Nodes with another election policy return an error.

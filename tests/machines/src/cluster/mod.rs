@@ -234,7 +234,8 @@ impl VirtualCluster {
         };
         let mut folder = PathBuf::new();
         if self.spec.has_database {
-            let copy = database::copy_of(machine.database.take()).map_err(|it| it.to_string())?;
+            let copy =
+                database::copy_of(machine.database.take()).map_err(|error| error.to_string())?;
             folder.push(machine.database.insert(copy).path());
         }
         let config = NodeConfig::new(machine.file.clone(), node, folder);
@@ -285,7 +286,8 @@ impl VirtualCluster {
 
     /// Shuts a node down normally.
     pub async fn stop(&mut self, node: NodeId) {
-        let Some(running) = self.nodes.get_mut(&node).and_then(|it| it.running.take()) else {
+        let Some(running) = self.nodes.get_mut(&node).and_then(|machine| machine.running.take())
+        else {
             return;
         };
         self.trace.action(&node.to_string(), &"stop", || "is shut down".to_owned());
@@ -343,7 +345,7 @@ impl VirtualCluster {
     async fn failure(&self) -> (NodeId, Arc<Failure>) {
         let running = self.nodes.values().filter_map(|machine| machine.running.as_ref());
         let mut failures: Vec<_> =
-            running.map(|it| (it.node.id(), Box::pin(it.node.failed()))).collect();
+            running.map(|running| (running.node.id(), Box::pin(running.node.failed()))).collect();
         poll_fn(|context| {
             for (node, failure) in &mut failures {
                 if let Poll::Ready(failure) = failure.as_mut().poll(context) {
