@@ -177,7 +177,7 @@ async fn run_without_faults(
 ) -> Result<(), String> {
     let budget = ByteBudget::start(cluster);
     cluster.run_until(Instant::now() + plan.fault_period / 2).await?;
-    if let Some(geography) = plan.geography.as_ref().map(|it| it.rerouted(random)) {
+    if let Some(geography) = plan.geography.as_ref().map(|geography| geography.rerouted(random)) {
         cluster.trace.event("network", &"reroute", || format!("changes to {geography:?}"));
         geography.apply(&cluster.switch, plan.all_clients());
     }
