@@ -417,6 +417,9 @@ impl Model for Leases {
 
     fn within_boundary(&self, state: &State) -> bool {
         // Each proposer campaigns once, and the successor of a transfer once more.
-        state.proposers.iter().all(|it| it.ballot().is_none_or(|ballot| ballot.round <= 2))
+        state
+            .proposers
+            .iter()
+            .all(|proposer| proposer.ballot().is_none_or(|ballot| ballot.round <= 2))
     }
 }

@@ -119,7 +119,8 @@ impl Node {
             proposer: hosts(RoleKind::Proposer)
                 .map(|()| Proposer::new(me, incarnation, proposer, of.genesis())),
             learner,
-            snapshot_sync: compaction.map(|it| SnapshotSync::new(me, it.sync_options())),
+            snapshot_sync: compaction
+                .map(|compaction| SnapshotSync::new(me, compaction.sync_options())),
             store: compaction.map(|_| store),
             is_wiped: false,
             synced,

@@ -297,16 +297,20 @@ impl Goal {
             Goal::LaterRun => {
                 nodes.any(|known| known.node.ballot().is_some_and(|ballot| ballot.incarnation > 1))
             }
-            Goal::ReplicaTrims => nodes.any(|it| has_trimmed(it) && it.node.store.is_some()),
-            Goal::WitnessTrims => nodes.any(|it| has_trimmed(it) && it.node.store.is_none()),
+            Goal::ReplicaTrims => {
+                nodes.any(|known| has_trimmed(known) && known.node.store.is_some())
+            }
+            Goal::WitnessTrims => {
+                nodes.any(|known| has_trimmed(known) && known.node.store.is_none())
+            }
             Goal::BehindTrim => nodes.any(|known| leads_behind_trim(system, state, known)),
             Goal::RestartAfterTrim => system.restarted_after_trim.load(Ordering::Relaxed),
-            Goal::Fetched => {
-                nodes.any(|known| has_fetched(known, |store, it| store.next() == it.manifest.end))
-            }
-            Goal::AppliesAfterFetch => {
-                nodes.any(|known| has_fetched(known, |store, it| store.next() > it.manifest.end))
-            }
+            Goal::Fetched => nodes.any(|known| {
+                has_fetched(known, |store, snapshot| store.next() == snapshot.manifest.end)
+            }),
+            Goal::AppliesAfterFetch => nodes.any(|known| {
+                has_fetched(known, |store, snapshot| store.next() > snapshot.manifest.end)
+            }),
             Goal::Resumed => nodes.any(|known| has_resumed(system, state, known)),
             Goal::ChangeFetched => nodes.any(|known| {
                 has_fetched(known, |_, snapshot| {
@@ -350,7 +354,7 @@ impl Goal {
                 let is_new = !system.genesis.quorums.contains(envelope.to)
                     && newest.quorums.contains(envelope.to);
                 let receiver = nodes.iter().find(|known| known.node.me == envelope.to);
-                is_new && receiver.is_some_and(|it| it.durable.promised > proposed.ballot)
+                is_new && receiver.is_some_and(|known| known.durable.promised > proposed.ballot)
             }),
         }
     }

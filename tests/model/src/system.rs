@@ -151,14 +151,16 @@ impl System {
             }
         };
         let mut line = format!("{} {what}", before.node.me);
-        for record in step.node.synced.iter().filter(|it| !before.node.synced.contains(it)) {
+        for record in step.node.synced.iter().filter(|record| !before.node.synced.contains(record))
+        {
             line += &format!("; on disk: {record}");
         }
         for persist in step.node.unsynced.iter().skip(before.node.unsynced.len()) {
             line += &format!("; {persist}");
         }
         // Periodic messages would fill every line.
-        let is_new = |envelope: &&Envelope| !properties::is_sent(self, state, |it| it == *envelope);
+        let is_new =
+            |envelope: &&Envelope| !properties::is_sent(self, state, |sent| sent == *envelope);
         for Envelope { to, message, .. } in step.sent.iter().filter(is_new) {
             line += &format!("; to {to}: {message}");
         }
@@ -413,7 +415,8 @@ impl Model for System {
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
         let node = state.nodes[action.index];
-        let mut next = self.with_outcome(node, action.event, |it| self.next(state, action, it))?;
+        let mut next =
+            self.with_outcome(node, action.event, |outcome| self.next(state, action, outcome))?;
         if let Some(compaction) = &self.configuration.compaction {
             self.answer_requests(state, &mut next);
             if !compaction.delivers_obsolete {

@@ -21,7 +21,10 @@ pub(crate) fn states(chain: &Chain<'_>, nodes: &[&NodeFacts]) -> bool {
         let (Some(store), Some(learner)) = (&node.store, &node.learner) else { return true };
         let next = learner.next();
         is_log(&store.applied, next)
-            && store.snapshots.iter().all(|it| is_log(&it.values, it.manifest.end))
+            && store
+                .snapshots
+                .iter()
+                .all(|snapshot| is_log(&snapshot.values, snapshot.manifest.end))
             && learner.configurations().at(next) == chain.at(next)
     })
 }
@@ -51,14 +54,17 @@ fn is_safe(vote: &Vote, membership: &Membership, governs: bool, nodes: &[&NodeFa
         return false;
     }
     let has_vote = |known: &NodeFacts| {
-        governs && known.durable.accepted.get(&vote.slot).is_some_and(|(_, it)| *it == vote.value)
+        governs
+            && known.durable.accepted.get(&vote.slot).is_some_and(|(_, value)| *value == vote.value)
     };
     let has_snapshot = |known: &NodeFacts| {
         let mut values = snapshots(known).flat_map(|snapshot| &snapshot.values);
         values.any(|(slot, value)| *slot == vote.slot && *value == vote.value)
     };
     let is_quorum = |select: &dyn Fn(&NodeFacts) -> bool| {
-        membership.quorums.is_phase1(members().filter(|it| select(it)).map(|it| &it.node.me))
+        membership
+            .quorums
+            .is_phase1(members().filter(|known| select(known)).map(|known| &known.node.me))
     };
     if !is_quorum(&|known| !has_vote(known) && !has_snapshot(known)) {
         return true;

@@ -141,19 +141,19 @@ impl Search {
     fn compute(&self, node: u32, event: Event, mut step: StepContext<'_>) -> Outcome {
         let message = |number| Arc::unwrap_or_clone(self.messages.at(number));
         let node = match event {
-            Event::Receive(number) if self.is_acceptor(step.me) => {
-                self.acceptors.changed(node, |it| it.receive(message(number), &mut step))
-            }
-            Event::Receive(number) => {
-                self.proposers.changed(node, |it| it.receive(message(number), &mut step))
-            }
+            Event::Receive(number) if self.is_acceptor(step.me) => self
+                .acceptors
+                .changed(node, |acceptor| acceptor.receive(message(number), &mut step)),
+            Event::Receive(number) => self
+                .proposers
+                .changed(node, |proposer| proposer.receive(message(number), &mut step)),
             Event::StartRound(ticks) => {
-                self.proposers.changed(node, |it| it.start_round(ticks, &mut step))
+                self.proposers.changed(node, |proposer| proposer.start_round(ticks, &mut step))
             }
             Event::Write | Event::ReportStored => {
-                self.acceptors.changed(node, |it| it.continue_store(&mut step))
+                self.acceptors.changed(node, |acceptor| acceptor.continue_store(&mut step))
             }
-            Event::Restart => self.acceptors.changed(node, |it| it.restart(&mut step)),
+            Event::Restart => self.acceptors.changed(node, |acceptor| acceptor.restart(&mut step)),
         };
         self.reached.lock().extend(step.reached);
         Outcome { node, sent: self.set_of(step.sent) }
@@ -241,8 +241,9 @@ impl Model for Search {
         for (node, rounds) in self.proposer_ids().zip(bounds.rounds) {
             let proposer = self.proposers.at(state.nodes[index(node)]);
             if proposer.role.leads() && proposer.rounds < *rounds {
-                steps
-                    .extend(bounds.lengths.iter().map(|it| Step::At(node, Event::StartRound(*it))));
+                steps.extend(
+                    bounds.lengths.iter().map(|length| Step::At(node, Event::StartRound(*length))),
+                );
             }
         }
     }

@@ -154,7 +154,7 @@ impl Search {
             Message::Proposer(ProposerMessage::Nack { .. }) | Message::Local(_) => false,
             _ => true,
         };
-        sent.into_iter().filter(is_explored).map(|it| self.messages.id(it)).collect()
+        sent.into_iter().filter(is_explored).map(|envelope| self.messages.id(envelope)).collect()
     }
 
     /// Removes the messages that can have no effect any more, which merges states.
@@ -187,10 +187,12 @@ impl Search {
             let envelope = Arc::unwrap_or_clone(self.messages.at(message));
             let mut sent = Vec::new();
             let after = match place > self.former() {
-                true => self.leaders.changed(before, |it| self.lead(it, envelope, &mut sent)),
-                false => {
-                    self.acceptors.changed(before, |it| sent = self.answer(place, it, envelope))
+                true => {
+                    self.leaders.changed(before, |leader| self.lead(leader, envelope, &mut sent))
                 }
+                false => self
+                    .acceptors
+                    .changed(before, |acceptor| sent = self.answer(place, acceptor, envelope)),
             };
             (after, self.set_of(sent))
         };
@@ -312,9 +314,10 @@ impl Model for Search {
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
         let [first, rival] = self.leaders_in(state);
         let learners = [&first.learner, &rival.learner];
-        let has_rejoined = learners.iter().any(|it| it.configurations().newest().0 > Slot::FIRST);
+        let has_rejoined =
+            learners.iter().any(|learner| learner.configurations().newest().0 > Slot::FIRST);
         // The rival has taken the slot of the rejoin. Other searches cover such histories.
-        if !has_rejoined && learners.iter().any(|it| it.next() > Slot::FIRST) {
+        if !has_rejoined && learners.iter().any(|learner| learner.next() > Slot::FIRST) {
             return;
         }
         steps.extend(rival.proposer.ballot().is_none().then_some(Step::RivalCampaigns));
