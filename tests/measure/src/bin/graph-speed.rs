@@ -30,7 +30,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let GraphOptions { clients, commands } = GraphOptions::parse();
     let folder = tempfile::tempdir_in("/dev/shm")?;
     let sockets = (0..3).map(|_| UdpSocket::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let addresses = sockets.into_iter().map(|socket| socket.local_addr().map(|it| it.to_string()));
+    let addresses =
+        sockets.into_iter().map(|socket| socket.local_addr().map(|address| address.to_string()));
     let options = InitOptions::new(folder.path(), addresses.collect::<Result<_, _>>()?);
     paxos_actors::init::<Counters>(&options)?;
     let mut nodes = Vec::new();

@@ -87,7 +87,8 @@ impl Cluster {
         };
         let operations = self.sessions.iter().map(run).collect();
         self.run(operations);
-        let replied = self.outcomes.iter().filter(|it| matches!(it, Outcome::Replied(_))).count();
+        let replied =
+            self.outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Replied(_))).count();
         assert_eq!(replied, self.sessions.len(), "every command gets a reply");
     }
 
