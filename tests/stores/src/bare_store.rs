@@ -134,7 +134,7 @@ impl<D: DiskStateMachine> BareStore<D> {
                 Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),
                 Err(_) => path
                     .metadata()
-                    .map_or(0, |it| std::os::unix::fs::MetadataExt::blocks(&it) * 512),
+                    .map_or(0, |metadata| std::os::unix::fs::MetadataExt::blocks(&metadata) * 512),
             }
         }
         bytes_in(self.folder.path())
@@ -169,7 +169,10 @@ where
     #[track_caller]
     pub fn refuses(&mut self, sql: &str, reason: &str) {
         let result = self.exec(sql);
-        assert!(result.as_ref().is_err_and(|it| it.contains(reason)), "{sql:.200}: {result:?}");
+        assert!(
+            result.as_ref().is_err_and(|error| error.contains(reason)),
+            "{sql:.200}: {result:?}"
+        );
     }
 }
 

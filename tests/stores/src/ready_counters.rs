@@ -94,7 +94,9 @@ fn changed(
     let present = value_of(name)?.unwrap_or(0);
     let reply = match command {
         Command::Incr { by, .. } => Ok(present.wrapping_add(by)),
-        Command::Set { value, if_value, .. } if if_value.is_none_or(|it| it == present) => {
+        Command::Set { value, if_value, .. }
+            if if_value.is_none_or(|expected| expected == present) =>
+        {
             Ok(value)
         }
         Command::Set { .. } => Err(CounterError::Differs { present }),

@@ -149,7 +149,7 @@ async fn call(client: &Client, options: &LoadOptions, key: String, random: &mut 
 fn random_text(random: &mut Random, length: usize) -> String {
     let words = (0..length.div_ceil(8)).map(|_| random.draw() & 0x3f3f_3f3f_3f3f_3f3f);
     let mut bytes = words
-        .map(|it| (it + 0x3030_3030_3030_3030).to_le_bytes())
+        .map(|word| (word + 0x3030_3030_3030_3030).to_le_bytes())
         .collect::<Vec<_>>()
         .into_flattened();
     bytes.truncate(length);
