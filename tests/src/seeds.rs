@@ -175,7 +175,7 @@ fn collect<R: SeedRuns>(runs: &R, reports: &Receiver<SeedReport<R::Results>>, co
                 failed += 1;
                 println!("seed {seed}: {violation}");
                 let arguments: String =
-                    runs.arguments().iter().map(|it| format!("{it} ")).collect();
+                    runs.arguments().iter().map(|argument| format!("{argument} ")).collect();
                 let name = R::PROGRAM;
                 println!("  cargo run --release -p paxos-tests --bin {name} -- {arguments}{seed}");
             }

@@ -430,7 +430,10 @@ impl Cluster {
         until("the node answers", || {
             let mut status = self.status();
             let nodes = status["nodes"].as_array_mut()?;
-            nodes.iter_mut().find(|it| it["node"] == node && it["up"] == true).map(Value::take)
+            nodes
+                .iter_mut()
+                .find(|line| line["node"] == node && line["up"] == true)
+                .map(Value::take)
         })
     }
 
