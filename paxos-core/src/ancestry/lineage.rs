@@ -107,9 +107,10 @@ impl Lineage {
 
     /// The tip that the value of the next slot would give.
     pub(super) fn tip_after(&self, value: &Value) -> Tip {
-        let epoch = self.epochs.back().map(|last| match self.is_continued_by(value) {
-            true => *last,
-            false => {
+        let epoch = self.epochs.back().map(|last| {
+            if self.is_continued_by(value) {
+                *last
+            } else {
                 let bytes = postcard::to_stdvec(&(last, self.next, value));
                 let hash = XxHash3_64::oneshot(&bytes.expect("plain data always encodes"));
                 Epoch { first: self.next, hash }

@@ -64,9 +64,10 @@ impl<'de> Payload<'de> for Bytes {
             let payload = <&[u8]>::deserialize(deserializer)?;
             let (whole, part) = (input.as_ptr_range(), payload.as_ptr_range());
             let is_inside = whole.start <= part.start && part.end <= whole.end;
-            match is_inside && input.len() - payload.len() <= input.len() / 16 {
-                true => Ok(input.slice_ref(payload)),
-                false => Ok(Bytes::copy_from_slice(payload)),
+            if is_inside && input.len() - payload.len() <= input.len() / 16 {
+                Ok(input.slice_ref(payload))
+            } else {
+                Ok(Bytes::copy_from_slice(payload))
             }
         } else {
             Bytes::deserialize(deserializer)

@@ -107,10 +107,7 @@ const MARKER: [u8; 10] = [0xff; 10];
 
 /// In JSON, the names of the fields identify an envelope, so it needs no marker.
 fn write_header<S: Serializer>(version: &FrameworkVersion, to: S) -> Result<S::Ok, S::Error> {
-    match to.is_human_readable() {
-        true => version.serialize(to),
-        false => (MARKER, version).serialize(to),
-    }
+    if to.is_human_readable() { version.serialize(to) } else { (MARKER, version).serialize(to) }
 }
 
 fn read_header<'de, D: Deserializer<'de>>(from: D) -> Result<FrameworkVersion, D::Error> {

@@ -403,9 +403,10 @@ impl Membership {
     /// membership with fewer replicas, witnesses never trim.
     pub fn has_enough_snapshots(&self, replicas: &[NodeId]) -> bool {
         let holders: Vec<_> = self.replicas().filter(|node| replicas.contains(node)).collect();
-        let enough = match self.replicas_meet_quorums() {
-            true => self.meet_quorums(&holders),
-            false => holders.len() > self.quorums.survivable_losses(),
+        let enough = if self.replicas_meet_quorums() {
+            self.meet_quorums(&holders)
+        } else {
+            holders.len() > self.quorums.survivable_losses()
         };
         enough && holders.len() as u64 >= self.snapshot_replicas
     }
@@ -452,9 +453,10 @@ impl TryFrom<Vec<(Slot, Membership)>> for Configurations {
     type Error = &'static str;
 
     fn try_from(memberships: Vec<(Slot, Membership)>) -> Result<Self, Self::Error> {
-        match memberships.is_empty() {
-            true => Err(NO_MEMBERSHIP),
-            false => Ok(Configurations::new(memberships, Rejoins::new())),
+        if memberships.is_empty() {
+            Err(NO_MEMBERSHIP)
+        } else {
+            Ok(Configurations::new(memberships, Rejoins::new()))
         }
     }
 }

@@ -98,9 +98,10 @@ impl Flavor for Encoded {
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        match bytes.len() > COPY_BYTES {
-            true => self.extend_in_parts(bytes),
-            false => self.0.extend_from_slice(bytes),
+        if bytes.len() > COPY_BYTES {
+            self.extend_in_parts(bytes);
+        } else {
+            self.0.extend_from_slice(bytes);
         }
         Ok(())
     }

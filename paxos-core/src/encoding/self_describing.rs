@@ -66,7 +66,7 @@ pub(crate) fn decode_request<T: Serialize + DeserializeOwned>(
 /// only if the decoded value is encoded `again`: it then has less content than `stored`.
 pub(crate) fn check_nothing_dropped<T>(stored: &[u8], again: &[u8]) -> Result<(), EncodingError> {
     let content =
-        |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|(_, survey)| survey.content);
+        |bytes| decode::<IgnoredAny>(bytes, DECODED_DEPTH_MAX).map(|(_, seen)| seen.content);
     if stored.len() != again.len() && content(again)? < content(stored)? {
         return Err(unknown::<T>(None));
     }

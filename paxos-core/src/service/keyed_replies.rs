@@ -81,9 +81,10 @@ impl KeyedReplies {
         }
         if let Some(number) = self.numbers.get(&*own_key(identity, key)) {
             let known = &self.replies[(number - self.first) as usize];
-            return match known.request == key.request() {
-                true => Ok(Some(known.reply.clone())),
-                false => Err(Rejection::KeyReused),
+            return if known.request == key.request() {
+                Ok(Some(known.reply.clone()))
+            } else {
+                Err(Rejection::KeyReused)
             };
         }
         Ok(None)

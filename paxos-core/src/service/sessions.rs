@@ -158,9 +158,10 @@ impl Sessions {
 
     fn next_to_end(&self) -> Option<usize> {
         let (count, identity) = self.owner_sizes.last()?;
-        match count * self.owners.len() > self.table.len() {
-            true => self.owners[*self.owner_keys.get(identity)?].sessions.oldest,
-            false => self.all.oldest,
+        if count * self.owners.len() > self.table.len() {
+            self.owners[*self.owner_keys.get(identity)?].sessions.oldest
+        } else {
+            self.all.oldest
         }
     }
 
@@ -281,9 +282,10 @@ impl Sessions {
         session.sequence = sequence;
         session.hash = hash;
         // Most replies of a session have the same size, so the allocation can be reused.
-        match session.reply.len() == reply.len() {
-            true => session.reply.copy_from_slice(reply),
-            false => session.reply = reply.into(),
+        if session.reply.len() == reply.len() {
+            session.reply.copy_from_slice(reply);
+        } else {
+            session.reply = reply.into();
         }
     }
 

@@ -40,9 +40,12 @@ pub fn decode_request<S: StateMachine, T: Serialize + DeserializeOwned>(
     } else {
         self_describing::decode_request(bytes)
     };
-    decoded.map_err(|error| match error.is_foreign() {
-        true => Rejection::NotACommand,
-        false => Rejection::Unreadable(marks::printable(error)),
+    decoded.map_err(|error| {
+        if error.is_foreign() {
+            Rejection::NotACommand
+        } else {
+            Rejection::Unreadable(marks::printable(error))
+        }
     })
 }
 

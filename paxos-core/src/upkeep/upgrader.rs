@@ -158,9 +158,10 @@ impl Upgrader {
 
 /// The members, and removed nodes for as long as the cluster needs them.
 fn needed(known: &MembershipStatus) -> BTreeSet<NodeId> {
-    match known.settled {
-        true => known.configurations.newest().1.members.keys().copied().collect(),
-        false => known.configurations.nodes(),
+    if known.settled {
+        known.configurations.newest().1.members.keys().copied().collect()
+    } else {
+        known.configurations.nodes()
     }
 }
 

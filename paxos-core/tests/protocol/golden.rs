@@ -215,10 +215,7 @@ fn setting(words: &mut Words<'_>) -> serde_json::Value {
         return false.into();
     }
     let number = words.number();
-    match words.has("ms") {
-        true => format!("{number}ms").into(),
-        false => number.into(),
-    }
+    if words.has("ms") { format!("{number}ms").into() } else { number.into() }
 }
 
 /// Returns the options with these fields changed.

@@ -43,9 +43,10 @@ impl<'de> Deserialize<'de> for Configurations {
                 Pair::Lives(lives) => rejoins = lives,
             }
         }
-        match memberships.is_empty() {
-            true => Err(D::Error::custom(NO_MEMBERSHIP)),
-            false => Ok(Configurations::new(memberships, rejoins)),
+        if memberships.is_empty() {
+            Err(D::Error::custom(NO_MEMBERSHIP))
+        } else {
+            Ok(Configurations::new(memberships, rejoins))
         }
     }
 }

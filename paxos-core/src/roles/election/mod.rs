@@ -295,9 +295,10 @@ impl Election {
         {
             let last = self.peers.last_heartbeat(ballot.node).unwrap_or(now);
             let phase = ElectionPhase::Detect(now.since(last));
-            let why = match self.closed_port == Some(ballot.node) {
-                true => format!("the port of {} is closed", ballot.node),
-                false => self.detector.evidence(ballot.node, now),
+            let why = if self.closed_port == Some(ballot.node) {
+                format!("the port of {} is closed", ballot.node)
+            } else {
+                self.detector.evidence(ballot.node, now)
             };
             out.push(LeaderChange::effect_after(phase, None, why));
             self.suspected = Some(ballot);
@@ -561,10 +562,11 @@ impl Role for Election {
             }
             ExtendedInput::Priority { node, priority, reaches_quorum } => {
                 self.placement.set_priority(node, priority, reaches_quorum);
-                match reaches_quorum {
-                    true => self.peers.cut_off.remove(&node),
-                    false => self.peers.cut_off.insert(node),
-                };
+                if reaches_quorum {
+                    self.peers.cut_off.remove(&node);
+                } else {
+                    self.peers.cut_off.insert(node);
+                }
             }
             ExtendedInput::LogStalled(is_stalled) => self.is_log_stalled = is_stalled,
             ExtendedInput::Members(ref configurations) => {

@@ -317,9 +317,12 @@ impl PeerTable {
         status.total_weight = quorums.weight(&all);
         status.needed_weight = quorums.phase1().max(quorums.phase2());
         status.reached = reached.into_iter().collect();
-        let is_full = |node: &NodeId| match *node == self.me {
-            true => full,
-            false => self.peers.get(node).is_some_and(|last_heartbeat| last_heartbeat.full),
+        let is_full = |node: &NodeId| {
+            if *node == self.me {
+                full
+            } else {
+                self.peers.get(node).is_some_and(|last_heartbeat| last_heartbeat.full)
+            }
         };
         status.no_space = !quorums.is_phase2(all.iter().filter(|node| !is_full(node)));
     }

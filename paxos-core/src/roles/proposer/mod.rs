@@ -660,9 +660,10 @@ impl Role for Proposer {
         if !leadership.in_flight.is_empty() {
             deadline = deadline.min(leadership.accept_at);
         }
-        deadline = deadline.min(match leadership.elected {
-            true => leadership.rounds.due,
-            false => self.campaign_deadline(leadership),
+        deadline = deadline.min(if leadership.elected {
+            leadership.rounds.due
+        } else {
+            self.campaign_deadline(leadership)
         });
         if let Some(since) = leadership.refused_since {
             deadline = deadline.min(since.after(quorum_timeout));

@@ -12,9 +12,10 @@ fn key(number: u64) -> IdempotencyKey {
 }
 
 fn restored(table: &KeyTable) -> KeyTable {
-    match table.is_unused() {
-        true => KeyTable::default(),
-        false => postcard::from_bytes(&postcard::to_stdvec(table).unwrap()).unwrap(),
+    if table.is_unused() {
+        KeyTable::default()
+    } else {
+        postcard::from_bytes(&postcard::to_stdvec(table).unwrap()).unwrap()
     }
 }
 

@@ -37,9 +37,10 @@ pub fn quantile(least: f64) -> u64 {
     let (mut below, mut above) = (0, 64_000_000);
     while below < above {
         let middle = (below + above) / 2;
-        match tail(middle as f64 / 1e6) < least {
-            true => below = middle + 1,
-            false => above = middle,
+        if tail(middle as f64 / 1e6) < least {
+            below = middle + 1;
+        } else {
+            above = middle;
         }
     }
     below
