@@ -50,9 +50,12 @@ impl Client {
     ) -> Boxed<'_, Result<C::Status, ClientError>> {
         Box::pin(async move {
             let mut call = SettingCall { client: self, change, may_be_proposed: false };
-            call.repeat().await.map_err(|error| match call.may_be_proposed {
-                true => ClientError::ChangeOutcomeUnknown(error.reason()),
-                false => error,
+            call.repeat().await.map_err(|error| {
+                if call.may_be_proposed {
+                    ClientError::ChangeOutcomeUnknown(error.reason())
+                } else {
+                    error
+                }
             })
         })
     }
@@ -147,12 +150,13 @@ async fn status_at<C: ReplicatedSetting>(
 }
 
 fn unsupported<C: ReplicatedSetting>(change: C, cluster: FrameworkVersion) -> ClientError {
-    ClientError::Configuration(match cluster >= FrameworkVersion::V2 {
-        true => change.why_invalid(),
-        false => format!(
+    ClientError::Configuration(if cluster >= FrameworkVersion::V2 {
+        change.why_invalid()
+    } else {
+        format!(
             "{} cannot change until the cluster has switched to this release: upgrade all nodes, \
              and remove `hold_upgrade` from their settings",
             C::NAME
-        ),
+        )
     })
 }

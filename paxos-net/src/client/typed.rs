@@ -133,8 +133,9 @@ fn decode_reply<S: StateMachine>(reply: &[u8]) -> Result<S::Reply, ClientError> 
 }
 
 pub(super) fn undecodable(what: &str, error: &EncodingError) -> ClientError {
-    match error.is_foreign() {
-        true => ClientError::Undecodable(error.to_string()),
-        false => ClientError::ServiceFault(format!("{what} cannot be decoded: {error}")),
+    if error.is_foreign() {
+        ClientError::Undecodable(error.to_string())
+    } else {
+        ClientError::ServiceFault(format!("{what} cannot be decoded: {error}"))
     }
 }

@@ -66,9 +66,10 @@ impl FromStr for HostName {
             return Ok(HostName(address.to_string()));
         }
         let name = name.strip_suffix('.').unwrap_or(&name);
-        match DnsName::try_from(name).is_ok() && !name.ends_with(RESERVED) && !name.ends_with('.') {
-            true => Ok(HostName(name.to_owned())),
-            false => Err(InvalidHostName(text.to_owned())),
+        if DnsName::try_from(name).is_ok() && !name.ends_with(RESERVED) && !name.ends_with('.') {
+            Ok(HostName(name.to_owned()))
+        } else {
+            Err(InvalidHostName(text.to_owned()))
         }
     }
 }

@@ -36,9 +36,10 @@ impl DialConfig {
     /// would only delay that search.
     pub(crate) fn towards(&self, target: SocketAddr, sockets: &dyn Sockets) -> ClientConfig {
         let needed = u32::from(LARGE_PACKET_BYTES) + HEADER_BYTES;
-        match sockets.route_mtu(target).is_some_and(|mtu| mtu >= needed) {
-            true => self.with_large_packets.clone(),
-            false => self.usual.clone(),
+        if sockets.route_mtu(target).is_some_and(|mtu| mtu >= needed) {
+            self.with_large_packets.clone()
+        } else {
+            self.usual.clone()
         }
     }
 }

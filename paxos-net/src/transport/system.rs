@@ -5,9 +5,10 @@ use std::net::UdpSocket;
 /// The MTU of the route of a connected socket.
 #[cfg(target_os = "linux")]
 pub(super) fn route_mtu(socket: &UdpSocket) -> Option<u32> {
-    match socket.peer_addr().ok()?.is_ipv4() {
-        true => rustix::net::sockopt::ip_mtu(socket).ok(),
-        false => rustix::net::sockopt::ipv6_mtu(socket).ok(),
+    if socket.peer_addr().ok()?.is_ipv4() {
+        rustix::net::sockopt::ip_mtu(socket).ok()
+    } else {
+        rustix::net::sockopt::ipv6_mtu(socket).ok()
     }
 }
 

@@ -91,9 +91,10 @@ impl Codec {
 
     /// Like [`Codec::decode`], for a received frame. A large payload is not copied.
     pub(crate) fn decode_frame<T: DeserializeOwned>(self, frame: &Bytes) -> Result<T, DecodeError> {
-        match frame.len() >= SHARED_BYTES_MIN {
-            true => decode_sharing(frame, |bytes| self.decode(bytes)),
-            false => self.decode(frame),
+        if frame.len() >= SHARED_BYTES_MIN {
+            decode_sharing(frame, |bytes| self.decode(bytes))
+        } else {
+            self.decode(frame)
         }
     }
 

@@ -153,9 +153,10 @@ impl ClusterHealth {
         if self.status.leader.is_none() {
             // A node that is cut off has reported the same.
             let is_new = self.findings.iter().all(|finding| finding.text != reach.to_string());
-            match reach.reached < reach.needed && is_new {
-                true => add(Symptom::NoLeader, &reach.to_string()),
-                false => add(Symptom::NoLeader, "the cluster has no leader"),
+            if reach.reached < reach.needed && is_new {
+                add(Symptom::NoLeader, &reach.to_string())
+            } else {
+                add(Symptom::NoLeader, "the cluster has no leader")
             }
         } else if let Some(Shortfall::Elections { votes, needed }) = shortfall {
             let text = format!(

@@ -230,10 +230,12 @@ async fn replace_if_silent(dialer: &mut PeerDialer, connection: &Connection) -> 
         tokio::select! {
             biased;
             () = is_heard => {}
-            new = replacement => match heard() == before {
-                true => return new,
-                false => Close::DONE.apply(&new),
-            },
+            new = replacement => {
+                if heard() == before {
+                    return new;
+                }
+                Close::DONE.apply(&new);
+            }
         }
     }
 }

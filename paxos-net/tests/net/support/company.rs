@@ -104,9 +104,10 @@ impl Company {
     ) {
         let earlier = self.certificates.values().filter(|it| it.issuer == issuer).count();
         params.serial_number = Some(SerialNumber::from(earlier as u64 + 1));
-        let certificate = match label == issuer {
-            true => params.self_signed(&key),
-            false => params.signed_by(&key, &self.issuer(issuer)),
+        let certificate = if label == issuer {
+            params.self_signed(&key)
+        } else {
+            params.signed_by(&key, &self.issuer(issuer))
         };
         let pem = certificate.unwrap().pem();
         self.certificates.insert(label, Issued { issuer, params, key: key.serialize_pem(), pem });
