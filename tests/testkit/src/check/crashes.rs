@@ -52,9 +52,10 @@ fn check_view<S: StateMachine>(mut replica: Replica<S>, actions: &[Action]) -> R
     let delayed = export(database).map_err(|error| failed(&error))?;
     apply_all(&mut replica, actions)?;
     Database::of(&mut replica).map(export).transpose().map_err(|error| failed(&error))?;
-    match delayed().map_err(|error| failed(&error))? == at_once {
-        true => Ok(()),
-        false => Err(failed(&"a view has other data than before")),
+    if delayed().map_err(|error| failed(&error))? == at_once {
+        Ok(())
+    } else {
+        Err(failed(&"a view has other data than before"))
     }
 }
 
