@@ -227,9 +227,10 @@ fn campaign_after_a_restart(bug: &mut dyn PlantedBug) -> Result<(), String> {
     if campaign(start.after(genesis.lease / 10)) {
         return Err("a restarted acceptor ignores leases that it may have granted".to_owned());
     }
-    match campaign(start.after(genesis.lease * 2)) {
-        true => Ok(()),
-        false => Err("an acceptor rejects campaigns for too long after a restart".to_owned()),
+    if campaign(start.after(genesis.lease * 2)) {
+        Ok(())
+    } else {
+        Err("an acceptor rejects campaigns for too long after a restart".to_owned())
     }
 }
 

@@ -56,9 +56,10 @@ impl Ancestry {
     /// # Errors
     /// A description of the violation.
     pub fn restored(&self, node: NodeId, own: Point, fetched: Point) -> Result<(), String> {
-        match self.continues(fetched, own) {
-            true => Ok(()),
-            false => Err(format!("ancestry: {node} gives up its history below {}", own.0)),
+        if self.continues(fetched, own) {
+            Ok(())
+        } else {
+            Err(format!("ancestry: {node} gives up its history below {}", own.0))
         }
     }
 

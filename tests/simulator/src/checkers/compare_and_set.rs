@@ -114,9 +114,10 @@ impl Search {
         let mut events = vec![Event { call: usize::MAX, is_answer: false }];
         let mut places = vec![(END, None); calls.len()];
         for (_, is_answer, call) in order {
-            match is_answer {
-                false => places[call].0 = events.len(),
-                true => places[call].1 = Some(events.len()),
+            if is_answer {
+                places[call].1 = Some(events.len());
+            } else {
+                places[call].0 = events.len();
             }
             events.push(Event { call, is_answer });
         }

@@ -85,9 +85,10 @@ impl DateLag {
             return Ok(());
         }
         let (_, since) = self.known.get_or_insert((ballot, now));
-        match has_commands && stamped.since(*since) > CORRECTED_WITHIN {
-            true => Err(format!("date: commands of {ballot} see a date that is {lag:?} behind")),
-            false => Ok(()),
+        if has_commands && stamped.since(*since) > CORRECTED_WITHIN {
+            Err(format!("date: commands of {ballot} see a date that is {lag:?} behind"))
+        } else {
+            Ok(())
         }
     }
 }

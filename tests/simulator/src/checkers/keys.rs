@@ -104,9 +104,10 @@ impl Keys {
 
     fn refused(&mut self, why: &Rejection) -> Result<(), String> {
         self.refused_copies += 1;
-        match why.may_have_run() {
-            true => Ok(()),
-            false => Err(format!("keys: a command that has run is rejected with {why:?}")),
+        if why.may_have_run() {
+            Ok(())
+        } else {
+            Err(format!("keys: a command that has run is rejected with {why:?}"))
         }
     }
 }

@@ -154,9 +154,10 @@ impl Locks {
     /// A description of the violation.
     pub fn applied(&mut self, node: NodeId, slot: Slot, result: SlotResult) -> CheckResult {
         if let Some(known) = self.checked.get(slot.0 as usize - 1) {
-            return match *known == hash_of(&result) {
-                true => Ok(()),
-                false => Err(format!("locks: {node} has another result for {slot}: {result:?}")),
+            return if *known == hash_of(&result) {
+                Ok(())
+            } else {
+                Err(format!("locks: {node} has another result for {slot}: {result:?}"))
             };
         }
         if let Some(known) =
@@ -208,9 +209,10 @@ impl Locks {
         let Lock { last, holders, queue, .. } = self.locks.get(&lock).cloned().unwrap_or_default();
         let queue = queue.into_iter().map(|(session, _)| session).collect();
         let expected = (holders.into_iter().collect(), last, queue);
-        match expected == *shown {
-            true => Ok(()),
-            false => Err(format!("locks: lock {lock} is {shown:?}, expected {expected:?}")),
+        if expected == *shown {
+            Ok(())
+        } else {
+            Err(format!("locks: lock {lock} is {shown:?}, expected {expected:?}"))
         }
     }
 
@@ -604,9 +606,10 @@ impl Locks {
             LockEvent::Queued { session: id } => id.0 == session,
             _ => false,
         };
-        match self.take_event(&lock_topic(lock), queued) {
-            true => Ok(LockReply::Waiting(ahead)),
-            false => Err(format!("lock {lock} is held, but {session} is not queued")),
+        if self.take_event(&lock_topic(lock), queued) {
+            Ok(LockReply::Waiting(ahead))
+        } else {
+            Err(format!("lock {lock} is held, but {session} is not queued"))
         }
     }
 }

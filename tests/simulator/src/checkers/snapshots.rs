@@ -137,12 +137,12 @@ impl Snapshots {
         };
         let last = Slot(below.0 - 1);
         let governing = self.memberships.range(..=last).next_back().map_or(last, |(from, _)| *from);
-        let enough = match self.memberships.values().any(is_replica) {
-            true => self.stored.get(&node).is_some_and(|end| *end >= below),
-            false => self
-                .memberships
+        let enough = if self.memberships.values().any(is_replica) {
+            self.stored.get(&node).is_some_and(|end| *end >= below)
+        } else {
+            self.memberships
                 .range(governing..)
-                .any(|(_, membership)| self.is_covered(membership, below)),
+                .any(|(_, membership)| self.is_covered(membership, below))
         };
         enough.then_some(()).ok_or_else(|| {
             format!(

@@ -138,9 +138,10 @@ impl Timeline {
         let passed =
             |slot| self.after(slot).and_then(|state| state.log_bytes).unwrap_or(0) / interval;
         let passes_from = |slot: Slot| passed(last) > passed(Slot(slot.0 - 1));
-        match passes_from(first) && !passes_from(last) {
-            true => Err(format!("snapshots: the one of {first} to {last} skips a regular slot")),
-            false => Ok(()),
+        if passes_from(first) && !passes_from(last) {
+            Err(format!("snapshots: the one of {first} to {last} skips a regular slot"))
+        } else {
+            Ok(())
         }
     }
 

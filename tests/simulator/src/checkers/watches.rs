@@ -21,11 +21,12 @@ impl Watches {
     /// A description of the violation.
     pub fn applied(&mut self, slot: Slot, events: &[Event]) -> Result<(), String> {
         let known = self.events.entry(slot).or_insert_with(|| events.to_vec());
-        match known == events {
-            true => Ok(()),
-            false => Err(format!(
+        if known == events {
+            Ok(())
+        } else {
+            Err(format!(
                 "watches: {slot} has the events {events:?} on one node, {known:?} on another"
-            )),
+            ))
         }
     }
 

@@ -17,18 +17,21 @@ const DATE_ERROR: Duration = Duration::from_secs(24 * 3600);
 impl World<'_> {
     /// What the clock of a host shows.
     pub(super) fn date_of(&self, node: NodeId) -> Duration {
-        match self.plan.wrong_dates.contains(&node) {
-            false => self.real_date(),
-            true if node.0.is_multiple_of(2) => self.real_date() - DATE_ERROR,
-            true => self.real_date() + DATE_ERROR,
+        if !self.plan.wrong_dates.contains(&node) {
+            self.real_date()
+        } else if node.0.is_multiple_of(2) {
+            self.real_date() - DATE_ERROR
+        } else {
+            self.real_date() + DATE_ERROR
         }
     }
 
     /// A node learns the date of a peer, or reads its own.
     pub(super) fn record_date(&mut self, node: NodeId, of: NodeId, date: Duration) {
-        let reading = match self.plan.wrong_dates.contains(&of) {
-            true => Reading::Wrong,
-            false => Reading::Right(self.real_date() - date),
+        let reading = if self.plan.wrong_dates.contains(&of) {
+            Reading::Wrong
+        } else {
+            Reading::Right(self.real_date() - date)
         };
         if let Some(running) = self.running.get_mut(&node) {
             running.dates.read(of, reading);

@@ -50,9 +50,10 @@ impl World<'_> {
     /// The late faults that can happen.
     pub(super) fn late_faults(&self) -> LateFaults {
         // Excluded: late faults in a cluster that a lost member keeps at its old version.
-        match self.plan.mixed_frameworks && !self.frameworks.switched {
-            true => LateFaults::default(),
-            false => self.plan.late_faults,
+        if self.plan.mixed_frameworks && !self.frameworks.switched {
+            LateFaults::default()
+        } else {
+            self.plan.late_faults
         }
     }
 

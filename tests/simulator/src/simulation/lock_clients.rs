@@ -82,9 +82,10 @@ impl LockClient {
         };
         // Excluded: unusual requests and further locks after the faults. A deadlock among clients
         // would look like a lost grant.
-        let request = match !finishing && random.below(UNUSUAL_ONE_IN) == 0 {
-            true => unusual_request(random, session, version),
-            false => self.usual_request(random, session, finishing, is_last),
+        let request = if !finishing && random.below(UNUSUAL_ONE_IN) == 0 {
+            unusual_request(random, session, version)
+        } else {
+            self.usual_request(random, session, finishing, is_last)
         };
         // The client stops using a lock before it sends the request to release it.
         match request {

@@ -81,9 +81,10 @@ impl World<'_> {
     fn new_deadline(&mut self, node: NodeId) -> Option<LocalMessage> {
         let running = self.running.get_mut(&node).filter(|_| self.plan.service_timers)?;
         running.service_timers.ticks = running.has_extensions && !running.full;
-        match running.service_timers.ticks {
-            true => self.bug.report_deadline_or_tick(&mut running.replica),
-            false => running.replica.report_deadline(),
+        if running.service_timers.ticks {
+            self.bug.report_deadline_or_tick(&mut running.replica)
+        } else {
+            running.replica.report_deadline()
         }
     }
 

@@ -180,9 +180,10 @@ impl World<'_> {
             return self.store_forks(node);
         }
         if let Err(error) = running.snapshots.store() {
-            match error.is_no_space() {
-                true => self.retry_fetch(node, end),
-                false => self.stop_on_error(node, &error)?,
+            if error.is_no_space() {
+                self.retry_fetch(node, end);
+            } else {
+                self.stop_on_error(node, &error)?;
             }
             return Ok(());
         }

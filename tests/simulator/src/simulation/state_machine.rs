@@ -138,9 +138,10 @@ impl World<'_> {
         end: Slot,
         state: &[u8],
     ) -> Result<(), String> {
-        match self.bug.comparison() != Comparison::ByNodes && self.has_all_votes() {
-            true => self.replication.state(node, Slot(end.0 - 1), state),
-            false => Ok(()),
+        if self.bug.comparison() != Comparison::ByNodes && self.has_all_votes() {
+            self.replication.state(node, Slot(end.0 - 1), state)
+        } else {
+            Ok(())
         }
     }
 
