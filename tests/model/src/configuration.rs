@@ -299,9 +299,10 @@ impl Configuration {
 
     /// Whether a node may crash in its `incarnation`-th run.
     pub fn crashes(&self, node: NodeId, incarnation: u64) -> bool {
-        match self.hosts(node, RoleKind::Proposer) {
-            true => incarnation <= self.restarts,
-            false => self.crashes,
+        if self.hosts(node, RoleKind::Proposer) {
+            incarnation <= self.restarts
+        } else {
+            self.crashes
         }
     }
 

@@ -205,12 +205,10 @@ impl State {
         let led = self.proposers[index].leads();
         self.handle(index, input);
         let elected = self.proposers[index].leads() && !led;
-        match changed {
-            false if elected => self.advance(index, Slot(2), genesis(false)),
-            true if elected && (index == 0 || self.knows_change) => {
-                self.advance(index, Slot(3), after_the_change());
-            }
-            _ => {}
+        if elected && !changed {
+            self.advance(index, Slot(2), genesis(false));
+        } else if elected && (index == 0 || self.knows_change) {
+            self.advance(index, Slot(3), after_the_change());
         }
     }
 

@@ -159,9 +159,10 @@ impl AcceptorNode {
 
     pub(super) fn receive(&mut self, envelope: Envelope, step: &mut StepContext<'_>) {
         if let Message::Acceptor(AcceptorMessage::Confirm { ballot, round }) = envelope.message {
-            return match self.is_old {
-                true => self.echo(ballot, RoundId::from(round), step),
-                false => self.confirm_with_bug(ballot, RoundId::from(round), step),
+            return if self.is_old {
+                self.echo(ballot, RoundId::from(round), step)
+            } else {
+                self.confirm_with_bug(ballot, RoundId::from(round), step)
             };
         }
         let before = self.role.clone();

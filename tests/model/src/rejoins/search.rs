@@ -186,13 +186,11 @@ impl Search {
         let compute = || {
             let envelope = Arc::unwrap_or_clone(self.messages.at(message));
             let mut sent = Vec::new();
-            let after = match place > self.former() {
-                true => {
-                    self.leaders.changed(before, |leader| self.lead(leader, envelope, &mut sent))
-                }
-                false => self
-                    .acceptors
-                    .changed(before, |acceptor| sent = self.answer(place, acceptor, envelope)),
+            let after = if place > self.former() {
+                self.leaders.changed(before, |leader| self.lead(leader, envelope, &mut sent))
+            } else {
+                self.acceptors
+                    .changed(before, |acceptor| sent = self.answer(place, acceptor, envelope))
             };
             (after, self.set_of(sent))
         };
