@@ -125,10 +125,12 @@ fn search_part(part: &[Call], from: Cut, to: Cut, steps: u64) -> Result<(), Sear
         let operation = (action, &steps_left);
         (process, if is_answer { Event::Response(operation) } else { Event::Call(operation) })
     });
-    match WGLChecker::<Counter<'_>>::is_linearizable(History::from_actions(events.collect())) {
-        true => Ok(()),
-        false if steps_left.get() == 0 => Err(SearchFailure::Unfinished(from.time)),
-        false => Err(SearchFailure::NoOrder(from.time)),
+    if WGLChecker::<Counter<'_>>::is_linearizable(History::from_actions(events.collect())) {
+        Ok(())
+    } else if steps_left.get() == 0 {
+        Err(SearchFailure::Unfinished(from.time))
+    } else {
+        Err(SearchFailure::NoOrder(from.time))
     }
 }
 

@@ -56,9 +56,10 @@ fn main() -> ExitCode {
         }),
         Action::Cluster(command) => {
             logging::start(&output, command.log_level());
-            let run = match corrected {
-                true => ClusterCommand::run::<CorrectedQueue, CommandLine>,
-                false => ClusterCommand::run::<Queue, CommandLine>,
+            let run = if corrected {
+                ClusterCommand::run::<CorrectedQueue, CommandLine>
+            } else {
+                ClusterCommand::run::<Queue, CommandLine>
             };
             run(&command, Preset::default(), Routes::NONE, &output)
         }
