@@ -63,9 +63,10 @@ fn d17_the_next_check_detects_a_nondeterministic_state_machine() {
         for (node, replica) in &mut replicas {
             let slot = replica.next();
             replica.apply(slot, value).unwrap();
-            let checked = match slot.0.is_multiple_of(CHECK_EVERY) {
-                true => checker.state(*node, slot, &replica.snapshot()),
-                false => Ok(()),
+            let checked = if slot.0.is_multiple_of(CHECK_EVERY) {
+                checker.state(*node, slot, &replica.snapshot())
+            } else {
+                Ok(())
             };
             found = found.or(checked.err());
         }
