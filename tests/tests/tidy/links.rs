@@ -8,7 +8,7 @@ use crate::repository::{assert_none, files, read, root, rust_files};
 /// Endings of files in the repository. Others, such as `.toml`, also name the files of a cluster.
 const SOURCE_ENDINGS: [&str; 7] = [".rs", ".md", ".py", ".js", ".script", ".yml", ".png"];
 
-fn documents() -> Vec<PathBuf> {
+pub fn documents() -> Vec<PathBuf> {
     let mut found = files(&root());
     found.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
     assert!(found.contains(&root().join("README.md")), "the documents were not found");
@@ -62,7 +62,7 @@ fn missing_files(text: &str, files: &[PathBuf]) -> Vec<String> {
 }
 
 /// The findings of a check in each of these files, with the name of the file.
-fn findings(files: &[PathBuf], check: impl Fn(&Path, &str) -> Vec<String>) -> Vec<String> {
+pub fn findings(files: &[PathBuf], check: impl Fn(&Path, &str) -> Vec<String>) -> Vec<String> {
     let mut found = Vec::new();
     for path in files {
         let name = path.strip_prefix(root()).unwrap().display();

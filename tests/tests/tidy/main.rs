@@ -11,3 +11,4 @@ mod markdown;
 mod reference;
 mod repository;
 mod sources;
+mod tables;

@@ -44,6 +44,12 @@ pub fn rows(text: &str, title: &str) -> Vec<Vec<String>> {
     rows
 }
 
+/// The cells of all tables. An escaped `|` does not end a cell, and becomes `/`.
+pub fn all_cells(text: &str) -> Vec<String> {
+    let rows = prose(text).into_iter().map(str::trim).filter(|line| line.starts_with('|'));
+    rows.flat_map(|row| cells(&row.replace("\\|", "/"))).collect()
+}
+
 fn cells(row: &str) -> Vec<String> {
     row.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
 }
