@@ -99,7 +99,8 @@ impl Story {
     fn draw(&mut self, Envelope { from, to, message }: &Envelope) {
         let column = |node: &NodeId| (node.0 as usize - 1) * COLUMN;
         let mut line = format!("{:COLUMN$}", "|").repeat(4) + "|";
-        let (left, right) = (column(from.min(to)) + 1, column(from.max(to)));
+        let left = column(from.min(to)) + 1;
+        let right = column(from.max(to));
         let shaft = "-".repeat(right - left - 1);
         line.replace_range(left..right, &if from < to { shaft + ">" } else { format!("<{shaft}") });
         writeln!(self.diagram, "{line}  {message}").ok();

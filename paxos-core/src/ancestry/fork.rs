@@ -30,7 +30,8 @@ pub(super) enum ForkEvidence {
 
 impl fmt::Display for Fork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (NodeId(node), last) = (self.node, self.next.0.saturating_sub(1));
+        let NodeId(node) = self.node;
+        let last = self.next.0.saturating_sub(1);
         let cause = "A node has voted with an older copy of its disk, and each side may have \
                      acknowledged commands that the other lacks";
         write!(f, "node {node} has stopped serving, and keeps its data up to slot {last}: ")?;

@@ -55,8 +55,11 @@ fn a_log_continues_exactly_its_prefixes() {
     let mut forks = 0;
     for _ in 0..20_000 {
         let mut draw = || (0..random.below(7)).map(|_| random.below(3)).collect::<Vec<_>>();
-        let (common, one, other) = (draw(), draw(), draw());
-        let (one, other) = ([&common[..], &one].concat(), [&common[..], &other].concat());
+        let common = draw();
+        let one = draw();
+        let other = draw();
+        let one = [&common[..], &one].concat();
+        let other = [&common[..], &other].concat();
         let is_prefix = one.starts_with(&other) || other.starts_with(&one);
         let expected = if is_prefix { Descent::Continues } else { Descent::Forks };
         assert_eq!(lineage(&one).compare(&lineage(&other)), expected, "{one:?}, {other:?}");
@@ -85,7 +88,8 @@ fn slots_from_before_the_switch_raise_no_alarm() {
 
 #[test]
 fn a_node_that_is_applying_the_switch_raises_no_alarm() {
-    let (mut switching, mut ahead) = (ForkCheck::new(ONE, &[]), check(TWO, &[1], 5));
+    let mut switching = ForkCheck::new(ONE, &[]);
+    let mut ahead = check(TWO, &[1], 5);
     switching.on_restored(&Lineage::before_switch(Slot(2)), None);
     assert!(switching.admit_value(&value(1)));
     report((ONE, &switching), &mut ahead);
@@ -96,7 +100,8 @@ fn a_node_that_is_applying_the_switch_raises_no_alarm() {
 
 #[test]
 fn only_one_of_two_nodes_with_equal_dates_stops() {
-    let (mut one, mut two) = (check(ONE, &[1], 5), check(TWO, &[2], 5));
+    let mut one = check(ONE, &[1], 5);
+    let mut two = check(TWO, &[2], 5);
     let earlier = one.clone();
     report((TWO, &two), &mut one);
     report((ONE, &earlier), &mut two);
@@ -105,7 +110,8 @@ fn only_one_of_two_nodes_with_equal_dates_stops() {
 
 #[test]
 fn a_node_that_has_stopped_replays_only_what_it_had_applied() {
-    let (mut one, mut two) = (check(ONE, &[1], 5), check(TWO, &[2, 2], 6));
+    let mut one = check(ONE, &[1], 5);
+    let mut two = check(TWO, &[2, 2], 6);
     report((ONE, &one), &mut two);
     assert!(one.admit_value(&value(1)));
     report((TWO, &two), &mut one);
@@ -148,7 +154,8 @@ fn a_node_stops_if_a_snapshot_no_longer_has_its_epoch() {
     new_member.on_restored(&Lineage::before_switch(Slot::FIRST), None);
     assert!(new_member.admit_snapshot(&lineage(&rounds)));
 
-    let (mut behind, mut ahead) = (check(ONE, &[1], 5), check(TWO, &rounds, 9));
+    let mut behind = check(ONE, &[1], 5);
+    let mut ahead = check(TWO, &rounds, 9);
     report((ONE, &behind), &mut ahead);
     assert_eq!(stopped(&ahead), []);
     assert!(!behind.admit_snapshot(&lineage(&rounds)));
@@ -158,8 +165,10 @@ fn a_node_stops_if_a_snapshot_no_longer_has_its_epoch() {
 #[test]
 fn the_side_with_the_earlier_date_stops_and_all_nodes_show_it() {
     for continued in [&[1, 2][..], &[1, 2, 2], &[1, 2, 2, 2]] {
-        let (mut one, mut two) = (check(ONE, &[1, 1, 1], 5), check(TWO, continued, 6));
-        let (mut lagging, mut witness) = (check(THREE, &[1], 4), ForkCheck::new(NodeId(4), &[]));
+        let mut one = check(ONE, &[1, 1, 1], 5);
+        let mut two = check(TWO, continued, 6);
+        let mut lagging = check(THREE, &[1], 4);
+        let mut witness = ForkCheck::new(NodeId(4), &[]);
         for _ in 0..2 {
             report((ONE, &one), &mut two);
             report((TWO, &two), &mut one);

@@ -62,7 +62,8 @@ impl<'de> Payload<'de> for Bytes {
             STANDARD.decode(text).map(Bytes::from).map_err(serde::de::Error::custom)
         } else if let Some(input) = SHARED_INPUT.with_borrow(Clone::clone) {
             let payload = <&[u8]>::deserialize(deserializer)?;
-            let (whole, part) = (input.as_ptr_range(), payload.as_ptr_range());
+            let whole = input.as_ptr_range();
+            let part = payload.as_ptr_range();
             let is_inside = whole.start <= part.start && part.end <= whole.end;
             if is_inside && input.len() - payload.len() <= input.len() / 16 {
                 Ok(input.slice_ref(payload))

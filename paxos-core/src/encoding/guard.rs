@@ -20,7 +20,8 @@ const SHALLOW: usize = 16;
 /// Without optimisation, one level of a large enum can take many kilobytes of the stack.
 #[cold]
 fn with_enough_stack<T>(visit: impl FnOnce() -> T) -> T {
-    let (mut visit, mut visited) = (Some(visit), None);
+    let mut visit = Some(visit);
+    let mut visited = None;
     grow_stack_for(&mut || visited = visit.take().map(|visit| visit()));
     visited.expect("the closure has run")
 }

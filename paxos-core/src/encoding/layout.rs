@@ -110,7 +110,8 @@ impl Shape {
     }
 
     fn resized(&self, new: &Shape) -> Option<String> {
-        let (before, now) = (self.parts.len(), new.parts.len());
+        let before = self.parts.len();
+        let now = new.parts.len();
         let (longer, change) = if before > now { (self, "missing") } else { (new, "new") };
         (before != now).then(|| match longer.names.last() {
             Some(name) => format!("the field `{name}` is {change}"),

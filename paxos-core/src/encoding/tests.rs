@@ -165,7 +165,8 @@ fn layouts_conflict_only_if_old_bytes_would_be_misread() {
         struct Around<T> { tree: Tree, all: HashMap<IpAddr, (NonZeroU64, Tree, Id, Vec<T>)> }
     }
     fn conflict<New: DeserializeOwned>() -> String {
-        let (old, new) = (TypeLayout::of::<Around<Old>>(), TypeLayout::of::<Around<New>>());
+        let old = TypeLayout::of::<Around<Old>>();
+        let new = TypeLayout::of::<Around<New>>();
         old.conflict(&new, "State", FieldCounts::Fixed).unwrap_or_default()
     }
     assert_eq!(conflict::<Old>() + &conflict::<Renamed>(), "");
@@ -184,6 +185,7 @@ fn no_conversion_of_a_service_receives_an_invented_value() {
             Key(text.strip_prefix("key-").unwrap().to_owned())
         }
     }
-    let (old, new) = (TypeLayout::of::<(u64, Key, u64)>(), TypeLayout::of::<(i64, Key, u64)>());
+    let old = TypeLayout::of::<(u64, Key, u64)>();
+    let new = TypeLayout::of::<(i64, Key, u64)>();
     assert!(old.conflict(&new, "State", FieldCounts::Fixed).is_some());
 }

@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_chosen_record_below_the_trim_point_is_ignored() {
-        let (slot, value) = (Slot(2), Some(Value::Noop));
+        let slot = Slot(2);
+        let value = Some(Value::Noop);
         let record = Record::Chosen { slot, ballot: ballot(1), value };
         assert!(recovered([Record::Trimmed(Slot(3)), record.clone()]).chosen(slot).is_empty());
         assert_eq!(recovered([Record::Trimmed(slot), record]).chosen(slot).len(), 1);
@@ -314,9 +315,9 @@ mod tests {
     #[test]
     fn every_record_needs_a_sync_except_chosen() {
         let run = PeerRun { incarnation: 1, nonce: 1, ..PeerRun::default() };
-        let (promised, trimmed, peers) = (ballot(1), Slot(1), BTreeMap::new());
+        let promised = ballot(1);
         for record in [
-            Record::Head { promised, trimmed, incarnation: 1, peers },
+            Record::Head { promised, trimmed: Slot(1), incarnation: 1, peers: BTreeMap::new() },
             Record::Promised(ballot(1)),
             accepted(1, 1),
             Record::Trimmed(Slot(1)),

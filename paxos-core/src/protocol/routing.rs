@@ -134,20 +134,22 @@ mod tests {
 
     #[test]
     fn only_messages_with_values_use_the_values_lane() {
-        let (ballot, slot) = (Ballot::default(), Slot::FIRST);
+        let ballot = Ballot::default();
+        let slot = Slot::FIRST;
         let promise = |accepted: Vec<AcceptedValue>| {
-            let (first, next, trimmed) = (slot, None, Slot(0));
             Message::Proposer(ProposerMessage::Promise(Promise {
                 ballot,
-                first,
-                next,
-                trimmed,
+                first: slot,
+                next: None,
+                trimmed: Slot(0),
                 accepted,
             }))
         };
         let chosen = |value| Message::Learner(LearnerMessage::Chosen { ballot, slot, value });
         let accept = AcceptorMessage::Accept { ballot, slot, value: Value::Noop };
-        let (chosen_none, end, snapshot) = (Vec::new(), slot, None);
+        let chosen_none = Vec::new();
+        let end = slot;
+        let snapshot = None;
         let fill = LearnerMessage::Fill { first: slot, chosen: chosen_none, end, snapshot };
         let heartbeat = Heartbeat {
             incarnation: 1,

@@ -339,7 +339,8 @@ impl Display for MembershipStatus {
 
 impl Display for Persist {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (records, then) = (List(self.records.iter()), List(self.then.iter()));
+        let records = List(self.records.iter());
+        let then = List(self.then.iter());
         write!(f, "persist {records} then {then}")
     }
 }
@@ -375,7 +376,8 @@ mod tests {
 
     #[test]
     fn effects_messages_and_records_are_formatted() {
-        let (me, to) = (NodeId(2), NodeId(1));
+        let me = NodeId(2);
+        let to = NodeId(1);
         let ballot = Ballot { round: 1, node: to, incarnation: 1 };
         let accepted = vec![AcceptedValue { slot: Slot(3), ballot, value: Value::Noop }];
         let page = Promise { ballot, first: Slot(1), next: None, trimmed: Slot(0), accepted };

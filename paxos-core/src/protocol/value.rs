@@ -111,18 +111,19 @@ mod tests {
         let members = (1..).zip(lengths).map(|(id, length)| (NodeId(id), "a".repeat(length)));
         let membership = Membership::of_voters(members).unwrap();
         let origin = Origin { node: NodeId(1), incarnation: 1, number: 1 };
-        let (base, by) = (Slot::FIRST, "admin/ada".to_owned());
-        let change = Reconfigure { base, membership, origin, by };
+        let by = "admin/ada".to_owned();
+        let change = Reconfigure { base: Slot::FIRST, membership, origin, by };
         let value = Value::Reconfigure(Box::new(change));
-        let (encoded, size) = (postcard::to_stdvec(&value).unwrap().len(), value.size());
+        let encoded = postcard::to_stdvec(&value).unwrap().len();
+        let size = value.size();
         assert!((encoded..=encoded + 32 * lengths.len()).contains(&size), "{encoded}, {size}");
     }
 
     #[test]
     fn a_trace_shows_only_printable_values_as_text() {
         let value = |bytes: &'static [u8]| {
-            let (stamp, by) = (Time(0), Ballot::ZERO);
-            Value::Commands(Batch { stamp, by, bytes: bytes.into() }).to_string()
+            Value::Commands(Batch { stamp: Time(0), by: Ballot::ZERO, bytes: bytes.into() })
+                .to_string()
         };
         assert_eq!(value(b"ab"), "'ab'");
         assert_eq!(value(b"a b"), "3 bytes");

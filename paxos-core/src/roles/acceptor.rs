@@ -254,14 +254,18 @@ impl Acceptor {
 
     /// One page of the accepted values, starting at slot `first`.
     fn promise(&self, first: Slot) -> Promise {
-        let (mut bytes, mut accepted, mut next) = (0, Vec::new(), None);
+        let mut bytes = 0;
+        let mut accepted = Vec::new();
+        let mut next = None;
         for (slot, (ballot, value)) in self.accepted.range(first..) {
             if bytes >= self.options.page_bytes || accepted.len() >= self.options.page_values {
                 next = Some(*slot);
                 break;
             }
             bytes += value.size();
-            let (slot, ballot, value) = (*slot, *ballot, value.clone());
+            let slot = *slot;
+            let ballot = *ballot;
+            let value = value.clone();
             accepted.push(AcceptedValue { slot, ballot, value });
         }
         let ballot = self.life.mark(self.promised);

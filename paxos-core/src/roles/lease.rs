@@ -284,7 +284,8 @@ mod tests {
     fn the_leader_holds_a_lease_for_its_length_minus_the_clock_drift() {
         let voters = (1..=3).map(|id| (NodeId(id), String::new()));
         let mut membership = Membership::of_voters(voters).unwrap();
-        (membership.lease, membership.drift_ppm) = (LENGTH, 50_000);
+        membership.lease = LENGTH;
+        membership.drift_ppm = 50_000;
         let mut held = HeldLease { asked: Time(1000), by: [NodeId(1)].into(), length: None };
         assert!(!held.is_valid(Time(1000), &membership), "one of three acceptors is no quorum");
         held.by.insert(NodeId(3));

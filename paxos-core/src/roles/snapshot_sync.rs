@@ -150,20 +150,19 @@ impl Fetching {
 impl SnapshotSync {
     /// The role of node `me`. It knows no snapshots until the driver reports them.
     pub fn new(me: NodeId, options: SnapshotSyncOptions) -> Self {
-        let (stored, fetching, partial, dropped) = (Vec::new(), None, None, 0);
         SnapshotSync {
             me,
             options,
-            stored,
+            stored: Vec::new(),
             next: Slot::FIRST,
-            fetching,
-            partial,
+            fetching: None,
+            partial: None,
             measured: Measurements::default(),
             exports_on_demand: false,
             exports: Vec::new(),
             declined: BTreeMap::new(),
             awaits_log_until: Time(0),
-            dropped,
+            dropped: 0,
         }
     }
 
@@ -218,7 +217,8 @@ impl SnapshotSync {
         }
         let (snapshot, offset) = self.partial.take().unzip();
         let end = snapshot.as_ref().map_or(offered, |snapshot| snapshot.end);
-        let (offset, request_at) = (offset.unwrap_or(0), Some(now));
+        let offset = offset.unwrap_or(0);
+        let request_at = Some(now);
         let fetching = Fetching {
             peer,
             end,
@@ -381,7 +381,9 @@ impl SnapshotSync {
         let (Some(oldest), Some(newest)) = (self.stored.first(), self.stored.last()) else {
             return;
         };
-        let (oldest, end, checksum) = (oldest.end, newest.end, newest.crc32c);
+        let oldest = oldest.end;
+        let end = newest.end;
+        let checksum = newest.crc32c;
         if self.fetching.as_ref().is_some_and(|fetching| fetching.end <= end) {
             self.await_log(now);
         }
@@ -414,8 +416,11 @@ impl SnapshotSync {
             fetching.is_requested = true;
             let retry = self.options.retry_on(self.measured.link(fetching.peer));
             fetching.request_at = Some(now.after(retry));
-            let (peer, end, offset) = (fetching.peer, fetching.end, fetching.offset);
-            let request = Message::Snapshot(SnapshotMessage::FetchChunk { end, offset });
+            let peer = fetching.peer;
+            let request = Message::Snapshot(SnapshotMessage::FetchChunk {
+                end: fetching.end,
+                offset: fetching.offset,
+            });
             out.push(self.send(peer, request));
         }
     }

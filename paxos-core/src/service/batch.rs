@@ -218,7 +218,8 @@ mod tests {
         for operation in [Operation::Open, close, run(0), run(100), run(COMMAND_MAX), once] {
             let identity = u32::MAX;
             let entry = postcard::to_stdvec(&Entry { identity, operation: operation.clone() });
-            let (exact, approximate) = (entry.unwrap().len(), operation.size());
+            let exact = entry.unwrap().len();
+            let approximate = operation.size();
             let close = (exact..=exact + 32).contains(&approximate);
             assert!(close, "{exact} bytes, not {approximate}");
         }

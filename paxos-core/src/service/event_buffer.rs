@@ -325,7 +325,8 @@ impl EventBuffer {
         if self.begin > Slot::FIRST && after < Position::start_of(self.begin) {
             return Page::Lagged { next: self.begin };
         }
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (count, event) in matching.enumerate() {
             let StoredEvent { position, topic, bytes: content } = event;
             // No other matching event comes before this one.
@@ -454,7 +455,8 @@ mod tests {
 
     #[test]
     fn large_events_displace_only_each_other() {
-        let (mut buffer, largest) = (buffer_of(8), Bytes::from(vec![0; RESULT_MAX - 1]));
+        let mut buffer = buffer_of(8);
+        let largest = Bytes::from(vec![0; RESULT_MAX - 1]);
         (0..4).for_each(|_| add_after_small(&mut buffer, "b", &largest));
         assert_eq!(found(page_from(&buffer, "a", 1)).0, [(1, 1), (2, 1), (3, 1), (4, 1)]);
         let (before_gap, end) = found(page_from(&buffer, "", 1));
@@ -576,7 +578,9 @@ mod tests {
             events_max in 1usize..20, max in 1usize..5, every in 1usize..6,
         ) {
             let mut buffer = buffer_of(events_max);
-            let (mut seen, mut expected, mut after) = (Vec::new(), Vec::new(), Position::default());
+            let mut seen = Vec::new();
+            let mut expected = Vec::new();
+            let mut after = Position::default();
             for (slot, count) in (1u64..).zip(slots) {
                 buffer.add(Slot(slot), &events_of(slot, &["a", "b", "a", "b"][..count]));
                 expected.extend((0..count as u32).step_by(2).map(|index| (slot, index + 1)));

@@ -205,7 +205,8 @@ impl<S: StateMachine> Replica<S> {
     /// every second, so that a change of leader delays the timer by at most 1 s and the outage.
     pub fn report_deadline_or_tick(&mut self) -> Option<LocalMessage> {
         // With whole seconds, the report changes once per second and not with every batch.
-        let (now, tick) = (self.time().0, TICK.as_micros() as u64);
+        let now = self.time().0;
+        let tick = TICK.as_micros() as u64;
         let tick = self.machine.next_deadline().map(|_| Time(now - now % tick).after(TICK));
         self.report(self.next_deadline().into_iter().chain(tick).min())
     }
@@ -302,7 +303,8 @@ impl<S: StateMachine> Replica<S> {
             return Err(Undecodable { slot });
         }
         self.replayed.clear();
-        let (framework, version) = (self.framework, self.version_in(slot));
+        let framework = self.framework;
+        let version = self.version_in(slot);
         let mut applied = match value {
             Value::Noop => Applied::default(),
             Value::Reconfigure(change) => self.reconfigure(slot, change),
@@ -332,7 +334,8 @@ impl<S: StateMachine> Replica<S> {
     fn upgrade_service(&mut self, slot: Slot, from: u32, events: &mut Vec<Event>) {
         for to in (from..self.version_in(slot.next())).map(|version| version + 1) {
             let mut context = self.context(slot, "", events);
-            (context.version, context.encoding) = (to, self.encoding_in(to));
+            context.version = to;
+            context.encoding = self.encoding_in(to);
             self.machine.on_upgrade(&mut context, to);
             self.add_digest(&context);
         }
@@ -487,8 +490,7 @@ impl<S: StateMachine> Replica<S> {
             }
             Err(why) => Outcome::Rejected(Rejection::MembershipChange(why)),
         };
-        let (origin, outcomes) = (Some(change.origin), vec![outcome]);
-        Applied { origin, outcomes, events: Vec::new() }
+        Applied { origin: Some(change.origin), outcomes: vec![outcome], events: Vec::new() }
     }
 
     fn run_operation(
@@ -594,7 +596,8 @@ impl<S: StateMachine> Replica<S> {
     pub fn query_for(&self, identity: &str, now: Time, bytes: &[u8]) -> Result<Bytes, Rejection> {
         // No other program reads a query, so the version of the cluster does not matter.
         self.accepted_encodings().check(bytes, u32::MAX)?;
-        let (caller, query) = (self.caller(identity), decode_request::<S, _>(bytes)?);
+        let caller = self.caller(identity);
+        let query = decode_request::<S, _>(bytes)?;
         if !self.machine.allows(caller, Access::Query(&query)) {
             return Ok(marks::denial().into());
         }

@@ -168,7 +168,8 @@ impl Sessions {
     /// Opens a session. Call [`Sessions::make_room`] first.
     pub fn open(&mut self, now: Time, identity: &str) -> SessionId {
         let id = self.next_id();
-        let (identity, reply) = (identity.into(), Cow::default());
+        let identity = identity.into();
+        let reply = Cow::default();
         self.insert(Stored { id, identity, used_at: now, sequence: 0, hash: 0, reply });
         id
     }
@@ -189,13 +190,21 @@ impl Sessions {
         let Stored { id, identity, used_at, sequence, hash, reply } = stored;
         let owner = self.owner_keys.get(&*identity).copied().unwrap_or_else(|| {
             let identity: Arc<str> = identity.into();
-            let (count, sessions) = (0, List::default());
-            let key = self.owners.insert(Owner { identity: identity.clone(), count, sessions });
+            let sessions = List::default();
+            let key = self.owners.insert(Owner { identity: identity.clone(), count: 0, sessions });
             self.owner_keys.insert(identity, key);
             key
         });
-        let (reply, links) = (reply.into_owned().into(), Default::default());
-        let key = self.table.insert(Session { id, owner, used_at, sequence, hash, reply, links });
+        let reply = reply.into_owned().into();
+        let key = self.table.insert(Session {
+            id,
+            owner,
+            used_at,
+            sequence,
+            hash,
+            reply,
+            links: Default::default(),
+        });
         self.keys.insert(id, key);
         self.all.append(&mut self.table, ALL, key);
         self.owners[owner].sessions.append(&mut self.table, OWNER, key);
@@ -440,7 +449,8 @@ mod tests {
     #[test]
     fn a_hint_never_leads_to_another_session() {
         let mut sessions = Sessions::default();
-        let (old, mut last) = (sessions.open(NOW, ADA), sessions.open(NOW, ADA));
+        let old = sessions.open(NOW, ADA);
+        let mut last = sessions.open(NOW, ADA);
         // Each new session gets the key of the closed one, and some share the hint of the old one.
         for sequence in 1..=10 {
             run(&mut sessions, old, sequence, b"a");
@@ -455,7 +465,8 @@ mod tests {
     #[test]
     fn the_longest_unused_session_makes_room_and_ids_are_never_reused() {
         let mut sessions = Sessions::default();
-        let (first, second) = (sessions.open(NOW, ADA), sessions.open(NOW, ADA));
+        let first = sessions.open(NOW, ADA);
+        let second = sessions.open(NOW, ADA);
         run(&mut sessions, first, 1, b"a");
         assert_eq!(sessions.make_room(3), []);
         assert_eq!(sessions.make_room(2), [second]);
@@ -501,9 +512,11 @@ mod tests {
 
     #[test]
     fn d12_sessions_expire_by_replicated_time() {
-        let (mut sessions, idle) = (Sessions::default(), Duration::from_secs(10));
+        let mut sessions = Sessions::default();
+        let idle = Duration::from_secs(10);
         let at = |seconds: u64| Time(seconds * 1_000_000);
-        let (first, second) = (sessions.open(at(0), ADA), sessions.open(at(1), ADA));
+        let first = sessions.open(at(0), ADA);
+        let second = sessions.open(at(1), ADA);
         assert!(matches!(sessions.admit(at(5), first, ADA, 1, b"a"), Ok(Admission::Run { .. })));
         assert_eq!(sessions.next_deadline(idle), Some(at(11)));
         assert_eq!(sessions.expire(at(10), idle), []);

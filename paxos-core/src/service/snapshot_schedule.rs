@@ -200,7 +200,8 @@ impl SnapshotSchedule {
         self.bytes = 0;
         self.wanted = false;
         if self.postponed.take().is_some() {
-            (self.making, self.making_bytes) = (false, 0);
+            self.making = false;
+            self.making_bytes = 0;
         }
     }
 }
@@ -284,8 +285,8 @@ mod tests {
         let mut schedule = SnapshotSchedule::new(1 << 20, 0);
         let membership = genesis().newest().1.without(NodeId(3)).unwrap();
         let origin = Origin { node: NodeId(1), incarnation: 1, number: 1 };
-        let (base, by) = (Slot::FIRST, "admin/ada".to_owned());
-        let change = Reconfigure { base, membership, origin, by };
+        let by = "admin/ada".to_owned();
+        let change = Reconfigure { base: Slot::FIRST, membership, origin, by };
         let changed = genesis().changed(Slot(2), &change).unwrap();
         let governs = changed.newest().0;
         for slot in 1..governs.0 - 1 {

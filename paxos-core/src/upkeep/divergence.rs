@@ -217,8 +217,10 @@ impl fmt::Display for Divergence {
                  service has a database, one of the two may be damaged"
             }
         };
-        let (NodeId(node), NodeId(peer)) = (self.node, self.peer);
-        let (first, last) = (self.slots.start.0, self.slots.end.0.saturating_sub(1));
+        let NodeId(node) = self.node;
+        let NodeId(peer) = self.peer;
+        let first = self.slots.start.0;
+        let last = self.slots.end.0.saturating_sub(1);
         write!(
             f,
             "the {subject} of node {node} and node {peer} differ within slots {first} to {last}. "

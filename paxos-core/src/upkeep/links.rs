@@ -42,16 +42,19 @@ impl Upkeep {
 
     /// Tells the roles and all peers how much this node is preferred as leader.
     pub(super) fn report_priority(&self, out: &mut Vec<UpkeepEffect>) {
-        let (node, priority) = (self.options.me, self.options.priority);
         let reaches_quorum = self.reaches_quorum;
-        let input = ExtendedInput::Priority { node, priority, reaches_quorum };
+        let input = ExtendedInput::Priority {
+            node: self.options.me,
+            priority: self.options.priority,
+            reaches_quorum,
+        };
         out.push(UpkeepEffect::RolesIfIdle(input));
         out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, self.priority())));
     }
 
     pub(super) fn priority(&self) -> ExtendedMessage {
-        let (priority, reaches_quorum) = (self.options.priority, self.reaches_quorum);
-        ExtendedMessage::Priority { priority, reaches_quorum }
+        let reaches_quorum = self.reaches_quorum;
+        ExtendedMessage::Priority { priority: self.options.priority, reaches_quorum }
     }
 
     /// Passes the length of leases from the replica to the roles.

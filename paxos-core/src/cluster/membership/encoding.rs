@@ -36,7 +36,8 @@ impl Serialize for Configurations {
 
 impl<'de> Deserialize<'de> for Configurations {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (mut memberships, mut rejoins) = (Vec::new(), Rejoins::new());
+        let mut memberships = Vec::new();
+        let mut rejoins = Rejoins::new();
         for pair in Vec::<Pair>::deserialize(deserializer)? {
             match pair {
                 Pair::Membership(from, membership) => memberships.push((from, *membership)),

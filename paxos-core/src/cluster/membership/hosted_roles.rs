@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_promoted_node_needs_an_acceptor_and_a_demoted_one_keeps_it_while_needed() {
-        let (me, known) = (NodeId(4), three());
+        let me = NodeId(4);
+        let known = three();
         let learner = known.newest().1.added(MemberRole::Learner, "n4:1".to_owned()).unwrap();
         let joined = changed(&known, learner.clone());
         let hosted = HostedRoles::of(me, MemberRole::Learner, &joined);
@@ -114,7 +115,8 @@ mod tests {
     /// trimmed, so the node learned both changes at once from a snapshot.
     #[test]
     fn a_node_that_learns_of_its_promotion_and_demotion_at_once_needs_an_acceptor() {
-        let (me, known) = (NodeId(4), three());
+        let me = NodeId(4);
+        let known = three();
         let learner = known.newest().1.added(MemberRole::Learner, "n4:1".to_owned()).unwrap();
         let joined = changed(&known, learner.clone());
         let hosted = HostedRoles::of(me, MemberRole::Learner, &joined);

@@ -27,7 +27,8 @@ fn each_slot_has_its_membership() {
 
 fn change(base: u64, membership: Result<Membership, MembershipError>) -> Reconfigure {
     let origin = Origin { node: NodeId(1), incarnation: 1, number: 1 };
-    let (base, by) = (Slot(base), "admin/ada".to_owned());
+    let base = Slot(base);
+    let by = "admin/ada".to_owned();
     Reconfigure { base, membership: membership.unwrap(), origin, by }
 }
 
@@ -143,7 +144,8 @@ fn enough_replicas_have_a_snapshot_that_one_survives_every_tolerated_loss() {
 fn changes_of_members_are_validated() {
     let node = NodeId(9);
     assert_eq!(three().without(node), Err(MembershipError::NotAMember { node }));
-    let (node, role) = (NodeId(1), MemberRole::Voter);
+    let node = NodeId(1);
+    let role = MemberRole::Voter;
     assert_eq!(three().with_role(node, role), Err(MembershipError::Already { node, role }));
     let address = "n1:1".to_owned();
     let taken = Err(MembershipError::AddressTaken { address: address.clone(), node });

@@ -77,14 +77,13 @@ struct LastHeartbeat {
 impl PeerTable {
     /// The table of node `me`. A heartbeat counts as recent for `fresh_for`.
     pub fn new(me: NodeId, configurations: Configurations, fresh_for: Duration) -> Self {
-        let (next, settled, peers) = (Slot::FIRST, Slot::FIRST, BTreeMap::new());
         PeerTable {
             me,
             configurations,
-            next,
-            settled,
+            next: Slot::FIRST,
+            settled: Slot::FIRST,
             fresh_for,
-            peers,
+            peers: BTreeMap::new(),
             trimmed: Slot(0),
             has_proposer: true,
             gaps: BTreeMap::new(),

@@ -72,12 +72,20 @@ impl Learner {
         if self.arrivals.link(to).takes_large_answers() {
             values_max *= FAR_FILL_FACTOR;
         }
-        let (mut bytes, mut chosen) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut chosen = Vec::new();
         let snapshot =
             self.snapshot_ends.get(&self.me).copied().filter(|_| first < self.chosen_from);
         if let Some(snapshot) = snapshot.filter(|_| self.has_log_on_disk) {
-            let (me, end, bytes_max) = (self.me, self.next, self.options.fill_bytes);
-            let fetch = LogFetch { peer: to, first, values_max, bytes_max, me, end, snapshot };
+            let fetch = LogFetch {
+                peer: to,
+                first,
+                values_max,
+                bytes_max: self.options.fill_bytes,
+                me: self.me,
+                end: self.next,
+                snapshot,
+            };
             self.log_fetches.insert(to, fetch);
             return;
         }
@@ -159,8 +167,9 @@ impl Learner {
                 }
                 Some(_) => {}
                 None if self.storage_range().contains(&slot) && ballot.is_sound() => {
-                    let (held, learned) = (Some((ballot, value)), true);
-                    let pending = PendingSlot { held, learned, votes: None, chosen: Some(ballot) };
+                    let held = Some((ballot, value));
+                    let pending =
+                        PendingSlot { held, learned: true, votes: None, chosen: Some(ballot) };
                     self.ahead.insert(slot, pending);
                 }
                 None => {}

@@ -282,7 +282,8 @@ impl Learner {
         let pending = self.ahead.entry(slot).or_default();
         let (counted, voters) = pending.votes.get_or_insert_with(|| (ballot, BTreeSet::new()));
         if *counted < ballot {
-            (*counted, *voters) = (ballot, BTreeSet::new());
+            *counted = ballot;
+            *voters = BTreeSet::new();
         }
         if *counted == ballot {
             voters.insert(from);
@@ -322,7 +323,8 @@ impl Learner {
     /// Applies every slot that is chosen and has its value, in order.
     fn advance(&mut self, now: Time, out: &mut Vec<Effect>) {
         let before = self.next;
-        let (mut records, mut changes) = (Vec::new(), false);
+        let mut records = Vec::new();
+        let mut changes = false;
         while let Some(pending) = self.ahead.get(&self.next) {
             let Some((ballot, value)) = pending.chosen_value().cloned() else { break };
             let kept = self.options.beside_acceptor && !pending.learned;

@@ -255,8 +255,8 @@ const OPEN_ROUNDS_MAX: usize = 256;
 
 impl Rounds {
     fn new(now: Time) -> Self {
-        let (open, lease) = (BTreeMap::new(), HeldLease::default());
-        Rounds { open, last: 0, confirmed: now, due: now, lease, distrusted: None }
+        let lease = HeldLease::default();
+        Rounds { open: BTreeMap::new(), last: 0, confirmed: now, due: now, lease, distrusted: None }
     }
 
     /// Drops the lease, and takes none from the rounds that are open.
@@ -276,10 +276,17 @@ impl Rounds {
     ) -> u64 {
         self.last += 1;
         let configurations = configurations.clone();
-        let (answered, granted_by) = (BTreeSet::new(), BTreeSet::new());
-        let (may_read, reads) = (reads.is_some(), reads.unwrap_or_default());
-        let round =
-            Round { sent: now, next, may_read, configurations, answered, granted_by, reads };
+        let may_read = reads.is_some();
+        let reads = reads.unwrap_or_default();
+        let round = Round {
+            sent: now,
+            next,
+            may_read,
+            configurations,
+            answered: BTreeSet::new(),
+            granted_by: BTreeSet::new(),
+            reads,
+        };
         self.open.insert(self.last, round);
         if self.open.len() > OPEN_ROUNDS_MAX
             && let Some((_, oldest)) = self.open.pop_first()
@@ -321,7 +328,8 @@ impl Rounds {
             return Vec::new();
         }
         self.confirmed = now;
-        let (next, may_read) = (round.next, round.may_read);
+        let next = round.next;
+        let may_read = round.may_read;
         let mut newer = self.open.split_off(&(number + 1));
         if !may_read {
             // This round confirms only the leadership. The reads of earlier rounds stay open until

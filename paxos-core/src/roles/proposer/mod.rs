@@ -230,7 +230,8 @@ impl Proposer {
         let Some(leadership) = &self.leadership else { return };
         let limit = self.next.plus(2 * self.configurations.alpha());
         if let Some(first) = leadership.next_page(acceptor).filter(|first| *first < limit) {
-            let (ballot, given_up) = (leadership.ballot, leadership.given_up);
+            let ballot = leadership.ballot;
+            let given_up = leadership.given_up;
             out.push(self.send(acceptor, AcceptorMessage::Prepare { ballot, first, given_up }));
         }
     }
@@ -404,7 +405,8 @@ impl Proposer {
         } else {
             let reason = Resignation::Outvoted(*promised);
             let reads: Vec<_> = leadership.rounds.reads().collect();
-            let (ballot, next) = (leadership.ballot, self.next);
+            let ballot = leadership.ballot;
+            let next = self.next;
             let level = ReadLevel::Linearizable;
             self.reads.extend(reads.into_iter().map(|ticket| WaitingRead { ticket, next, level }));
             out.push(self.local(LocalMessage::Resigned { ballot, reason }));
@@ -531,9 +533,11 @@ impl Proposer {
                 if leadership.elected { leadership.rounds.confirmed } else { leadership.started };
             return self.resign(Resignation::NoQuorum(now.since(since)), out);
         }
-        let (prepare_at, accept_at) = (leadership.prepare_at, leadership.accept_at);
-        let (elected, in_flight, due) =
-            (leadership.elected, !leadership.in_flight.is_empty(), leadership.rounds.due);
+        let prepare_at = leadership.prepare_at;
+        let accept_at = leadership.accept_at;
+        let elected = leadership.elected;
+        let in_flight = !leadership.in_flight.is_empty();
+        let due = leadership.rounds.due;
         if self.schedule_timed_batch(now) {
             self.propose_ready(now, out);
         }

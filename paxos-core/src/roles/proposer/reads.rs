@@ -58,7 +58,8 @@ impl Proposer {
         self.reads.retain(|read| {
             let ready = read.level == ReadLevel::Lease && read.next <= next;
             if ready {
-                let (ticket, level) = (read.ticket, read.level);
+                let ticket = read.ticket;
+                let level = read.level;
                 out.push(Effect::ReadReady { ticket, next, level });
             }
             !ready

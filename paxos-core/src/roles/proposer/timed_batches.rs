@@ -72,7 +72,9 @@ impl Proposer {
 impl LeaderState {
     /// The batch without commands, if one was requested.
     pub(super) fn empty_batch(&mut self, now: Time) -> Option<Value> {
-        let (stamp, by, bytes) = (self.stamp(now), self.ballot, Bytes::new());
+        let stamp = self.stamp(now);
+        let by = self.ballot;
+        let bytes = Bytes::new();
         let wanted = std::mem::take(&mut self.empty_wanted) && now >= self.paused_until;
         wanted.then_some(Value::Commands(Batch { stamp, by, bytes }))
     }

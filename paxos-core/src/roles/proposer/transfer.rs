@@ -27,7 +27,8 @@ impl Proposer {
         else {
             return;
         };
-        (leadership.paused_until, leadership.reported_all_chosen) = (until, false);
+        leadership.paused_until = until;
+        leadership.reported_all_chosen = false;
         for waiting in std::mem::take(&mut self.queue) {
             self.refuse(&waiting, Refusal::NotLeader, out);
         }
@@ -48,7 +49,8 @@ impl Proposer {
     }
 
     pub(super) fn report_all_chosen(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let (all_chosen, next) = (self.all_proposals_chosen(now), self.next);
+        let all_chosen = self.all_proposals_chosen(now);
+        let next = self.next;
         let Some(leadership) = self.leadership.as_mut() else { return };
         if !all_chosen || leadership.reported_all_chosen {
             return;

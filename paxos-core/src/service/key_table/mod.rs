@@ -55,7 +55,8 @@ impl KeyTable {
         identity: &str,
         key: &IdempotencyKey,
     ) -> Result<Option<Bytes>, Rejection> {
-        let (owner, fingerprint) = (self.numbers.get(identity), fingerprint(identity, key));
+        let owner = self.numbers.get(identity);
+        let fingerprint = fingerprint(identity, key);
         let range = index_entry(fingerprint, 0)..=index_entry(fingerprint, u32::MAX);
         let mut candidates = self.index.range(range).map(|entry| self.queue.at(*entry as u32));
         let own_bytes = owner.map_or(0, |owner| self.owners[owner].bytes);
@@ -74,7 +75,8 @@ impl KeyTable {
 
     /// Stores the reply to a new command.
     pub(crate) fn keep(&mut self, now: Time, identity: &str, key: &IdempotencyKey, reply: &[u8]) {
-        let (owner, fingerprint) = (self.number_of(identity), fingerprint(identity, key));
+        let owner = self.number_of(identity);
+        let fingerprint = fingerprint(identity, key);
         let stored = StoredReply { fingerprint, request: request_check(key), owner, reply };
         let (place, size) = self.queue.push(now, stored);
         self.index.insert(index_entry(fingerprint, place));
@@ -89,7 +91,8 @@ impl KeyTable {
         while let Some(oldest) = self.queue.oldest()
             && oldest.at.after(self.limits.lifetime) <= now
         {
-            let (number, bytes) = (oldest.stored.owner, oldest.size + INDEX_BYTES);
+            let number = oldest.stored.owner;
+            let bytes = oldest.size + INDEX_BYTES;
             self.index.remove(&index_entry(oldest.stored.fingerprint, oldest.place));
             self.queue.pop();
             self.bytes -= bytes;

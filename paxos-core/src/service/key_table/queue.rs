@@ -91,7 +91,8 @@ impl ReplyQueue {
         self.offset = next as u16;
         if next == self.blocks[0].0.len() {
             self.blocks.pop_front();
-            (self.first, self.offset) = (self.first.wrapping_add(1), 0);
+            self.first = self.first.wrapping_add(1);
+            self.offset = 0;
         }
         // Invariant: an empty queue is the default one, as after a snapshot that leaves it out.
         if self.blocks.is_empty() {
@@ -101,11 +102,13 @@ impl ReplyQueue {
 
     /// Visits all replies, oldest first. `None` if the visitor fails or the queue is invalid.
     pub(super) fn visit(&self, mut visit: impl FnMut(QueuedReply<'_>) -> Option<()>) -> Option<()> {
-        let (mut offset, mut time) = (usize::from(self.offset), self.start);
+        let mut offset = usize::from(self.offset);
+        let mut time = self.start;
         for (index, block) in self.blocks.iter().enumerate() {
             while offset < block.0.len() {
                 let queued = self.read(index, offset, time)?;
-                (offset, time) = (offset + queued.size as usize, queued.at);
+                offset += queued.size as usize;
+                time = queued.at;
                 visit(queued)?;
             }
             offset = 0;
@@ -117,7 +120,8 @@ impl ReplyQueue {
     fn read(&self, block: usize, offset: usize, previous: Time) -> Option<QueuedReply<'_>> {
         let bytes = self.blocks.get(block)?.0.get(offset..).filter(|_| offset < BLOCK_BYTES)?;
         let ((delay, stored), rest) = postcard::take_from_bytes::<(u64, _)>(bytes).ok()?;
-        let (at, size) = (Time(previous.0.checked_add(delay)?), (bytes.len() - rest.len()) as u64);
+        let at = Time(previous.0.checked_add(delay)?);
+        let size = (bytes.len() - rest.len()) as u64;
         Some(QueuedReply { stored, at, place: self.place(block, offset), size })
     }
 

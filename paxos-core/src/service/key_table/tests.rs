@@ -27,7 +27,8 @@ fn limited(lifetime: Duration, bytes: u64) -> KeyTable {
 
 /// Adds keys until one is refused. Returns their number, and how many there were without a warning.
 fn fill(table: &mut KeyTable, identity: &str) -> (u64, u64) {
-    let (mut count, mut unwarned) = (0, 0);
+    let mut count = 0;
+    let mut unwarned = 0;
     while table.find(identity, &key(count)) == Ok(None) {
         table.keep(Time(0), identity, &key(count), b"reply");
         count += 1;
@@ -102,9 +103,12 @@ proptest! {
     ) {
         let lifetime = Duration::from_secs(10);
         let mut table = limited(lifetime, 1 << 30);
-        let (mut restarted, mut map, mut now) = (table.clone(), BTreeMap::new(), Time(0));
+        let mut restarted = table.clone();
+        let mut map = BTreeMap::new();
+        let mut now = Time(0);
         for (delay, identity, number, size) in steps {
-            let (identity, reply) = ([ADA, EVE, "http"][identity], vec![delay as u8; size]);
+            let identity = [ADA, EVE, "http"][identity];
+            let reply = vec![delay as u8; size];
             now = Time(now.0 + delay);
             map.retain(|_, (at, _): &mut (Time, Bytes)| at.after(lifetime) > now);
             let known = map.get(&(identity, number)).map(|(_, reply)| reply.clone());

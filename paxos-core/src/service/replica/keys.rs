@@ -24,7 +24,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Deletes the keys that expire with this batch.
     pub(super) fn expire_keys(&mut self, slot: Slot, batch: &Batch) {
-        let (now, lifetime) = (self.time(), self.keys.limits().lifetime);
+        let now = self.time();
+        let lifetime = self.keys.limits().lifetime;
         let old_table_expired = self.keyed_replies.expire_after(lifetime, now);
         let new_table_expired = self.keys.expire(now);
         let has_expired = old_table_expired || new_table_expired;

@@ -127,7 +127,8 @@ impl<S: StateMachine> Replica<S> {
         let snapshot = Snapshot::decode(bytes)?;
         let membership = snapshot.configurations.at(snapshot.next);
         if !membership.runs(S::NAME) || membership.service_version > newest_version::<S>() {
-            let (service, version) = (&membership.service, membership.service_version);
+            let service = &membership.service;
+            let version = membership.service_version;
             return Err(RestoreError(format!(
                 "it belongs to version {version} of the service {service}, and this program is \
                  version {} of {}",

@@ -96,7 +96,8 @@ impl<'a> Snapshot<'a> {
     /// Invariant: the layout depends on the version that the cluster runs, not on the program. Old
     /// and new programs therefore write equal bytes, and read each other's snapshots.
     pub(super) fn encode(&self) -> Bytes {
-        let (version, parts) = (self.framework, (self, &self.extension, &self.layout));
+        let version = self.framework;
+        let parts = (self, &self.extension, &self.layout);
         let bytes = match version {
             FrameworkVersion::V1 => encode(self),
             FrameworkVersion::V2 if self.keys.is_unused() => {

@@ -44,8 +44,8 @@ fn batch(number: u64, operations: Vec<Operation>) -> Value {
         operations.into_iter().map(|operation| Entry { identity: 0, operation }).collect();
     let origin = Origin { node: NodeId(1), incarnation: 1, number };
     let commands = Commands { origin, identities: vec!["client/ada".to_owned()], entries };
-    let (stamp, by) = (Time(number), Ballot::ZERO);
-    Value::Commands(Batch { stamp, by, bytes: commands.encode() })
+    let stamp = Time(number);
+    Value::Commands(Batch { stamp, by: Ballot::ZERO, bytes: commands.encode() })
 }
 
 fn add(sequence: u64, by: u64) -> Operation {
@@ -201,7 +201,8 @@ fn a_replica_stops_before_a_slot_that_it_cannot_decode() {
         let command = Bytes::copy_from_slice(bytes);
         batch(9, vec![add(2, 1), Operation::Run { session: SessionId(1), sequence: 3, command }])
     };
-    let (stamp, by) = (Time(9), Ballot::ZERO);
+    let stamp = Time(9);
+    let by = Ballot::ZERO;
     let garbage = Value::Commands(Batch { stamp, by, bytes: Bytes::from_static(b"\xff\xff") });
     for value in [garbage, run(b""), run(b"\x05\x01")] {
         let stopped = replica.apply(Slot(2), &value);
@@ -340,7 +341,8 @@ fn a_slot_in_which_sessions_or_many_keys_may_expire_runs_more_than_its_commands(
     assert!(is_short_after(&replica, 2 * SMALL_TIME_STEP));
     assert!(!is_short_after(&replica, genesis().at(Slot(1)).sessions.idle));
 
-    let (key, command) = (IdempotencyKey::new("k1", b"add 5"), encode(&5u64));
+    let key = IdempotencyKey::new("k1", b"add 5");
+    let command = encode(&5u64);
     replica.apply(Slot(2), &batch(1, vec![Operation::RunOnce { key, command }])).unwrap();
     assert!(is_short_after(&replica, SMALL_TIME_STEP));
     assert!(!is_short_after(&replica, 2 * SMALL_TIME_STEP));

@@ -48,7 +48,8 @@ impl<S: StateMachine> Replica<S> {
         if again.len() != stored.len()
             && Self::is_default_form(&replica.machine, &again, Encoding::Compact)
         {
-            let (stored, decoded) = (stored.len(), again.len());
+            let stored = stored.len();
+            let decoded = again.len();
             return Err(RestoreError(format!(
                 "a state of {stored} bytes decodes as one of {decoded}"
             )));
@@ -59,7 +60,8 @@ impl<S: StateMachine> Replica<S> {
     /// The hashes of the state machine. This takes about as long as two snapshots.
     pub fn state_digest(&self) -> StateDigest {
         let encoded = self.encoded_machine();
-        let (bytes, encoding) = (XxHash3_64::oneshot(&encoded), Encoding::of(&encoded));
+        let bytes = XxHash3_64::oneshot(&encoded);
+        let encoding = Encoding::of(&encoded);
         drop(encoded);
         let is_default = Self::default_form(&self.machine, encoding)
             .is_some_and(|default| XxHash3_64::oneshot(&default) == bytes);

@@ -34,7 +34,8 @@ pub fn tail(z: f64) -> f64 {
 /// The smallest `z` with a [`tail`] of at least `least`, in millionths and rounded up.
 pub fn quantile(least: f64) -> u64 {
     // The tail of 64 sigma is 892.
-    let (mut below, mut above) = (0, 64_000_000);
+    let mut below = 0;
+    let mut above = 64_000_000;
     while below < above {
         let middle = (below + above) / 2;
         if tail(middle as f64 / 1e6) < least {
@@ -48,7 +49,8 @@ pub fn quantile(least: f64) -> u64 {
 
 /// The sum of (-1)^n z^(2n+1) / (n! 2^n (2n+1)).
 fn central(z: f64) -> f64 {
-    let (mut power, mut sum) = (z, z);
+    let mut power = z;
+    let mut sum = z;
     for n in 1..=TERMS {
         power *= -z * z / f64::from(2 * n);
         sum += power / f64::from(2 * n + 1);
@@ -74,7 +76,8 @@ fn ln(mut x: f64) -> f64 {
         twos -= 1.0;
     }
     let s = (x - 1.0) / (x + 1.0);
-    let (mut power, mut sum) = (s, s);
+    let mut power = s;
+    let mut sum = s;
     for n in 1..12 {
         power *= s * s;
         sum += power / f64::from(2 * n + 1);

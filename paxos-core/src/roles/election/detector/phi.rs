@@ -42,7 +42,8 @@ impl PhiOptions {
     pub(crate) fn describe(&self, heartbeat_interval: Duration) -> String {
         let threshold = f64::from(self.threshold_milli) / 1000.0;
         let deviation = self.min_deviation.unwrap_or(heartbeat_interval / 2);
-        let (window, deviation) = (self.window, duration::format_duration(deviation));
+        let window = self.window;
+        let deviation = duration::format_duration(deviation);
         format!(
             "suspects from {threshold} on, over {window} heartbeats, deviation at least {deviation}"
         )
@@ -120,7 +121,8 @@ impl Phi {
     }
 
     fn time_limit(&self, arrivals: &Arrivals) -> Duration {
-        let (mean, sigma) = (arrivals.mean(), arrivals.sigma(self.min_deviation()));
+        let mean = arrivals.mean();
+        let sigma = arrivals.sigma(self.min_deviation());
         let sigmas = u128::from(self.sigmas) * u128::from(sigma);
         Duration::from_micros(mean + sigmas.div_ceil(1_000_000) as u64)
     }
@@ -130,8 +132,8 @@ impl Arrivals {
     /// The state after the first heartbeat of a peer, with two samples around the expected
     /// interval.
     fn begin(interval: Duration, sequence: u64, sent: Time, now: Time) -> Self {
-        let (samples, sum, squares) = (VecDeque::new(), 0, 0);
-        let mut arrivals = Arrivals { last: now, sequence, sent, samples, sum, squares };
+        let mut arrivals =
+            Arrivals { last: now, sequence, sent, samples: VecDeque::new(), sum: 0, squares: 0 };
         let interval = interval.min(SAMPLE_MAX).as_micros() as u64;
         arrivals.add(interval - interval / 4, u32::MAX);
         arrivals.add(interval + interval / 4, u32::MAX);
@@ -155,7 +157,8 @@ impl Arrivals {
     }
 
     fn sigma(&self, floor: Duration) -> u64 {
-        let (count, sum) = (self.samples.len() as u128, u128::from(self.sum));
+        let count = self.samples.len() as u128;
+        let sum = u128::from(self.sum);
         let variance = (count * u128::from(self.squares) - sum * sum) / (count * count);
         (variance.isqrt() as u64).max(floor.as_micros() as u64).max(1)
     }
@@ -176,7 +179,9 @@ impl Detector for Phi {
         if missed > 0 && is_regular {
             arrivals.add(silence / missed, self.options.window);
         }
-        (arrivals.last, arrivals.sequence, arrivals.sent) = (now, sequence, sent);
+        arrivals.last = now;
+        arrivals.sequence = sequence;
+        arrivals.sent = sent;
     }
 
     /// The value of phi.
