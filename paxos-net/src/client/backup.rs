@@ -29,7 +29,8 @@ pub struct LogConnection {
 impl Client {
     /// The nodes that this client knows, with the leader last: it is busy with other clients.
     pub fn log_sources(&self) -> Vec<NodeId> {
-        let (mut nodes, leader) = (self.inner.nodes.callable(), self.inner.nodes.leader());
+        let mut nodes = self.inner.nodes.callable();
+        let leader = self.inner.nodes.leader();
         nodes.sort_by_key(|node| Some(*node) == leader);
         nodes
     }
@@ -50,9 +51,11 @@ impl Client {
     /// Sends the progress of a backup to all nodes that answer within 2 s. They keep their log for
     /// 60 s, if they have the space.
     pub async fn report_backup(&self, progress: BackupProgress) {
-        let (deadline, mut calls) = (Instant::now() + ALL_NODES_TIMEOUT, JoinSet::new());
+        let deadline = Instant::now() + ALL_NODES_TIMEOUT;
+        let mut calls = JoinSet::new();
         for node in self.inner.nodes.callable() {
-            let (client, call) = (self.clone(), ExtendedCall::ReportBackup(progress));
+            let client = self.clone();
+            let call = ExtendedCall::ReportBackup(progress);
             calls.spawn(async move {
                 let wire = client.dial(node, deadline).await?;
                 ask_extended_over(&wire, call, client.answer_deadline(&wire, deadline)).await
@@ -73,7 +76,8 @@ impl LogConnection {
         first: Slot,
         timeout: Duration,
     ) -> Result<Option<(Vec<Value>, Slot)>, ClientError> {
-        let (deadline, mut bytes) = (Instant::now() + timeout, Vec::new());
+        let deadline = Instant::now() + timeout;
+        let mut bytes = Vec::new();
         while bytes.len() < VALUE_MAX {
             let request = LogPageRequest { backup: self.backup, first, offset: bytes.len() };
             let page = match ask_extended_over(&self.wire, ExtendedCall::ReadLog(request), deadline)
@@ -85,7 +89,8 @@ impl LogConnection {
                 _ => break,
             };
             bytes.extend_from_slice(&page.bytes);
-            let (mut values, mut rest) = (Vec::new(), &*bytes);
+            let mut values = Vec::new();
+            let mut rest = &*bytes;
             while let Ok((value, later)) = postcard::take_from_bytes(rest) {
                 values.push(value);
                 rest = later;

@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn only_a_long_series_of_new_sessions_expects_no_prompt_answer() {
-        let (table, open) = (CallTable::new(Arc::default()), Call::Operate(Operation::Open));
+        let table = CallTable::new(Arc::default());
+        let open = Call::Operate(Operation::Open);
         for _ in 0..2 {
             assert_eq!((0..20).position(|_| table.may_be_held(&open)), Some(16));
             assert!(!table.may_be_held(&Call::Status));

@@ -277,7 +277,8 @@ impl Client {
         let Some(permit) = wire.reserve(patience).await else {
             return Step::Refused(ClientError::Busy);
         };
-        let (wire, began) = (permit.wire(), Instant::now());
+        let wire = permit.wire();
+        let began = Instant::now();
         let left = self.limit(call, deadline).saturating_duration_since(began);
         match attempts.resume(wire).map_or_else(|| self.send(wire, call, left), Ok) {
             Ok(sent) => {
@@ -528,7 +529,8 @@ impl Client {
 
 /// Refuses a command that no node would accept.
 pub(super) fn check_size(call: &Call) -> Result<(), ClientError> {
-    let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
+    let size = call.payload_size() as u64;
+    let limit = COMMAND_MAX as u64;
     if size > limit { Err(ClientError::TooLarge { size, limit }) } else { Ok(()) }
 }
 
@@ -596,7 +598,8 @@ fn without_response(node: NodeId, call: &Call, error: NoResponse) -> Step {
     match error {
         NoResponse::NotSent(_) => Step::NotSent,
         NoResponse::TooLarge => {
-            let (size, limit) = (call.payload_size() as u64, COMMAND_MAX as u64);
+            let size = call.payload_size() as u64;
+            let limit = COMMAND_MAX as u64;
             Step::Failed(ClientError::TooLarge { size, limit })
         }
         NoResponse::Lost(reason) => no_answer(node, reason),

@@ -100,7 +100,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_pace_ends_with_its_node_or_after_a_while() {
         let delays = Delays::default();
-        let (fast, slow) = (Duration::from_millis(100), Duration::from_secs(20));
+        let fast = Duration::from_millis(100);
+        let slow = Duration::from_secs(20);
         delays.record_pace(NodeId(1), fast);
         delays.record_pace(NodeId(2), slow);
         assert_eq!(delays.pace(), slow);

@@ -114,7 +114,8 @@ async fn next_step<E: DeserializeOwned>(
 ) -> Option<(WatchStep<E>, Option<Watcher>)> {
     let mut watcher = watcher?;
     let watched = watcher.next().await;
-    let (after, continues) = (watcher.after(), watched.is_ok());
+    let after = watcher.after();
+    let continues = watched.is_ok();
     let item = match watched.map(|watched| watched.decode()) {
         Ok(Ok(Watched::Idle { .. })) => None,
         Ok(Ok(Watched::Event { position, topic, event })) => {

@@ -187,7 +187,8 @@ impl Nodes {
         }
         let (last_from, last) = &mut *self.received.lock();
         if from >= *last_from && last != received {
-            (*last_from, *last) = (from, received.clone());
+            *last_from = from;
+            *last = received.clone();
             self.on_received.notify_waiters();
         }
     }
@@ -297,7 +298,8 @@ async fn keep_standby(nodes: Weak<Nodes>) {
         let random = nodes.upgrade().map_or(0, |nodes| nodes.dialer.random() % 1000);
         sleep(STANDBY_INTERVAL + STANDBY_INTERVAL / 1000 * random).await;
         let Some(nodes) = nodes.upgrade() else { return };
-        let (all, round_trip) = (nodes.rotated(), nodes.round_trip());
+        let all = nodes.rotated();
+        let round_trip = nodes.round_trip();
         nodes.pool.lock().keep_standby(all, round_trip, |node| nodes.start_dial(node, None));
     }
 }

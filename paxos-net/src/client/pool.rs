@@ -143,7 +143,8 @@ impl Pool {
             }
             return Choice::Wait(self.dial_in_turn(&nodes, &dial));
         };
-        let (better, node) = (&nodes[..place], nodes[place]);
+        let better = &nodes[..place];
+        let node = nodes[place];
         let next_dial = self.dial_in_turn(better, &dial);
         let end = self.end_of_wait(better, &wire, demand.round_trip);
         if let Some(end) = end.map(|end| end.min(demand.urgent_at)).filter(|end| now < *end) {

@@ -64,7 +64,8 @@ impl Session {
     /// Makes a command the next one of this session.
     pub(crate) fn number(self, call: &mut Call) {
         if let Call::Operate(Operation::Run { session, sequence, .. }) = call {
-            (*session, *sequence) = (self.id, self.next);
+            *session = self.id;
+            *sequence = self.next;
         }
     }
 }

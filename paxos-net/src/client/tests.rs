@@ -252,7 +252,8 @@ async fn a_client_opens_and_uses_all_of_its_connections() {
 async fn a_busy_node_ends_a_call_only_under_a_call_limit() {
     let (service, _endpoint, client) = node_and_client(1);
     let limited = client.clone().with_call_limit(1);
-    let (busy, reply) = (Err(ClientError::Busy), Ok(Bytes::new()));
+    let busy = Err(ClientError::Busy);
+    let reply = Ok(Bytes::new());
     // The first call waits for a connection, and the second one finds it open.
     for (client, expected) in [(&limited, &busy), (&limited, &busy), (&client, &reply)] {
         let refuse_once = async {

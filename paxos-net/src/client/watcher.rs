@@ -130,11 +130,13 @@ impl Watcher {
             }
             match self.page().await? {
                 Some(Page::Events { events, end }) if events.is_empty() => {
-                    (self.after, self.end) = (end, end);
+                    self.after = end;
+                    self.end = end;
                     return Ok(Watched::Idle { next: end.slot });
                 }
                 Some(Page::Events { events, end }) => {
-                    (self.fetched, self.end) = (events.into(), end);
+                    self.fetched = events.into();
+                    self.end = end;
                 }
                 Some(Page::Lagged { next }) => {
                     self.after = Position::start_of(next);

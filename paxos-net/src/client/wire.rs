@@ -134,7 +134,8 @@ impl Dialer {
         let dialed = Instant::now();
         let calls = CallTable::new(self.latest_addresses.clone());
         if let Some(local) = self.local.as_ref().filter(|local| local.node() == node) {
-            let (answered, closed) = (calls.clone(), calls.clone());
+            let answered = calls.clone();
+            let closed = calls.clone();
             let deliver = move |responses: Vec<_>| {
                 responses.into_iter().for_each(|response| answered.complete(response));
             };
@@ -155,8 +156,10 @@ impl Dialer {
         let (send, reader, welcome) =
             timeout_at(deadline, handshake).await.map_err(|_| silent())??;
         if !self.service.is_empty() && welcome.service != self.service {
-            let (runs, wanted) = (welcome.service, self.service.clone());
-            return Err(DialError::OtherService { runs, wanted });
+            return Err(DialError::OtherService {
+                runs: welcome.service,
+                wanted: self.service.clone(),
+            });
         }
         let quic = Arc::new(QuicConnection {
             calls: calls.clone(),

@@ -396,7 +396,8 @@ mod tests {
     #[test]
     fn files_can_begin_with_a_byte_order_mark() {
         let ada = Identity::client(CLUSTER, "ada").unwrap();
-        let (client, ca) = (folder_of(&ada), tempfile::tempdir().unwrap());
+        let client = folder_of(&ada);
+        let ca = tempfile::tempdir().unwrap();
         Authority::create(CLUSTER).unwrap().save(ca.path()).unwrap();
         for file in
             [&client, &ca].into_iter().flat_map(|folder| fs::read_dir(folder.path()).unwrap())

@@ -131,7 +131,8 @@ impl Controller for MeasuringController {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        let (inner, trips) = (self.inner.clone_box(), self.trips.clone());
+        let inner = self.inner.clone_box();
+        let trips = self.trips.clone();
         Box::new(MeasuringController { inner, trips, tolerance: self.tolerance })
     }
 

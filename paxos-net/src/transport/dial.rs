@@ -167,7 +167,8 @@ impl Attempts {
         let targets = self.resolve(&address).await;
         let targets = targets.map_err(|error| self.record(&address, error)).ok()?;
         let attempts = targets.into_iter().map(|target| {
-            let (attempts, address) = (self.clone(), address.clone());
+            let attempts = self.clone();
+            let address = address.clone();
             async move {
                 let result = attempts.try_target(&address, target).await;
                 result.map_err(|error| attempts.record(&address, error)).ok()

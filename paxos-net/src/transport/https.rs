@@ -83,7 +83,8 @@ impl HttpsCertificate {
         let mut server = self.current.subscribe();
         // The credentials may have been replaced during the handshake.
         server.mark_changed();
-        let (certificate, intermediates) = (certificate.clone(), intermediates.to_vec());
+        let certificate = certificate.clone();
+        let intermediates = intermediates.to_vec();
         Some(HttpsClient { identity, certificate, intermediates, server, is_trusted: false })
     }
 
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn new_connections_use_replaced_certificates() {
-        let (old, new) = (Authority::create(CLUSTER).unwrap(), Authority::create(CLUSTER).unwrap());
+        let old = Authority::create(CLUSTER).unwrap();
+        let new = Authority::create(CLUSTER).unwrap();
         let node = Identity::peer(CLUSTER, NodeId(1));
         let ada = Identity::client(CLUSTER, "ada").unwrap();
         let first = credentials(&old, &node);

@@ -219,7 +219,8 @@ mod tests {
 
     #[test]
     fn clones_of_one_seed_share_its_sequence() {
-        let (one, other) = (Entropy::seeded(7), Entropy::seeded(7));
+        let one = Entropy::seeded(7);
+        let other = Entropy::seeded(7);
         let shared = one.clone();
         let drawn = [one.draw().unwrap(), shared.draw().unwrap()];
         assert_eq!(drawn, [other.draw().unwrap(), other.draw().unwrap()]);

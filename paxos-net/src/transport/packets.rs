@@ -24,7 +24,8 @@ pub(crate) struct DialConfig {
 impl DialConfig {
     pub(crate) fn new(mut usual: ClientConfig, transport: impl Fn() -> TransportConfig) -> Self {
         usual.transport_config(Arc::new(transport()));
-        let (mut discovery, mut large) = (MtuDiscoveryConfig::default(), transport());
+        let mut discovery = MtuDiscoveryConfig::default();
+        let mut large = transport();
         discovery.upper_bound(LARGE_PACKET_BYTES);
         large.mtu_discovery_config(Some(discovery));
         let mut with_large_packets = usual.clone();

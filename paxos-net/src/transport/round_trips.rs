@@ -80,7 +80,8 @@ impl RoundTrips {
         // A far shorter round trip on a new connection means that the handshake had stalled. On an
         // older one, a single fast packet must not erase the estimate.
         if (1..=FIRST_SAMPLES).contains(&self.samples) && self.last_wait + STALL < self.base() {
-            (self.mean, self.variation) = (Some(self.last_wait), Duration::ZERO);
+            self.mean = Some(self.last_wait);
+            self.variation = Duration::ZERO;
         }
         self.minima[1] = self.minima[1].min(self.last_wait);
     }
@@ -162,7 +163,8 @@ mod tests {
         let mut quic = exactly(samples[0] * MS);
         trips.on_ack(start + quic.min, start, exactly(100 * MS));
         for (index, sample) in (20..).zip(&samples[1..]) {
-            let (now, sample) = (start + 50 * index * MS, *sample * MS);
+            let now = start + 50 * index * MS;
+            let sample = *sample * MS;
             let wait = sample + ACK_DELAY_MAX;
             trips.on_ack(now, now - wait, quic);
             quic.min = quic.min.min(wait);
@@ -177,7 +179,8 @@ mod tests {
     fn timeouts(acks: impl IntoIterator<Item = (u32, u32)>) -> Vec<Duration> {
         let start = Instant::now();
         let mut trips = RoundTrips::new(start);
-        let (mut quic, mut newest) = (None::<QuicEstimate>, 0);
+        let mut quic = None::<QuicEstimate>;
+        let mut newest = 0;
         let on_ack = |(sent, arrives): (u32, u32)| {
             let wait = (arrives - sent) * MS;
             let quic = quic.get_or_insert(QuicEstimate { smoothed: wait, min: wait, latest: wait });

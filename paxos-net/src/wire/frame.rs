@@ -384,7 +384,8 @@ mod tests {
             append(&mut bytes, Codec::Binary, value, 1 << 20).unwrap();
         }
         for chunk_size in [3, 1200, 1 << 20] {
-            let (mut decoder, mut shared) = (FrameDecoder::new(1 << 20), Vec::new());
+            let mut decoder = FrameDecoder::new(1 << 20);
+            let mut shared = Vec::new();
             for chunk in bytes.chunks(chunk_size) {
                 decoder.push(chunk);
                 while let Some(frame) = decoder.next_frame().unwrap() {
@@ -400,7 +401,8 @@ mod tests {
 
     #[test]
     fn stalled_frames_allocate_at_most_half_of_the_limit_early() {
-        let (total, mut early) = (IncompleteTotal::new(1 << 20), 0);
+        let total = IncompleteTotal::new(1 << 20);
+        let mut early = 0;
         for _ in 0..100 {
             let mut decoder = FrameDecoder::new(1 << 20);
             decoder.allocates_early = total.is_low();

@@ -86,8 +86,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_stream_must_end_only_if_another_one_needs_its_memory() {
-        let (total, patience) = (Arc::new(Mutex::default()), Duration::from_secs(1));
-        let (mut slow, other) = (LargeFrames::new(total.clone()), LargeFrames::new(total));
+        let total = Arc::new(Mutex::default());
+        let patience = Duration::from_secs(1);
+        let mut slow = LargeFrames::new(total.clone());
+        let other = LargeFrames::new(total);
         slow.push(vec![0; 3 * RESULT_MAX].into());
         assert!(!other.has_room(RESULT_MAX) && !slow.blocks_others(patience));
         tokio::time::advance(2 * patience).await;
@@ -98,8 +100,8 @@ mod tests {
 
     #[test]
     fn streams_that_are_not_read_stay_within_the_total_and_leave_room() {
-        let (total, frame) =
-            (Arc::new(Mutex::new(LargeTotal::default())), Bytes::from(vec![0; 1 << 20]));
+        let total = Arc::new(Mutex::new(LargeTotal::default()));
+        let frame = Bytes::from(vec![0; 1 << 20]);
         let filled = || {
             let mut frames = LargeFrames::new(total.clone());
             while frames.has_room(frame.len()) {

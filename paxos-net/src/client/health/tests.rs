@@ -69,7 +69,8 @@ impl Cluster {
 }
 
 fn healthy(node: NodeId, membership: &Membership) -> NodeAnswers {
-    let (role, next) = (membership.members[&node].role, Slot(50_000));
+    let role = membership.members[&node].role;
+    let next = Slot(50_000);
     let hosted =
         HostedRoles { accepts: role.accepts(), learns: role.learns(), leads: role.leads() };
     let votes = membership.quorums.acceptors().count() as u64;
@@ -97,8 +98,14 @@ fn healthy(node: NodeId, membership: &Membership) -> NodeAnswers {
         creating_snapshot: false,
         http: None,
     };
-    let (genesis, membership) = (membership.clone(), membership.clone());
-    let members = MembersReport { genesis, from: Slot::FIRST, membership, settled: true, next };
+    let genesis = membership.clone();
+    let members = MembersReport {
+        genesis,
+        from: Slot::FIRST,
+        membership: membership.clone(),
+        settled: true,
+        next,
+    };
     NodeAnswers { report, details: NodeDetails::new(Versions::of_this_program(1)), members }
 }
 
@@ -190,7 +197,10 @@ fn a_link_with_a_small_mtu_counts_as_down() {
 #[test]
 fn no_node_can_be_stopped_during_a_change_of_the_membership() {
     let changing = || {
-        three().with(2, |answer| (answer.members.from, answer.members.settled) = (Slot(9), false))
+        three().with(2, |answer| {
+            answer.members.from = Slot(9);
+            answer.members.settled = false;
+        })
     };
     changing().assert_survives(0, &[]);
     assert!(!changing().health().is_healthy());
@@ -241,7 +251,8 @@ fn a_finding_of_a_later_release_keeps_its_severity() {
 #[test]
 fn a_lost_quorum_is_reported_once() {
     let alone = three().crash(1).crash(2).with(3, |answer| {
-        (answer.report.status.leader, answer.report.status.reached_weight) = (None, 1);
+        answer.report.status.leader = None;
+        answer.report.status.reached_weight = 1;
     });
     let findings = alone.health().findings;
     assert_eq!(

@@ -223,7 +223,8 @@ fn answer_other_call(
     if let Ok(VersionEnvelope { body, .. }) =
         client.codec.decode::<VersionEnvelope<ExtendedFrame>>(frame)
     {
-        let (client, id) = (client.clone(), body.id);
+        let client = client.clone();
+        let id = body.id;
         let answer = move |response| client.respond_extended(id, &response);
         match body.content() {
             Some(call) => shared.service.begin_extended_call(caller, call, Box::new(answer)),

@@ -174,8 +174,10 @@ async fn exchange_hello(
     };
     match answer.map_err(|error| DialError::Failed(error.to_string()))? {
         HelloAnswer::Welcome { hello } if hello.genesis != shared.hello.genesis => {
-            let (ours, theirs) = (shared.hello.genesis, hello.genesis);
-            Err(DialError::Refused(PeerRefusal::OtherGenesis { ours, theirs }))
+            Err(DialError::Refused(PeerRefusal::OtherGenesis {
+                ours: shared.hello.genesis,
+                theirs: hello.genesis,
+            }))
         }
         HelloAnswer::Welcome { hello } => Ok(hello),
         HelloAnswer::Refused(refusal) => {

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_message_is_sent_again_only_after_its_arrival_and_its_grace() {
-        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        let mut ledger = Ledger::default();
+        let start = Instant::now();
         ledger.on_queued(10, None);
         ledger.on_queued(90, Some(KEY));
         ledger.on_arrived(start, 99);
@@ -151,7 +152,8 @@ mod tests {
 
     #[test]
     fn the_lag_is_the_age_of_the_oldest_byte_under_way() {
-        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        let mut ledger = Ledger::default();
+        let start = Instant::now();
         for second in 0..3 {
             ledger.on_queued(10, None);
             assert_eq!(ledger.lag(start + second * GRACE), second * GRACE);

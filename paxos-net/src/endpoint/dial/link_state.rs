@@ -189,7 +189,8 @@ impl LinkState {
         if version == FrameworkVersion::V1 {
             response.restrict_to_v1();
         }
-        let (size, is_large) = (response.result_size(), response.is_large());
+        let size = response.result_size();
+        let is_large = response.is_large();
         let relay = Relay::Responses(vec![response]);
         let key = CopyKey::of_relay(&relay);
         if is_old || !is_large {

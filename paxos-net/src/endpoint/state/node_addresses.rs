@@ -23,7 +23,8 @@ impl NodeAddresses {
 
     pub(crate) fn set_members(&mut self, from: Slot, members: BTreeMap<NodeId, String>) {
         self.reached.retain(|node, _| members.contains_key(node));
-        (self.from, self.members) = (from, members);
+        self.from = from;
+        self.members = members;
     }
 
     /// A link reaches the node at this address.

@@ -137,7 +137,8 @@ impl Outbox {
             return Err(NotQueued::TooLarge);
         }
         let mut waiting = self.waiting.lock();
-        let (bytes, added) = (self.size(), HEADER + length);
+        let bytes = self.size();
+        let added = HEADER + length;
         if bytes > 0 && bytes + added > self.limit {
             return Err(NotQueued::Full);
         }
@@ -281,7 +282,9 @@ mod tests {
     async fn a_large_payload_is_sent_in_order_and_without_a_copy() {
         let (value, payload) = proposal(SHARED_BYTES_MIN);
         for (codec, shared) in [(Codec::Binary, 1), (Codec::Json, 0)] {
-            let (outbox, mut expected, mut chunks) = (Outbox::new(1 << 20), Vec::new(), Vec::new());
+            let outbox = Outbox::new(1 << 20);
+            let mut expected = Vec::new();
+            let mut chunks = Vec::new();
             // Only the second frame ends with its payload.
             for frame in [Err((&value, 1)), Ok(&value), Err((&value, 2))] {
                 let size = append(&mut expected, codec, &frame, 1 << 20).unwrap();
@@ -298,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_shared_payload_counts_towards_the_limits() {
-        let ((value, payload), outbox) = (proposal(20_000), Outbox::new(30_000));
+        let (value, payload) = proposal(20_000);
+        let outbox = Outbox::new(30_000);
         let push = |max| outbox.push_sharing(Codec::Binary, &value, Some(&payload), max).err();
         let expected = [Some(NotQueued::TooLarge), None, Some(NotQueued::Full)];
         assert_eq!([20_000, 21_000, 21_000].map(push), expected);
