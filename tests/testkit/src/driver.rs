@@ -129,7 +129,8 @@ impl<S: StateMachine> Driver<S> {
                 continue;
             }
             let membership = Membership { service_version: S::VERSION, ..newest };
-            let (origin, by) = (self.origin(), Reconfigure::BY_CLUSTER.to_owned());
+            let origin = self.origin();
+            let by = Reconfigure::BY_CLUSTER.to_owned();
             let change = Box::new(Reconfigure { base, membership, origin, by });
             let outcomes = self.apply(Value::Reconfigure(change));
             assert!(matches!(outcomes[..], [Outcome::Reconfigured(_)]), "{outcomes:?}");

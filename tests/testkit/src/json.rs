@@ -23,7 +23,9 @@ pub(crate) fn contrast<'a>(labels: [&str; 2], mut one: &'a Value, mut other: &'a
     while one.to_string().len().max(other.to_string().len()) > SHORT
         && let Some((key, part, other_part)) = differing_part(one, other)
     {
-        (path, one, other) = (format!("{path}.{key}"), part, other_part);
+        path = format!("{path}.{key}");
+        one = part;
+        other = other_part;
     }
     let place = if path.is_empty() { path } else { printable(format_args!("{path} = ")) };
     let width = labels[0].len().max(labels[1].len()) + 1;

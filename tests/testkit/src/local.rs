@@ -199,7 +199,8 @@ impl<S: StateMachine> Local<S> {
     pub(crate) fn advance_up_to(&mut self, duration: Duration, deadlines: usize) -> Duration {
         let start = self.time();
         let end = start.after(duration);
-        let (mut previous, mut repeats) = (None, 0);
+        let mut previous = None;
+        let mut repeats = 0;
         for _ in 0..deadlines {
             let due = self.driver.replica.next_deadline();
             repeats = if due == previous { repeats + 1 } else { 0 };

@@ -184,7 +184,8 @@ fn check_snapshot<S: StateMachine>(replica: &Replica<S>, bytes: &[u8]) -> Result
     let restored = Replica::<S>::restore_verified(bytes).map_err(|error| {
         incompatible(format!("a recorded snapshot cannot be read: {}", error.0))
     })?;
-    let (old, new) = (restored.machine(), replica.machine());
+    let old = restored.machine();
+    let new = replica.machine();
     if hash(old)? == hash(new)? || old.snapshot(S::VERSION) == new.snapshot(S::VERSION) {
         return Ok(());
     }

@@ -141,7 +141,8 @@ fn differing<S: StateMachine>(
     (index, one, other): (usize, &Part, &Part),
     cause: &str,
 ) -> Finding {
-    let (name, values) = (one.name, contrast(["one", "other"], &one.json, &other.json));
+    let name = one.name;
+    let values = contrast(["one", "other"], &one.json, &other.json);
     let problem =
         format!("The {name} differs between two replicas with the same log.{values}\n{cause}");
     let steps = script.describe::<S>(index + 1);

@@ -103,7 +103,8 @@ fn simplest(
 }
 
 fn step(clients: usize) -> impl Strategy<Value = Step> {
-    let (seed, client) = (|| any::<u64>().no_shrink(), || 0..clients);
+    let seed = || any::<u64>().no_shrink();
+    let client = || 0..clients;
     let commands = |most: usize| {
         (client(), vec(seed(), 1..=most))
             .prop_map(|(client, seeds)| Step::Commands { client, seeds })

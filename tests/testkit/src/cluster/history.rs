@@ -31,11 +31,14 @@ impl OutsideWorld {
     /// Call this where the real task does something that must not happen twice, such as sending a
     /// mail. The run fails if any node has named the same action before.
     pub fn once(&self, action: impl Display) {
-        let (action, node) = (action.to_string(), self.node.0);
+        let action = action.to_string();
+        let node = self.node.0;
         let mut history = self.history.lock();
         let now = history.trace.elapsed();
         if let Some((first, at)) = history.done.insert(action.clone(), (node, now)) {
-            let (action, at, now) = (printable(action), seconds(at), seconds(now));
+            let action = printable(action);
+            let at = seconds(at);
+            let now = seconds(now);
             let problem = format!(
                 "`{action}` has happened twice: on node {first} at {at}, and on node {node} at \
                  {now}.\n{REPEATED_ADVICE}"

@@ -124,7 +124,8 @@ fn run_cluster<'a>(
     state: &'a mut dyn StateCheck,
 ) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>> {
     Box::pin(async move {
-        let (trace, mut random) = (Trace::new(Printed::Nothing), Random::new(seed));
+        let trace = Trace::new(Printed::Nothing);
+        let mut random = Random::new(seed);
         let monitor = |_| History::new(trace.clone());
         let (cluster, history) = VirtualCluster::new(spec, random.draw(), trace.clone(), monitor)
             .expect("a disk in memory can be formatted");
@@ -190,7 +191,8 @@ impl Run<'_> {
         self.start_nodes(workload).map_err(node_finding)?;
         let has_faults = Rc::new(Cell::new(true));
         let mut clients = self.start_clients(workload, &has_faults).map_err(node_finding)?;
-        let (plan, mut counts) = (fault_plan(workload), FaultCounts::default());
+        let plan = fault_plan(workload);
+        let mut counts = FaultCounts::default();
         let injector = FaultInjector::new(&plan, &mut self.cluster, &mut self.random, &mut counts);
         injector.inject_faults().await.map_err(node_finding)?;
         has_faults.set(false);
@@ -204,13 +206,15 @@ impl Run<'_> {
     }
 
     fn start_nodes(&mut self, workload: &Workload) -> Result<(), String> {
-        let (tasks, history) = (workload.node_tasks.clone(), self.history.clone());
+        let tasks = workload.node_tasks.clone();
+        let history = self.history.clone();
         let nodes = self.nodes.clone();
         self.cluster.on_start(move |node| {
             nodes.borrow_mut().insert(node.id(), node.clone());
             for task in &tasks {
                 let world = OutsideWorld { node: node.id(), history: history.clone() };
-                let (node, task) = (node.clone(), task(node.clone(), world));
+                let node = node.clone();
+                let task = task(node.clone(), world);
                 actix_rt::spawn(async move {
                     tokio::select! {
                         biased;
@@ -237,7 +241,8 @@ impl Run<'_> {
                 }
                 Some(identity) => ClientPath::WithinNode { identity, nodes: self.nodes.clone() },
             };
-            let (mut random, has_faults) = (Random::new(self.random.draw()), has_faults.clone());
+            let mut random = Random::new(self.random.draw());
+            let has_faults = has_faults.clone();
             let steps: Task<'static> = Box::pin(async move {
                 while has_faults.get() {
                     path.run(&step, &mut random).await;
@@ -329,7 +334,8 @@ fn fault_plan(workload: &Workload) -> FaultPlan {
         ClusterFault::LeadershipTransfer => has_peers.then_some(FaultKind::LeadershipTransfer),
         ClusterFault::LossyNetwork => None,
     };
-    let (delay, jitter) = (Duration::from_millis(2), Duration::from_millis(4));
+    let delay = Duration::from_millis(2);
+    let jitter = Duration::from_millis(4);
     let lossy = Conditions { delay, jitter, loss: 20, duplication: 20, reordering: 20 };
     let is_lossy = workload.faults.contains(&ClusterFault::LossyNetwork);
     FaultPlan {
