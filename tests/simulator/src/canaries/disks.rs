@@ -226,7 +226,8 @@ impl Disk for FaultyDisk {
 /// machine and finishes the fetch. Then the power fails.
 fn fetch_with_a_failed_sync(bug: &mut dyn PlantedBug) -> Result<(), String> {
     let to_text = |error: SnapshotError| error.to_string();
-    let (end, state) = (Slot(9), vec![7; 20 * SECTOR]);
+    let end = Slot(9);
+    let state = vec![7; 20 * SECTOR];
     let source = MemoryDisk::new().shared();
     let mut source = Snapshots::open(Box::new(source), CLUSTER, 1).map_err(to_text)?;
     source.save(end, &state).map_err(to_text)?;

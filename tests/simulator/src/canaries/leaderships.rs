@@ -201,7 +201,8 @@ impl<'a> Elector<'a> {
 
     /// Handles an input. Returns whether the role sends this message to its proposer.
     fn sends(&mut self, message: &str, now: Time, input: Input) -> bool {
-        let (role, mut out) = (&mut AnyRole::Election(&mut self.election), Vec::new());
+        let role = &mut AnyRole::Election(&mut self.election);
+        let mut out = Vec::new();
         self.bug.handle(ME, role, now, input, &mut out);
         out.iter().any(|effect| effect.to_string().starts_with(&format!("n1 -> n1 {message}")))
     }
@@ -240,7 +241,8 @@ fn a_candidate_lacks_trimmed_slots(bug: &mut dyn PlantedBug) -> Result<(), Strin
     let missing_slots = local(LocalMessage::MissingSlots { peer: NodeId(2), end: Slot(90) });
     let mut campaigned = [campaigns(Time(0), missing_slots), false];
     for sequence in 1..200 {
-        let (now, is_silent) = (Time(sequence * 50_000), sequence >= 100);
+        let now = Time(sequence * 50_000);
+        let is_silent = sequence >= 100;
         if !is_silent {
             campaigned[0] |= campaigns(now, heartbeat(2, sequence, at(99)));
         }
@@ -266,7 +268,8 @@ fn a_link_to_the_leader_is_gone(bug: &mut dyn PlantedBug) -> Result<(), String> 
         // Node n2 hears the leader for 90 s, then no node hears it for 30 s.
         let mut campaigned = [false; 2];
         for sequence in 2..2400 {
-            let (now, is_silent) = (Time(sequence * 50_000), sequence >= 1800);
+            let now = Time(sequence * 50_000);
+            let is_silent = sequence >= 1800;
             let heartbeat = heartbeat(2, sequence, hears(led.filter(|_| !is_silent)));
             campaigned[usize::from(is_silent)] |=
                 campaigns(now, heartbeat) | campaigns(now, Input::Timeout);

@@ -150,7 +150,8 @@ fn chosen_without_its_value() -> Box<dyn PlantedBug> {
             &mut input
         {
             // With this ballot, any accepted value matches.
-            (ballot.round, ballot.incarnation) = (1, 0);
+            ballot.round = 1;
+            ballot.incarnation = 0;
         }
         learner.handle(context.now, input, out);
     })

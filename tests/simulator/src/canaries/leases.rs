@@ -107,7 +107,8 @@ fn long_leases(plan: Plan) -> Plan {
         plan.faults.insert(fault, FaultRate::of_millis(interval, duration));
     }
     plan.faults.retain(|kind, _| !matches!(kind, FaultKind::ClockJump | FaultKind::Freeze));
-    let (think_time, fault_period) = (Duration::from_millis(100), Duration::from_secs(20));
+    let think_time = Duration::from_millis(100);
+    let fault_period = Duration::from_secs(20);
     Plan { think_time, fault_period, latency: Duration::from_millis(5), ..plan }
 }
 
@@ -237,9 +238,10 @@ fn campaign_after_a_restart(bug: &mut dyn PlantedBug) -> Result<(), String> {
 /// The leader requested the lease at 10 ms and got it at 160 ms.
 fn with_a_lease(bug: &mut dyn PlantedBug) -> Result<LoneLeader<'_>, String> {
     let long = Duration::from_secs(10);
-    let (retransmit, confirm_every, quorum_timeout) = (long, long, long);
+    let retransmit = long;
+    let confirm_every = long;
     let options =
-        ProposerOptions { retransmit, confirm_every, quorum_timeout, ..Default::default() };
+        ProposerOptions { retransmit, confirm_every, quorum_timeout: long, ..Default::default() };
     let mut leader = LoneLeader::new(bug, &genesis(), options);
     leader.handle(10, Input::Timeout);
     leader.advance(10, 2, Configurations::genesis(genesis()));
@@ -273,8 +275,7 @@ fn lease_during_a_transfer(bug: &mut dyn PlantedBug) -> Result<(), String> {
     let mut leader = with_a_lease(bug)?;
     let until = Time(2_000_000);
     leader.local(171, LocalMessage::PauseProposals { ballot: BALLOT, until });
-    let (ballot, to) = (BALLOT, NodeId(2));
-    leader.local(172, LocalMessage::TransferTo { ballot, to });
+    leader.local(172, LocalMessage::TransferTo { ballot: BALLOT, to: NodeId(2) });
     match leader.read(173, 2, ReadLevel::Lease) {
         Some(_) => Err("the leader uses a lease that it gave up".to_owned()),
         None => Ok(()),

@@ -38,7 +38,8 @@ impl<'a> LoneLeader<'a> {
     }
 
     pub(super) fn handle(&mut self, millis: u64, input: Input) -> Vec<Effect> {
-        let (now, mut out) = (Time(millis * 1000), Vec::new());
+        let now = Time(millis * 1000);
+        let mut out = Vec::new();
         self.bug.handle(ME, &mut AnyRole::Proposer(&mut self.proposer), now, input, &mut out);
         out
     }
@@ -48,9 +49,13 @@ impl<'a> LoneLeader<'a> {
     }
 
     pub(super) fn promise(&mut self, millis: u64, acceptor: u64) {
-        let (first, next, trimmed, accepted) = (Slot::FIRST, None, Slot(0), Vec::new());
-        let page =
-            ProposerMessage::Promise(Promise { ballot: BALLOT, first, next, trimmed, accepted });
+        let page = ProposerMessage::Promise(Promise {
+            ballot: BALLOT,
+            first: Slot::FIRST,
+            next: None,
+            trimmed: Slot(0),
+            accepted: Vec::new(),
+        });
         self.handle(millis, Input::Message(NodeId(acceptor), Message::Proposer(page)));
     }
 

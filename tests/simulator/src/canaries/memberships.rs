@@ -75,12 +75,13 @@ pub(super) fn frequent_membership_changes(plan: Plan) -> Plan {
         (FaultKind::Partition, rate(900, 500)),
         (FaultKind::Crash, rate(1500, 400)),
     ]);
-    let (clients, operations, think_time) = (8, 100, Duration::from_millis(50));
-    let (fault_period, latency) = (Duration::from_secs(20), Duration::from_millis(20));
+    let think_time = Duration::from_millis(50);
+    let fault_period = Duration::from_secs(20);
+    let latency = Duration::from_millis(20);
     let settings = Settings::default();
     Plan {
-        clients,
-        operations,
+        clients: 8,
+        operations: 100,
         think_time,
         fault_period,
         latency,

@@ -23,11 +23,12 @@ pub(super) fn drifting_clocks(plan: Plan) -> Plan {
     {
         plan.faults.insert(fault, FaultRate::of_millis(interval, duration));
     }
-    let (clients, operations, think_time) = (8, 80, Duration::from_millis(200));
-    let (fault_period, latency) = (Duration::from_secs(12), Duration::from_millis(2));
+    let think_time = Duration::from_millis(200);
+    let fault_period = Duration::from_secs(12);
+    let latency = Duration::from_millis(2);
     Plan {
-        clients,
-        operations,
+        clients: 8,
+        operations: 80,
         think_time,
         latency,
         fault_period,
@@ -41,17 +42,18 @@ pub(super) fn drifting_clocks(plan: Plan) -> Plan {
 pub(super) fn frequent_leader_changes(plan: Plan) -> Plan {
     let mut plan = plan.of_voters(3).with_window(8).with_usual_faults();
     plan.faults = [(FaultKind::Partition, FaultRate::of_millis(300, 300))].into();
-    let (clients, operations, think_time) = (8, 100, Duration::from_millis(50));
-    let (fault_period, latency) = (Duration::from_secs(12), Duration::from_millis(60));
-    let (loss, reordering, settings) = (150, 250, Settings::default());
+    let think_time = Duration::from_millis(50);
+    let fault_period = Duration::from_secs(12);
+    let latency = Duration::from_millis(60);
+    let settings = Settings::default();
     Plan {
-        clients,
-        operations,
+        clients: 8,
+        operations: 100,
         think_time,
         fault_period,
         latency,
-        loss,
-        reordering,
+        loss: 150,
+        reordering: 250,
         settings,
         ..plan
     }
@@ -69,7 +71,8 @@ pub(super) fn with_frequent(plan: Plan, fault: FaultKind) -> Plan {
 /// combinations of faults therefore occur more often.
 pub(super) fn frequent_faults(mut plan: Plan) -> Plan {
     plan.faults.values_mut().for_each(|rate| rate.interval /= 3);
-    let (fault_period, think_time) = (plan.fault_period / 3, plan.think_time / 3);
+    let fault_period = plan.fault_period / 3;
+    let think_time = plan.think_time / 3;
     Plan { fault_period, think_time, ..plan }.with_usual_faults()
 }
 

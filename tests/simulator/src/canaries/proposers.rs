@@ -154,7 +154,8 @@ impl Promises {
     fn of(&mut self, me: NodeId, ballot: Ballot) -> &mut BTreeSet<NodeId> {
         let (known, nodes) = self.of.entry(me).or_default();
         if *known != ballot {
-            (*known, *nodes) = (ballot, BTreeSet::new());
+            *known = ballot;
+            *nodes = BTreeSet::new();
         }
         nodes
     }
@@ -167,8 +168,8 @@ pub(super) fn another(membership: &Membership, nodes: &BTreeSet<NodeId>) -> Opti
 
 /// A promise without accepted values.
 fn empty(ballot: Ballot) -> Message {
-    let (first, next, trimmed, accepted) = (Slot(0), None, Slot(0), Vec::new());
-    let promise = Promise { ballot, first, next, trimmed, accepted };
+    let promise =
+        Promise { ballot, first: Slot(0), next: None, trimmed: Slot(0), accepted: Vec::new() };
     Message::Proposer(ProposerMessage::Promise(promise))
 }
 

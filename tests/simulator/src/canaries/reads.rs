@@ -70,8 +70,7 @@ pub(super) const CANARIES: &[Canary] = &[
 fn confirmed_read(input: &Input) -> Option<Effect> {
     match input {
         Input::Message(_, Message::Local(LocalMessage::ConfirmRead { ticket, next, level })) => {
-            let (ticket, next, level) = (*ticket, *next, *level);
-            Some(Effect::ReadReady { ticket, next, level })
+            Some(Effect::ReadReady { ticket: *ticket, next: *next, level: *level })
         }
         _ => None,
     }

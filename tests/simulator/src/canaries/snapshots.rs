@@ -271,7 +271,9 @@ fn fills_under_wrong_slots() -> Box<dyn PlantedBug> {
                 && let Some(requested) = requested
                 && snapshot.is_some()
             {
-                (*first, *chosen, *snapshot) = (requested, chosen_values(), None);
+                *first = requested;
+                *chosen = chosen_values();
+                *snapshot = None;
             }
         }
     })

@@ -53,7 +53,8 @@ pub fn check(initial: u64, calls: &[Call], budget: usize) -> Result<(), String> 
     // Calls without an answer come last, which keeps the keys of the other states short.
     calls.sort_by_key(|call| (call.answered.is_none(), call.invoked));
     let mut search = Search::new(&calls);
-    let (mut state, mut taken) = (initial, Vec::new());
+    let mut state = initial;
+    let mut taken = Vec::new();
     let mut at = search.first();
     while at != END {
         let event = search.events[at];
@@ -153,7 +154,8 @@ impl Search {
         self.bits[call / 64] ^= 1 << (call % 64);
         let (invoked, answered) = self.places[call];
         for place in [Some(invoked), answered].into_iter().flatten() {
-            let (before, after) = (self.previous[place], self.next[place]);
+            let before = self.previous[place];
+            let after = self.next[place];
             self.next[before] = after;
             self.previous[after] = before;
         }
@@ -163,7 +165,8 @@ impl Search {
         self.bits[call / 64] ^= 1 << (call % 64);
         let (invoked, answered) = self.places[call];
         for place in [answered, Some(invoked)].into_iter().flatten() {
-            let (before, after) = (self.previous[place], self.next[place]);
+            let before = self.previous[place];
+            let after = self.next[place];
             self.next[before] = place;
             self.previous[after] = place;
         }

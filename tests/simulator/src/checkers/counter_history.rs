@@ -36,7 +36,8 @@ pub enum Action {
 /// A description of the first contradiction.
 pub fn check(calls: &[Call]) -> Result<(), String> {
     let mut increments: Vec<(u64, u64)> = Vec::new();
-    let (mut unknown, mut top) = (0u64, 0);
+    let mut unknown = 0u64;
+    let mut top = 0;
     for call in calls {
         match call.action {
             Action::Increment { by, became: Some(value) } => {

@@ -22,7 +22,8 @@ impl Counters {
         reply: u64,
         events: &[Event],
     ) -> Result<(), String> {
-        let (counter, change) = (request.counter(), request.change());
+        let counter = request.counter();
+        let change = request.change();
         let stored = self.0.get(counter).copied().flatten();
         let old = stored.unwrap_or(0);
         let (expected, stored) = match change {
@@ -36,7 +37,8 @@ impl Counters {
             Change::Delete(_) => (CounterReply::Value(old), None),
         };
         self.0.get_mut(counter).into_iter().for_each(|value| *value = stored);
-        let (name, new) = (COUNTER_NAMES[counter], stored.unwrap_or(0));
+        let name = COUNTER_NAMES[counter];
+        let new = stored.unwrap_or(0);
         let published =
             events.iter().map(|event| (&*event.topic, postcard::from_bytes(&event.bytes).ok()));
         if reply == expected.encode()

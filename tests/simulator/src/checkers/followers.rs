@@ -67,7 +67,8 @@ impl Followers {
     /// Whether a follower has every stored message, and knows of the deleted ones.
     pub fn is_done(&self, follower: usize, room: &RoomHistory, may_be_forgotten: bool) -> bool {
         let start = Place::default();
-        let (place, end) = (self.places.get(&follower).unwrap_or(&start), room.messages.len());
+        let place = self.places.get(&follower).unwrap_or(&start);
+        let end = room.messages.len();
         // Excluded: a missing notice of the last deleted messages, if the chat may have forgotten
         // the room. It then reports them only with its next message.
         place.next == end || room.deleted == end && (may_be_forgotten || place.knows_of(room, end))
@@ -94,7 +95,8 @@ mod tests {
 
     /// A room with these ids, of which the first `deleted` are deleted.
     fn room(ids: &[u64], deleted: usize) -> RoomHistory {
-        let (author, text) = (String::new, String::new);
+        let author = String::new;
+        let text = String::new;
         let message =
             |(&id, said_at)| ChatMessage { id, author: author(), said_at, text: text(), chain: 0 };
         RoomHistory { messages: ids.iter().zip(0..).map(message).collect(), deleted }

@@ -109,7 +109,8 @@ impl Leadership {
         let sequence = heartbeat.sequence;
         let claim = self.claims.entry(node).or_default();
         if claim.ballot != ballot {
-            let (confirmed, last) = (sequence, sequence);
+            let confirmed = sequence;
+            let last = sequence;
             *claim = Claim { ballot, confirmed, last, confirmed_by: BTreeSet::new() };
         }
         let new = sequence.saturating_sub(claim.last);
@@ -161,14 +162,13 @@ mod tests {
 
     fn heartbeat(sequence: u64) -> Envelope {
         let leading = Some(ballot(1));
-        let (incarnation, sent, next) = (1, Time(0), Slot::FIRST);
         let heartbeat = Heartbeat {
-            incarnation,
+            incarnation: 1,
             sequence,
-            sent,
+            sent: Time(0),
             leading,
             leader: leading,
-            next,
+            next: Slot::FIRST,
             snapshot_end: Slot(0),
             can_lead: true,
             ..Heartbeat::default()

@@ -99,7 +99,8 @@ impl Leases {
     pub fn promised(&mut self, by: NodeId, ballot: Ballot) {
         let (newest, all) = self.promised.entry(ballot.node).or_default();
         if ballot > *newest {
-            (*newest, *all) = (ballot, BTreeSet::new());
+            *newest = ballot;
+            *all = BTreeSet::new();
         }
         if ballot == *newest {
             all.insert(by);
@@ -158,7 +159,8 @@ impl Leases {
         let request = requested.rounds.get_mut(&round.number()).filter(|_| round.is_understood());
         let Some((until, granted_by)) = request else { return Ok(()) };
         granted_by.insert(by);
-        let (until, by) = (*until, granted_by.clone());
+        let until = *until;
+        let by = granted_by.clone();
         let promised = &self.promised;
         let valid = |held: &HeldLease| {
             let none = (Ballot::ZERO, BTreeSet::new());

@@ -233,7 +233,8 @@ impl Locks {
 
     fn check_slot(&mut self, result: SlotResult) -> CheckResult {
         let SlotResult { version, stamp, command, events } = result;
-        (self.version, self.unexplained) = (version, events);
+        self.version = version;
+        self.unexplained = events;
         if let Some((stamp, by)) = stamp {
             let jump = stamp.since(self.time);
             self.time = self.time.max(stamp);
@@ -390,7 +391,8 @@ impl Locks {
         if if joins { token != state.last } else { token <= state.last } {
             return Err(format!("lock {lock} is granted with {token} after {}", state.last));
         }
-        (state.last, state.mode) = (token, mode);
+        state.last = token;
+        state.mode = mode;
         state.holders.insert(session);
         self.counts.grants += 1;
         self.counts.joined += u64::from(joins);
@@ -491,7 +493,8 @@ impl Locks {
             return Err(format!("session {id} is opened after {}", self.opened));
         }
         self.opened = id;
-        let (times, mut lifetime) = (times(number), Lifetime::default());
+        let times = times(number);
+        let mut lifetime = Lifetime::default();
         lifetime.renew(self.time, times, self.version);
         self.sessions.insert(id, Session { owner, times, lifetime });
         Ok(reply)

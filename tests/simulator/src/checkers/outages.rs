@@ -34,7 +34,8 @@ impl Outage {
     /// A description of the violation.
     pub fn observe(&mut self, now: Time, next: Slot) -> Result<(), String> {
         if next > self.next {
-            (self.next, self.since) = (next, now);
+            self.next = next;
+            self.since = now;
         }
         match now.since(self.since) {
             waited if waited <= self.limit() => Ok(()),

@@ -56,7 +56,8 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
     }
     held.sort_unstable();
     for pair in held.windows(2) {
-        let ((_, until, one), (from, _, other)) = (pair[0], pair[1]);
+        let (_, until, one) = pair[0];
+        let (from, _, other) = pair[1];
         if until > from {
             return Err(format!(
                 "history: the register held {} until {until}, but {} from {from} on: stale or \
@@ -101,7 +102,8 @@ fn clusters(calls: &[Call]) -> Result<BTreeMap<Option<u64>, Cluster>, String> {
         cluster.read |= read;
     }
     if let Some(initial) = clusters.get_mut(&None) {
-        (initial.written, initial.first_answer) = (Some(0), 0);
+        initial.written = Some(0);
+        initial.first_answer = 0;
     }
     for (value, cluster) in &clusters {
         let value = named(*value);

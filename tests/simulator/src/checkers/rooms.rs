@@ -39,7 +39,8 @@ impl Rooms {
         reply: u64,
         events: &[Event],
     ) -> Result<(), String> {
-        let (mut events, mut expected) = (events.iter(), Vec::new());
+        let mut events = events.iter();
+        let mut expected = Vec::new();
         for command in commands {
             let (room, lines) = match command {
                 ChatCommand::Say { room, lines } => (room, lines.as_slice()),
@@ -128,7 +129,8 @@ impl Rooms {
         let may_forget = self.may_forget();
         let none_after = |last| encode_ids(MessageIds { first: last + 1, last });
         let Some(room) = self.0.get_mut(name) else { return vec![none_after(0)] };
-        let (stored, last) = (room.stored(), room.messages.last().map_or(0, |message| message.id));
+        let stored = room.stored();
+        let last = room.messages.last().map_or(0, |message| message.id);
         room.deleted = room.messages.len();
         match stored {
             Some(ids) => vec![encode_ids(ids)],

@@ -228,8 +228,10 @@ mod tests {
         for (node, address) in nodes {
             let role = MemberRole::Witness;
             membership.members.insert(node, Member { role, address });
-            let (node, role) = (NodeId(node.0 + 5), MemberRole::Learner);
-            membership.members.insert(node, Member { role, address: String::new() });
+            let node = NodeId(node.0 + 5);
+            membership
+                .members
+                .insert(node, Member { role: MemberRole::Learner, address: String::new() });
         }
         let mut checker = Snapshots::new(membership);
         for (node, is_enough) in [(6, false), (8, false), (9, true)] {

@@ -96,8 +96,11 @@ mod tests {
     fn reads_with_a_correct_age_pass() {
         assert_eq!(checked(|_| {}), Ok(()));
         assert_eq!(checked(|read| read.age = None), Ok(()));
-        let newest =
-            |read: &mut StaleRead| (read.slot, read.value, read.age) = (Slot(3), 10, Some(0));
+        let newest = |read: &mut StaleRead| {
+            read.slot = Slot(3);
+            read.value = 10;
+            read.age = Some(0);
+        };
         assert_eq!(checked(newest), Ok(()));
     }
 

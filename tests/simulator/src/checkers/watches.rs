@@ -52,7 +52,8 @@ impl Watches {
             .filter(|event| event.position > after && event.position <= *end)
             .filter(|event| event.topic == topic);
         if !due.clone().eq(events) {
-            let (due, received) = (positions(due), positions(events));
+            let due = positions(due);
+            let received = positions(events);
             return Err(format!(
                 "watches: watcher {watcher} receives {received:?} after {after} up to {end}, \
                  expected {due:?}"

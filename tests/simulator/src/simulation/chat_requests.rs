@@ -77,7 +77,8 @@ impl ChatRequest {
     /// Draws the request that a client sends with this number, from 1.
     pub fn draw(client: u64, number: u64, workload: Workload, random: &mut Random) -> Self {
         let request = |kind, room, count| ChatRequest { client, number, kind, room, count };
-        let (busy, quiet) = (random.below(BUSY_ROOMS), BUSY_ROOMS + random.below(QUIET_ROOMS));
+        let busy = random.below(BUSY_ROOMS);
+        let quiet = BUSY_ROOMS + random.below(QUIET_ROOMS);
         let Workload { version, forgets_rooms } = workload;
         let passing = followed_rooms(true);
         match random.below(64) {
@@ -106,8 +107,10 @@ impl ChatRequest {
     /// Decodes a request. Returns `None` if the command is not for the chat.
     pub fn decode(encoded: u64) -> Option<Self> {
         let kind = *KINDS.get((encoded.checked_sub(CHAT_REQUESTS)? >> 60) as usize)?;
-        let (client, number) = (encoded >> 52 & 0xff, encoded >> 24 & 0xfff_ffff);
-        let (room, count) = (encoded >> 8 & 0xffff, encoded & 0xff);
+        let client = encoded >> 52 & 0xff;
+        let number = encoded >> 24 & 0xfff_ffff;
+        let room = encoded >> 8 & 0xffff;
+        let count = encoded & 0xff;
         Some(ChatRequest { client, number, kind, room, count })
     }
 
@@ -126,7 +129,8 @@ impl ChatRequest {
             // Excluded: a chosen name as the author. Each simulated client has a certificate, whose
             // name takes precedence.
             Kind::SayByHttp => {
-                let (room, name) = (room_name(room), "guest".to_owned());
+                let room = room_name(room);
+                let name = "guest".to_owned();
                 vec![ChatCommand::SayByHttp { room, name, node: NodeId(1), line: line(0) }]
             }
             // Excluded: messages and denials in private rooms. The rule needs complete nodes, as in

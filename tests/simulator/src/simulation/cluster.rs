@@ -254,7 +254,9 @@ impl Cluster {
     /// Sets how many messages between nodes are lost, duplicated and reordered, per 1,000.
     pub fn set_message_faults(&mut self, loss: u64, duplication: u64, reordering: u64) {
         let plan = &mut self.world.plan;
-        (plan.loss, plan.duplication, plan.reordering) = (loss, duplication, reordering);
+        plan.loss = loss;
+        plan.duplication = duplication;
+        plan.reordering = reordering;
     }
 
     /// Sets how many messages to this node are lost, per 1,000.
@@ -279,7 +281,8 @@ impl Cluster {
     pub fn campaign(&mut self, node: u64) {
         let message =
             paxos_core::Message::Local(paxos_core::LocalMessage::Campaign { given_up: None });
-        let (from, to) = (NodeId(node), NodeId(node));
+        let from = NodeId(node);
+        let to = NodeId(node);
         self.world.post(Duration::ZERO, Envelope { from, to, message });
     }
 
@@ -335,7 +338,8 @@ impl Cluster {
         let id = self.world.clients.len();
         let mut client = Client::new(id as u64, 1, Service::default(), true);
         client.node = NodeId(node);
-        let (invoked, operation) = (self.world.now, ClientOperation::Read(level));
+        let invoked = self.world.now;
+        let operation = ClientOperation::Read(level);
         client.pending = Some(PendingOperation { invoked, operation });
         self.world.clients.push(client);
         self.world.send_request(id);

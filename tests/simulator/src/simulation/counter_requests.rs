@@ -53,7 +53,8 @@ impl CounterRequest {
         let counter = if random.below(32) == 0 { 3 } else { random.below(3) };
         // Excluded: a deletion in version 1. The gateway refuses it before it reaches the log.
         let kind = random.below(if version >= 2 { 4 } else { 3 });
-        let (value, condition) = (random.below(VALUES), random.below(2 * VALUES));
+        let value = random.below(VALUES);
+        let condition = random.below(2 * VALUES);
         let change = counter << 12 | kind << 8 | value << 4 | condition;
         CounterRequest(COUNTER_REQUESTS | client << 48 | number << 16 | change)
     }
@@ -75,8 +76,8 @@ impl CounterRequest {
 
     /// What it does.
     pub fn change(self) -> Change {
-        let (value, condition) =
-            (self.0 >> 4 & 7, Some(self.0 & 0xf).filter(|expected| *expected < VALUES));
+        let value = self.0 >> 4 & 7;
+        let condition = Some(self.0 & 0xf).filter(|expected| *expected < VALUES);
         match self.0 >> 8 & 3 {
             0 | 1 => Change::Add(value / 2),
             2 => Change::Set(value, condition),

@@ -111,8 +111,8 @@ impl World<'_> {
         error: &dyn Display,
     ) -> Result<(), String> {
         self.trace(node, || format!("stops: {error}"));
-        let (message, need_space) =
-            (error.to_string(), [DiskOperation::Prepare, DiskOperation::Write]);
+        let message = error.to_string();
+        let need_space = [DiskOperation::Prepare, DiskOperation::Write];
         // In the simulation, these operations fail only if the disk is full.
         if need_space.iter().any(|operation| message.contains(&format!("cannot {operation}"))) {
             return Err(format!("space: {node} stops because its disk is full: {error}"));
@@ -130,7 +130,8 @@ impl World<'_> {
         self.waiting_reads.retain(|(reader, _), _| *reader != node);
         let Some(host) = self.hosts.get_mut(&node) else { return };
         let busy = running.pending_writes() > 0;
-        let (in_write, in_snapshot) = (self.random.below(2) == 0, self.random.below(2) == 0);
+        let in_write = self.random.below(2) == 0;
+        let in_snapshot = self.random.below(2) == 0;
         match stop_kind {
             StopKind::Shutdown => running.mark_synced(),
             StopKind::Kill => {
@@ -330,7 +331,8 @@ impl World<'_> {
     }
 
     pub(super) fn restart(&mut self, node: NodeId) -> Result<(), String> {
-        let (now, seed) = (self.now, self.random.draw());
+        let now = self.now;
+        let seed = self.random.draw();
         let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
         let is_down = self.conditions.down.contains(&node);
         if is_down || host.lost || self.running.contains_key(&node) {
@@ -390,8 +392,8 @@ impl World<'_> {
         }
         self.snapshots.trimmed(node, recovered.trimmed)?;
         for (slot, (ballot, value)) in &recovered.accepted {
-            let (slot, ballot, value) = (*slot, *ballot, value.clone());
-            let record = paxos_core::Record::Accepted { slot, ballot, value };
+            let record =
+                paxos_core::Record::Accepted { slot: *slot, ballot: *ballot, value: value.clone() };
             self.agreement.synced(self.member_id(node), &record)?;
         }
         Ok(())

@@ -59,7 +59,8 @@ impl World<'_> {
             for _ in 0..FOLLOWERS_PER_ROOM {
                 // Excluded: followers that start after the first message. They skip messages on
                 // purpose, and the checker expects all.
-                let (cursor, node) = (Cursor::before(1), self.replica_nodes[0]);
+                let cursor = Cursor::before(1);
+                let node = self.replica_nodes[0];
                 let follower =
                     Follower { room, cursor, node, incarnation: 0, after: Position::default() };
                 self.followers.push(follower);
@@ -91,13 +92,14 @@ impl World<'_> {
         }
         let Some(running) = self.running.get(&follower.node) else { return Ok(()) };
         follower.incarnation = running.incarnation();
-        let (mut updates, passed) = (VecDeque::new(), follower.cursor.next() - 1);
+        let mut updates = VecDeque::new();
+        let passed = follower.cursor.next() - 1;
         let next = running.replica.next();
         if follower.cursor.is_caught_up() {
             let topic = topic(&room_name(follower.room));
             let topics = [TopicFilter::Exact(topic.clone())];
-            let (after, max) = (follower.after, EVENTS_MAX);
-            let query = WatchQuery { watcher: id, topics: &topics, after, max };
+            let query =
+                WatchQuery { watcher: id, topics: &topics, after: follower.after, max: EVENTS_MAX };
             let page = self.bug.answer_watcher(follower.node, &running.recent_events, &query);
             self.watches.answered(id, &topic, &page)?;
             match page {

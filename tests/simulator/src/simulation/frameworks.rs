@@ -63,7 +63,8 @@ impl World<'_> {
             release = FrameworkVersion::LATEST;
         }
         if let Some(host) = self.hosts.get_mut(&node) {
-            (host.release, host.format) = (release, host.format.max(first));
+            host.release = release;
+            host.format = host.format.max(first);
         }
     }
 

@@ -42,7 +42,8 @@ impl World<'_> {
     /// schedules the next check for space.
     pub(super) fn report_disk_condition(&mut self, node: NodeId) {
         let Some(running) = self.running.get_mut(&node) else { return };
-        let (full, incarnation) = (running.full, running.incarnation());
+        let full = running.full;
+        let incarnation = running.incarnation();
         if std::mem::replace(&mut running.reported_full, full) == full {
             return;
         }

@@ -39,7 +39,8 @@ impl Plan {
             return self;
         }
         let mut random = Random::new(self.adaptation.seed.rotate_left(32));
-        let (strands_batches, rolls_back_disks) = (random.below(2) == 0, random.below(4) == 0);
+        let strands_batches = random.below(2) == 0;
+        let rolls_back_disks = random.below(4) == 0;
         self.late_faults = LateFaults { strands_batches, rolls_back_disks };
         self.membership.sessions.max = SESSIONS_MAX;
         self

@@ -18,8 +18,8 @@ impl World<'_> {
         match &envelope.message {
             Message::Acceptor(AcceptorMessage::Confirm { ballot, round }) => {
                 if let Some(host) = self.hosts.get(&ballot.node) {
-                    let (clock, chosen) =
-                        (host.clock.time_at(self.now), self.agreement.next_slot());
+                    let clock = host.clock.time_at(self.now);
+                    let chosen = self.agreement.next_slot();
                     self.leases.requested(*ballot, *round, clock, chosen);
                 }
             }
@@ -52,7 +52,9 @@ impl World<'_> {
         if !is_checked || ballot.node != envelope.to {
             return Ok(());
         }
-        let (hosts, running, now) = (&self.hosts, &self.running, self.now);
+        let hosts = &self.hosts;
+        let running = &self.running;
+        let now = self.now;
         let clock_of = |ballot: Ballot| {
             let is_current = running.get(&ballot.node)?.incarnation() == ballot.incarnation;
             hosts.get(&ballot.node).filter(|_| is_current).map(|host| host.clock.time_at(now))

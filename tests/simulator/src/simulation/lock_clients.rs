@@ -107,7 +107,9 @@ impl LockClient {
         finishing: bool,
         is_last: bool,
     ) -> LockRequest {
-        let (chance, lock, mode) = (random.below(12), random.below(LOCKS), draw_mode(random));
+        let chance = random.below(12);
+        let lock = random.below(LOCKS);
+        let mode = draw_mode(random);
         let acquire = |lock, mode, waits| {
             let if_held = if waits { IfHeld::Wait } else { IfHeld::Return };
             LockRequest::acquire(session, lock, mode, if_held)
@@ -164,7 +166,8 @@ impl LockClient {
                 self.held.retain(|held| (held.lock, held.token) != (lock, token));
             }
             (_, LockReply::Closed | LockReply::Expired) => {
-                (self.session, self.valid_until) = (None, Time(0));
+                self.session = None;
+                self.valid_until = Time(0);
                 self.waiting.clear();
                 self.held.clear();
                 self.claims.clear();
@@ -212,7 +215,8 @@ fn draw_mode(random: &mut Random) -> LockMode {
 fn unusual_request(random: &mut Random, own: u64, version: u32) -> LockRequest {
     let session =
         if random.below(4) == 0 { (own + random.below(7)).saturating_sub(3) } else { own };
-    let (lock, mode) = (random.below(LOCKS), draw_mode(random));
+    let lock = random.below(LOCKS);
+    let mode = draw_mode(random);
     match random.below(12) {
         0 => LockRequest::Revoke { lock },
         1 | 2 => LockRequest::acquire(session, lock, mode, IfHeld::Steal),
@@ -301,7 +305,8 @@ impl World<'_> {
         for lock in 0..LOCKS {
             let granted = lock_clients().flat_map(|lock_client| &lock_client.granted);
             let granted = granted.filter(|(held, _)| held.lock == lock);
-            let (mut calls, mut shared) = (Vec::new(), BTreeMap::new());
+            let mut calls = Vec::new();
+            let mut shared = BTreeMap::new();
             for (held, call) in granted {
                 match held.mode {
                     LockMode::Exclusive => calls.push(*call),
@@ -355,6 +360,7 @@ impl World<'_> {
 fn lock_command(value: &Value, outcomes: &[Outcome]) -> Option<LockCommand> {
     let LoggedCommand { client: sender, session: client, sequence, command, reply } =
         LoggedCommand::of(value, outcomes)?;
-    let (request, reply) = (LockRequest::decode(command)?, reply.map(LockReply::decode));
+    let request = LockRequest::decode(command)?;
+    let reply = reply.map(LockReply::decode);
     Some(LockCommand { sender, client, sequence, request, reply })
 }

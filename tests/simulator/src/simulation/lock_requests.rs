@@ -192,7 +192,8 @@ impl LockRequest {
         if !(LOCK_REQUESTS..LOCK_REQUESTS_END).contains(&encoded) {
             return None;
         }
-        let (lock, session) = (encoded >> 48 & 0xff, encoded >> 24 & 0xff_ffff);
+        let lock = encoded >> 48 & 0xff;
+        let session = encoded >> 24 & 0xff_ffff;
         let argument = encoded & 0xff_ffff;
         Some(match encoded >> 56 & 0x3f {
             0 => LockRequest::Open { times: argument },
@@ -313,8 +314,11 @@ mod tests {
 
     #[test]
     fn requests_and_replies_are_decoded_as_they_were_encoded() {
-        let (session, lock, token) = (70_000, 2, 90_000);
-        let (mode, if_held) = (LockMode::Shared, IfHeld::Steal);
+        let session = 70_000;
+        let lock = 2;
+        let token = 90_000;
+        let mode = LockMode::Shared;
+        let if_held = IfHeld::Steal;
         for request in [
             LockRequest::Open { times: SESSION_TIMES - 1 },
             LockRequest::acquire(session, lock, LockMode::Exclusive, IfHeld::Wait),

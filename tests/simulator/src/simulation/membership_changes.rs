@@ -132,7 +132,8 @@ impl World<'_> {
         }
         *counted = memberships.changes() as u64;
         let (from, newest) = memberships.newest();
-        let (from, newest) = (*from, newest.clone());
+        let from = *from;
+        let newest = newest.clone();
         self.leadership.add_quorums(newest.quorums.clone());
         self.snapshots.add_membership(from, newest.clone());
         let replica_nodes: Vec<_> = newest.replicas().collect();
@@ -168,10 +169,8 @@ impl World<'_> {
         let settled = membership_status.settled;
         self.check_service_version(node, &newest)?;
         if let Some(running) = self.running.get_mut(&node) {
-            let (roles_match, incarnation) = (
-                running.hosted.suits(node, &membership_status.configurations),
-                running.incarnation(),
-            );
+            let roles_match = running.hosted.suits(node, &membership_status.configurations);
+            let incarnation = running.incarnation();
             running.membership_status = Some(membership_status);
             if !roles_match {
                 if !newest.quorums.contains(node) {

@@ -86,8 +86,7 @@ impl Host {
         // Node 2 keeps the frames of earlier releases.
         let format = if me == NodeId(2) { log::format } else { log::format_for_new_cluster };
         format(&mut disk, &identity).expect("a new disk has no faults");
-        let (durable, paused_until) = (Recovered::default(), Time(0));
-        let (damaged, lost) = (false, false);
+        let durable = Recovered::default();
         Host {
             me,
             role,
@@ -100,9 +99,9 @@ impl Host {
             service_version: 0,
             release: FrameworkVersion::V1,
             format: FrameworkVersion::V1,
-            damaged,
-            lost,
-            paused_until,
+            damaged: false,
+            lost: false,
+            paused_until: Time(0),
         }
     }
 
@@ -114,7 +113,8 @@ impl Host {
     fn upkeep_options(&self, incarnation: u64, plan: &Plan) -> UpkeepOptions {
         let is_first = self.release == FrameworkVersion::V1;
         let mut options = UpkeepOptions::new(self.me, incarnation, TYPES.clone());
-        (options.stored, options.offered) = (self.format, self.release);
+        options.stored = self.format;
+        options.offered = self.release;
         options.initial_lease = plan.membership.lease;
         options.priority = if is_first { 0 } else { plan.adaptation.priority(self.me) };
         options.has_fixed_timers = is_first || !plan.adaptation.measures();
@@ -253,8 +253,10 @@ impl Running {
         now: Time,
         bug: &mut dyn PlantedBug,
     ) -> Result<Self, String> {
-        let (me, incarnation) = (host.me, log.incarnation());
-        let (genesis, settings) = (&plan.membership, plan.settings.clone());
+        let me = host.me;
+        let incarnation = log.incarnation();
+        let genesis = &plan.membership;
+        let settings = plan.settings.clone();
         let initial = || Configurations::genesis(genesis.clone());
         let mut newest = snapshots.newest().map_err(|error| error.to_string())?;
         newest.iter_mut().for_each(|state| bug.snapshot(me, state));

@@ -132,7 +132,8 @@ impl World<'_> {
         self.counts.old_disks += 1;
         self.ancestry.rolled_back(node);
         if let Some(host) = self.hosts.get_mut(&node) {
-            (host.disk, host.durable) = (copy.shared(), Recovered::default());
+            host.disk = copy.shared();
+            host.durable = Recovered::default();
         }
     }
 

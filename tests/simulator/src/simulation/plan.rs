@@ -143,8 +143,10 @@ impl Settings {
         ] {
             *time *= slower;
         }
-        let (tight, in_flight) = (random.below(2) == 0, 1 + random.below(8));
-        let (queue, values) = (1 + random.below(8), 1 + random.below(8));
+        let tight = random.below(2) == 0;
+        let in_flight = 1 + random.below(8);
+        let queue = 1 + random.below(8);
+        let values = 1 + random.below(8);
         if tight {
             proposer.in_flight_max = in_flight as usize;
             proposer.queue_max = queue as usize;
@@ -187,7 +189,8 @@ impl Plan {
         let membership = with_read_replica(random, membership);
         let fault_period = between(random, 20_000, 100_000);
         let mut faults = BTreeMap::new();
-        let (mut separate, shared) = (separate_random(random), random);
+        let mut separate = separate_random(random);
+        let shared = random;
         let mut third = separate_random(&separate);
         for fault in FAULT_KINDS {
             // These kinds were added later. Separate draws keep the plans of old seeds the same.
@@ -197,7 +200,8 @@ impl Plan {
                 _ => &mut *shared,
             };
             // Draws are made for every kind, so that omitting one does not change the others.
-            let (draw, fraction) = (random.below(10), 7 + random.below(8));
+            let draw = random.below(10);
+            let fraction = 7 + random.below(8);
             let duration = between(random, 20, 2500);
             let single_node = membership.members.len() == 1;
             let chance = if matches!(fault, FaultKind::Crash) { 7 } else { 3 };
@@ -281,7 +285,8 @@ impl Plan {
         let usual = FaultRate { interval, duration: Duration::from_millis(800) };
         plan.faults.entry(FaultKind::Crash).or_insert(usual);
         let at_least_30 = |rate: u64| rate.max(30);
-        let (loss, duplication) = (at_least_30(plan.loss), at_least_30(plan.duplication));
+        let loss = at_least_30(plan.loss);
+        let duplication = at_least_30(plan.duplication);
         Plan { loss, duplication, reordering: at_least_30(plan.reordering), ..plan }
     }
 
@@ -375,7 +380,8 @@ impl Plan {
     /// The same plan with leases of this length and this maximum difference between the rates of
     /// two clocks, in parts per million.
     pub fn with_lease(mut self, lease: Duration, drift_ppm: u64) -> Self {
-        (self.membership.lease, self.membership.drift_ppm) = (lease, drift_ppm);
+        self.membership.lease = lease;
+        self.membership.drift_ppm = drift_ppm;
         self
     }
 

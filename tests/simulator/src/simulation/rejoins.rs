@@ -60,7 +60,8 @@ impl World<'_> {
         }
         // Excluded: the guard of the leader. Requests arrive whatever the other nodes do.
         for (leader, known) in self.switched_leaders() {
-            let (life, (base, newest)) = (known.newest_life(node), known.newest());
+            let life = known.newest_life(node);
+            let (base, newest) = known.newest();
             if life == former {
                 self.rejoins.requests += 1;
                 self.request_change(leader, *base, newest.clone(), Reconfigure::by_rejoin_of(node));
@@ -115,7 +116,8 @@ impl World<'_> {
 
     /// A message for the checkers, and the life that has sent it if it is an answer of an acceptor.
     pub(super) fn unmarked<'a>(&self, envelope: &'a Envelope) -> (Cow<'a, Envelope>, Life) {
-        let (mut plain, mut life) = (Cow::Borrowed(envelope), Life::FIRST);
+        let mut plain = Cow::Borrowed(envelope);
+        let mut life = Life::FIRST;
         if self.plan.rejoins
             && let Some(ballot) = marked_ballot(&mut plain.to_mut().message)
         {
@@ -134,16 +136,22 @@ impl World<'_> {
     }
 
     fn start_life(&mut self, node: NodeId, known: &Configurations) -> Result<(), String> {
-        let (life, (from, newest)) = (known.newest_life(node), known.newest());
-        let (role, genesis) = (newest.members[&node].role, self.plan.membership.clone());
+        let life = known.newest_life(node);
+        let (from, newest) = known.newest();
+        let role = newest.members[&node].role;
+        let genesis = self.plan.membership.clone();
         self.trace(node, || format!("-- rejoins with {life}"));
         let mut disk = MemoryDisk::new().shared();
         format_for_rejoin(&mut disk, &DataIdentity { cluster: CLUSTER, node, genesis, role }, life)
             .expect("a new disk has no faults");
         if let Some(host) = self.hosts.get_mut(&node) {
-            (host.life, host.role, host.disk) = (life, role, disk);
-            (host.durable, host.stored_lease) = (Recovered::default(), None);
-            (host.damaged, host.lost) = (false, false);
+            host.life = life;
+            host.role = role;
+            host.disk = disk;
+            host.durable = Recovered::default();
+            host.stored_lease = None;
+            host.damaged = false;
+            host.lost = false;
         }
         self.counts.rejoins += 1;
         self.counts.rejoined_witnesses += u64::from(!role.learns());

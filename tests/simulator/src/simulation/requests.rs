@@ -108,7 +108,8 @@ impl World<'_> {
         };
         let next = running.replica.next();
         let value = running.replica.machine().query(());
-        let (first, last) = ((node, Slot(0)), (node, next));
+        let first = (node, Slot(0));
+        let last = (node, next);
         let ready: Vec<_> = self.waiting_reads.range(first..=last).map(|(key, _)| *key).collect();
         for key in ready {
             for ticket in self.waiting_reads.remove(&key).unwrap_or_default() {
@@ -127,7 +128,8 @@ impl World<'_> {
     /// Sends the current operation of a client to its node.
     pub(super) fn send_request(&mut self, id: usize) {
         self.clients[id].attempts += 1;
-        let (node, attempt) = (self.clients[id].node, self.clients[id].attempts);
+        let node = self.clients[id].node;
+        let attempt = self.clients[id].attempts;
         let Some(running) = self.running.get_mut(&node) else {
             // The node is down, and the client notices this quickly.
             return self.schedule(Duration::from_millis(50), Event::AttemptTimeout(id, attempt));

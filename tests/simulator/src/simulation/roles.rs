@@ -70,7 +70,8 @@ impl World<'_> {
     }
 
     pub(super) fn on_timer_event(&mut self, node: NodeId, kind: RoleKind) -> Result<(), String> {
-        let (now, Some(host)) = (self.now, self.hosts.get(&node)) else { return Ok(()) };
+        let now = self.now;
+        let Some(host) = self.hosts.get(&node) else { return Ok(()) };
         let Some(running) = self.running.get_mut(&node) else { return Ok(()) };
         let timer = running.timer(kind);
         timer.fires_at = timer.fires_at.filter(|fires_at| *fires_at > now);
@@ -264,7 +265,8 @@ impl World<'_> {
             self.faults.lost += 1;
             return Ok(());
         };
-        let (has_bursts, counts) = (self.healed.is_none(), &mut self.counts.adaptation);
+        let has_bursts = self.healed.is_none();
+        let counts = &mut self.counts.adaptation;
         let Some(transit) = self.links.transmit(&envelope, self.now, has_bursts, counts) else {
             return Ok(());
         };

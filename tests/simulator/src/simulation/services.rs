@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn snapshots_contain_the_locks() {
-        let (mut services, mode) = (Services::default(), LockMode::Exclusive);
+        let mut services = Services::default();
+        let mode = LockMode::Exclusive;
         let mut send_request =
             |request: LockRequest| LockReply::decode(apply(&mut services, request.encode()));
         assert_eq!(send_request(LockRequest::Open { times: 3 }), LockReply::Opened(1));

@@ -187,7 +187,8 @@ impl World<'_> {
             }
             return Ok(());
         }
-        let (restored, point) = (replica.restored(), point_of(&replica));
+        let restored = replica.restored();
+        let point = point_of(&replica);
         running.restored.insert(restored.next, replica);
         self.report_snapshots(node, point)?;
         self.send_local(node, LocalMessage::Restored(restored));

@@ -65,7 +65,8 @@ impl World<'_> {
     /// The command that the first client would send next, with its identity.
     fn next_command_in_a_session(&mut self) -> Option<(String, Operation)> {
         let client = self.clients.first()?;
-        let (session, sequence) = (client.session?, client.sequence + 1);
+        let session = client.session?;
+        let sequence = client.sequence + 1;
         let identity = client.identity();
         self.keys.follow(session, sequence);
         Some((identity, Operation::Run { session, sequence, command: command() }))

@@ -127,7 +127,8 @@ impl World<'_> {
         self.bug.upkeep(&mut running.upkeep, readings, input, &mut effects);
 
         let delay = host.clock.until(running.upkeep.next_deadline(), self.now);
-        let (due, fires_at) = (self.now.after(delay), &mut running.upkeep_driver.fires_at);
+        let due = self.now.after(delay);
+        let fires_at = &mut running.upkeep_driver.fires_at;
         if fires_at.is_none_or(|fires_at| fires_at > due) {
             *fires_at = Some(due);
             self.schedule_upkeep(delay, node, UpkeepEvent::Timer);

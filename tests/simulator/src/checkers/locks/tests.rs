@@ -20,7 +20,8 @@ fn on_lock(event: LockEvent) -> (String, LockEvent) {
 }
 
 fn granted(session: u64, token: u64) -> (String, LockEvent) {
-    let (session, token) = (LockSession(session), Token(token));
+    let session = LockSession(session);
+    let token = Token(token);
     on_lock(LockEvent::Granted {
         session,
         token,
@@ -74,8 +75,9 @@ fn apply_in_version(
     let mut locks = Locks::default();
     for (index, TestSlot(millis, round, command, events)) in slots.into_iter().enumerate() {
         let command = command.map(|(request, reply)| {
-            let (client, sequence, reply) = (SessionId(1), index as u64 + 1, Some(reply));
-            LockCommand { sender: 1, client, sequence, request, reply }
+            let sequence = index as u64 + 1;
+            let reply = Some(reply);
+            LockCommand { sender: 1, client: SessionId(1), sequence, request, reply }
         });
         let leader = Ballot { round, node: NodeId(1), incarnation: 1 };
         let stamp = Some((Time(millis * 1000), leader));
@@ -200,7 +202,8 @@ fn wrong_replies_are_detected() {
     // The last command is repeated. It must get the same reply.
     let mut locks = after_queue([]).unwrap();
     let result = |reply| {
-        let (request, reply) = (acquire(3, true), Some(reply));
+        let request = acquire(3, true);
+        let reply = Some(reply);
         let command = LockCommand { sender: 1, client: SessionId(1), sequence: 6, request, reply };
         SlotResult { command: Some(command), ..SlotResult::default() }
     };
@@ -219,8 +222,14 @@ fn wrong_replies_are_detected() {
 fn shared_locks_have_one_token_and_no_exclusive_holder() {
     let share = |session, reply, token| {
         let request = LockRequest::acquire(session, 0, LockMode::Shared, IfHeld::Wait);
-        let (id, token, identity) = (LockSession(session), Token(token), String::new());
-        let granted = LockEvent::Granted { session: id, token, mode: LockMode::Shared, identity };
+        let id = LockSession(session);
+        let token = Token(token);
+        let granted = LockEvent::Granted {
+            session: id,
+            token,
+            mode: LockMode::Shared,
+            identity: String::new(),
+        };
         TestSlot(0, 1, Some((request, LockReply::Held(reply))), vec![on_lock(granted)])
     };
     let opened = || (1..=2).map(|id| TestSlot(0, 1, Some((OPEN, LockReply::Opened(id))), vec![]));
