@@ -74,7 +74,8 @@ impl<'a> FaultInjector<'a> {
                 continue;
             }
             self.faults.traffic = self.cluster.switch.traffic();
-            (self.faults.torn, self.faults.slowed) = (self.cluster.torn(), self.cluster.slowed());
+            self.faults.torn = self.cluster.torn();
+            self.faults.slowed = self.cluster.slowed();
             if let transfers @ 1.. = self.cluster.transfers() {
                 self.faults.counts.insert(FaultKind::LeadershipTransfer, transfers);
             }

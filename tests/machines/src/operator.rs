@@ -16,7 +16,8 @@ pub fn transfer_leadership(
     transfers: &Arc<AtomicU64>,
     (leader, to): (Ballot, Option<NodeId>),
 ) {
-    let (transfers, trace) = (transfers.clone(), trace.clone());
+    let transfers = transfers.clone();
+    let trace = trace.clone();
     trace.event("admin", &(leader.node, to), || {
         format!("requests a leadership transfer from {leader}")
     });
@@ -30,7 +31,8 @@ pub fn transfer_leadership(
 
 /// Requests a snapshot from a node. Counts those that begin in `begun`.
 pub fn take_snapshot(admin: Client, trace: &Trace, begun: &Arc<AtomicU64>, node: NodeId) {
-    let (begun, trace) = (begun.clone(), trace.clone());
+    let begun = begun.clone();
+    let trace = trace.clone();
     trace.event("admin", &node, || format!("requests a snapshot from {node}"));
     tokio::spawn(async move {
         let answer = admin.take_snapshot(node).await;

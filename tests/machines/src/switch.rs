@@ -49,8 +49,8 @@ pub struct Conditions {
 impl Default for Conditions {
     /// A delay of 1 ms, and no faults.
     fn default() -> Self {
-        let (delay, jitter) = (Duration::from_millis(1), Duration::ZERO);
-        Conditions { delay, jitter, loss: 0, duplication: 0, reordering: 0 }
+        let delay = Duration::from_millis(1);
+        Conditions { delay, jitter: Duration::ZERO, loss: 0, duplication: 0, reordering: 0 }
     }
 }
 
@@ -324,7 +324,8 @@ impl Host {
         let mut state = self.switch.state();
         state.sockets.retain(|address, _| address.ip() != self.address);
         state.paused.remove(&self.address);
-        let (now, address) = (Instant::now(), self.address);
+        let now = Instant::now();
+        let address = self.address;
         state.in_flight.retain(|_, sent| sent.from.ip() != address || sent.leaves <= now);
     }
 }

@@ -34,7 +34,8 @@ impl Syncs {
     /// The generator for one disk.
     pub fn for_disk(&self, seed: u64, next_stall: &NextStall) -> Box<dyn FnMut() -> Duration> {
         let next_stall = next_stall.clone();
-        let (mut random, mut slow_syncs_left) = (Random::new(seed), 0);
+        let mut random = Random::new(seed);
+        let mut slow_syncs_left = 0;
         let Range { start, end } = self.durations;
         let slow = self.slow.clone();
         let slowed = self.slowed.clone();

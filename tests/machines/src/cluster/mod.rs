@@ -269,8 +269,10 @@ impl VirtualCluster {
     /// Sends the events of a node to trace, monitor and listener, for as long as `observed` is
     /// set.
     fn observer(&self, node: NodeId, observed: &Arc<AtomicBool>) -> Observer {
-        let (trace, monitor) = (self.trace.clone(), self.monitor.clone());
-        let (observed, listener) = (observed.clone(), self.listener.clone());
+        let trace = self.trace.clone();
+        let monitor = self.monitor.clone();
+        let observed = observed.clone();
+        let listener = self.listener.clone();
         let name = node.to_string();
         Arc::new(move |step: &NodeStep<'_>| {
             if observed.load(Ordering::Relaxed) {
