@@ -258,8 +258,12 @@ impl RunCheckers {
         else {
             return Ok(());
         };
-        let (Some(leases), true) = (&mut self.leases, ballot.node == node) else { return Ok(()) };
-        let (nodes, clocks) = (&self.nodes, &self.clocks);
+        let Some(leases) = &mut self.leases else { return Ok(()) };
+        if ballot.node != node {
+            return Ok(());
+        }
+        let nodes = &self.nodes;
+        let clocks = &self.clocks;
         let clock_of = |ballot: Ballot| {
             let is_current = nodes.get(&ballot.node)?.led_in == Some(ballot.incarnation);
             clocks.get(&ballot.node).filter(|_| is_current).map(Clock::now)
@@ -308,7 +312,9 @@ impl Monitor for RunCheckers {
             recovery::check(before, recovered).map_err(|message| format!("{node}: {message}"));
         self.record(result);
         for (slot, (ballot, value)) in &recovered.accepted {
-            let (slot, ballot, value) = (*slot, *ballot, value.clone());
+            let slot = *slot;
+            let ballot = *ballot;
+            let value = value.clone();
             let result = self.agreement.synced(node, &Record::Accepted { slot, ballot, value });
             self.record(result);
         }
@@ -318,7 +324,8 @@ impl Monitor for RunCheckers {
 
     fn node_stopped(&mut self, node: NodeId) {
         if let Some(state) = self.nodes.get_mut(&node) {
-            (state.led_in, state.next_unknown) = (None, None);
+            state.led_in = None;
+            state.next_unknown = None;
         }
     }
 

@@ -47,9 +47,10 @@ pub struct Results {
 impl Clients {
     /// An empty group. With `leases`, its clients also use lease reads.
     pub fn new(trace: Trace, leases: bool) -> Self {
-        let (clients, tasks) = (Vec::new(), JoinSet::new());
-        let (results, finishing) = (Arc::default(), Arc::default());
-        Clients { trace, clients, leases, padding: None, results, finishing, tasks }
+        let tasks = JoinSet::new();
+        let results = Arc::default();
+        let finishing = Arc::default();
+        Clients { trace, clients: Vec::new(), leases, padding: None, results, finishing, tasks }
     }
 
     /// Further clients use the service [`PaddedSum`], with up to this many bytes in a command.
@@ -157,7 +158,8 @@ impl Worker {
     }
 
     async fn read(&mut self) {
-        let (invoked, newest) = (self.now(), self.newest);
+        let invoked = self.now();
+        let newest = self.newest;
         // The client library guarantees that stale reads never go back to an older state.
         let (level, slot_min) = match self.random.below(8) {
             0..=2 => (ReadLevel::Stale, newest),

@@ -320,7 +320,9 @@ impl Plan {
         let mut between = |low: u64, high: u64| low + random.below(high - low + 1);
         let millis = Duration::from_millis;
         let mut rate = || if between(0, 3) == 0 { 0 } else { between(10, 60) };
-        let (loss, duplication, reordering) = (rate(), rate(), rate());
+        let loss = rate();
+        let duplication = rate();
+        let reordering = rate();
         Plan {
             setup,
             geography: None,

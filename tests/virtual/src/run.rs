@@ -128,7 +128,8 @@ async fn run_plan(
         return Err(format!("answers: a call fails without a fault: {error}"));
     }
     report.answered = calls.iter().filter(|call| call.answered.is_some()).count();
-    (report.stale, report.lease_reads) = (stale.len(), lease_reads);
+    report.stale = stale.len();
+    report.lease_reads = lease_reads;
     followers.check(&calls)?;
     report.watched_events = followers.received();
     report.slots = cluster.checkers().chosen();
