@@ -23,7 +23,9 @@ impl Change {
     /// The number of nodes that are acceptors in any of the memberships. All other nodes have
     /// higher ids.
     pub const fn acceptors(&self) -> u64 {
-        let (sets, mut highest, mut set) = ([self.before, self.into[0], self.into[1]], 0, 0);
+        let sets = [self.before, self.into[0], self.into[1]];
+        let mut highest = 0;
+        let mut set = 0;
         while set < sets.len() {
             let mut index = 0;
             while index < sets[set].len() {

@@ -126,7 +126,9 @@ impl Configuration {
 
     /// The configurations that `cargo run --release -p paxos-tests --bin model` searches.
     pub fn standard() -> Vec<Configuration> {
-        let (majority, flexible, pair) = (Self::SMALL, Self::FLEXIBLE, Self::PAIR);
+        let majority = Self::SMALL;
+        let flexible = Self::FLEXIBLE;
+        let pair = Self::PAIR;
         let pages = Configuration { commands: 2, ..pair.with_two_slots() };
         let without_snapshots = [
             majority.with_nacks().named("nacks"),
@@ -153,7 +155,8 @@ impl Configuration {
 
     /// Configurations that take too long for every commit.
     pub fn large() -> Vec<Configuration> {
-        let (majority, flexible) = (Self::SMALL, Self::FLEXIBLE);
+        let majority = Self::SMALL;
+        let flexible = Self::FLEXIBLE;
         let without_snapshots = [
             flexible.with_learners().with_nacks().named("learners-3"),
             flexible.with_crashes(2).named("tail-3"),
@@ -174,7 +177,8 @@ impl Configuration {
         into: [&'static [u64]; 2],
         alpha: u64,
     ) -> Configuration {
-        let (change, majority) = (Change { before, into, alpha }, before.len() as u64 / 2 + 1);
+        let change = Change { before, into, alpha };
+        let majority = before.len() as u64 / 2 + 1;
         Configuration {
             name,
             acceptors: change.acceptors(),
@@ -356,8 +360,12 @@ impl Configuration {
             return Proposal::Commands(Bytes::from(format!("{node}/{ticket}")));
         };
         let origin = Origin { node, incarnation: 1, number: 1 };
-        let (base, by) = (Slot::FIRST, String::new());
-        Proposal::Reconfigure(Box::new(Reconfigure { base, membership, origin, by }))
+        Proposal::Reconfigure(Box::new(Reconfigure {
+            base: Slot::FIRST,
+            membership,
+            origin,
+            by: String::new(),
+        }))
     }
 
     /// The membership that a client requests from the proposer with this index.

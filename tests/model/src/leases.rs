@@ -172,7 +172,9 @@ impl Sent {
     /// Converts to the message of a role. If `accepted` is true, a promise reports an accepted
     /// value in slot 1.
     fn message(self, accepted: bool) -> Message {
-        let (first, next, trimmed) = (Slot::FIRST, None, Slot(0));
+        let first = Slot::FIRST;
+        let next = None;
+        let trimmed = Slot(0);
         let ballot = Ballot { round: 1, ..Ballot::ZERO };
         let change =
             paxos_core::message::AcceptedValue { slot: Slot::FIRST, ballot, value: Value::Noop };
@@ -277,7 +279,8 @@ impl State {
 
     fn transfer(&mut self, index: usize, bug: LeaseBug) {
         let Some(ballot) = self.proposers[index].ballot() else { return };
-        let (me, to) = (PROPOSERS[index], PROPOSERS[1 - index]);
+        let me = PROPOSERS[index];
+        let to = PROPOSERS[1 - index];
         if bug == LeaseBug::KeepsBallot {
             self.sent.insert((me, to, Sent::TimeoutNow(ballot)));
             return;

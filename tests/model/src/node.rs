@@ -98,7 +98,8 @@ impl Node {
         let proposer = ProposerOptions::default();
         let beside_acceptor = of.hosts(me, RoleKind::Acceptor);
         let learner = LearnerOptions { beside_acceptor, ..LearnerOptions::default() };
-        let (page_values, beside_replica) = (of.page_values, of.hosts(me, RoleKind::Learner));
+        let page_values = of.page_values;
+        let beside_replica = of.hosts(me, RoleKind::Learner);
         let acceptor = AcceptorOptions { page_values, beside_replica, ..Default::default() };
         let restored = match store.snapshots.last() {
             Some(newest) => newest.restored(of.genesis()),
@@ -227,7 +228,8 @@ impl<'a> Step<'a> {
         let (run, found) = self.bug.restarts(counted, records.clone());
         let store = self.node.store.take().unwrap_or_default();
         let mut node = Node::start(me, run, found, store, self.configuration);
-        (node.synced, node.campaigns) = (records, campaigns);
+        node.synced = records;
+        node.campaigns = campaigns;
         node.commands = std::mem::take(&mut self.node.commands);
         for state in &mut node.commands {
             *state = if *state == CommandState::Waiting { CommandState::Rejected } else { *state };

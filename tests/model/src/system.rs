@@ -260,7 +260,8 @@ impl System {
     }
 
     fn lose_obsolete(&self, State { nodes, sent, obsolete }: &mut State) {
-        let (facts, envelopes) = (self.nodes.all(), self.envelopes.all());
+        let facts = self.nodes.all();
+        let envelopes = self.envelopes.all();
         let node = |id: &NodeId| &*facts[nodes[id.0 as usize - 1] as usize];
         obsolete.extend(sent.extract_if(.., |id| {
             let Envelope { from, to, message } = &*envelopes[*id as usize];
@@ -379,7 +380,8 @@ impl Model for System {
         if self.broken.load(Ordering::Relaxed) {
             return;
         }
-        let (nodes, envelopes) = (self.nodes.all(), self.envelopes.all());
+        let nodes = self.nodes.all();
+        let envelopes = self.envelopes.all();
         let node = |index: usize| &nodes[state.nodes[index] as usize].node;
         let reader = (0..state.nodes.len()).find_map(|index| Some((index, node(index).read?)));
         if reader.is_some_and(|(_, read)| read.ready.is_some()) {

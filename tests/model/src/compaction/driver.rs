@@ -31,8 +31,11 @@ impl Step<'_> {
     /// An operator stops the node and wipes its disk. `synced` remains as the history of its votes.
     pub(crate) fn wipe(&mut self) {
         let node = &mut self.node;
-        (node.acceptor, node.proposer, node.learner) = (None, None, None);
-        (node.snapshot_sync, node.store) = (None, None);
+        node.acceptor = None;
+        node.proposer = None;
+        node.learner = None;
+        node.snapshot_sync = None;
+        node.store = None;
         node.unsynced.clear();
         node.is_wiped = true;
     }

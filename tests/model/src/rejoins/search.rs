@@ -229,7 +229,8 @@ impl Search {
 
     /// The answers of an acceptor, which syncs at once.
     fn answer(&self, place: usize, acceptor: &mut Acceptor, request: Envelope) -> Vec<Envelope> {
-        let (mut effects, mut answers) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut answers = Vec::new();
         acceptor.handle(NOW, Input::Message(request.from, request.message), &mut effects);
         for effect in effects {
             match effect {
@@ -289,7 +290,9 @@ impl Model for Search {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let (mut state, membership, first) = (State::default(), self.membership(), self.first());
+        let mut state = State::default();
+        let membership = self.membership();
+        let first = self.first();
         let genesis = Configurations::genesis(membership.clone());
         state.nodes[NEW] = self.acceptor(self.former(), new_life());
         (1..=self.former())
