@@ -53,8 +53,8 @@ mod tests {
     #[test]
     fn promises_and_votes_ahead_of_the_disk_are_detected() {
         let ballot = Ballot { round: 1, node: NodeId(1), incarnation: 1 };
-        let (first, trimmed) = (Slot(1), Slot(0));
-        let page = Promise { ballot, first, next: None, trimmed, accepted: vec![] };
+        let first = Slot(1);
+        let page = Promise { ballot, first, next: None, trimmed: Slot(0), accepted: vec![] };
         let promise = Message::Proposer(ProposerMessage::Promise(page));
         let vote = Message::Learner(LearnerMessage::Accepted { ballot, slot: first });
         let mut synced = Recovered::default();
