@@ -98,7 +98,8 @@ async fn beside_crowd(cluster: &Cluster, name: &str, seconds: u64) -> (Measured,
     let ready = Notify::new();
     let measured = async {
         ready.notified().await;
-        let (began, used) = (Instant::now(), processor_time());
+        let began = Instant::now();
+        let used = processor_time();
         let measured = measure(cluster, seconds).await;
         let share = (processor_time() - used).as_secs_f64() / began.elapsed().as_secs_f64();
         (measured, share)
@@ -142,7 +143,8 @@ async fn crowd(cluster: &Cluster, name: &str, ready: &Notify) {
             for index in 0..30 {
                 let client = client(NODES[index % 3]);
                 for _ in 0..8 {
-                    let (client, command) = (client.clone(), command.clone());
+                    let client = client.clone();
+                    let command = command.clone();
                     tasks.spawn(async move {
                         loop {
                             client.execute(command.clone()).await.ok();
@@ -199,8 +201,8 @@ async fn crowd(cluster: &Cluster, name: &str, ready: &Notify) {
         }
         "future-reads" => {
             let query = Bytes::from_static(b"");
-            let (level, next) = (ReadLevel::Stale, Slot(u64::MAX));
-            let call = Call::Query { query, level, next };
+            let next = Slot(u64::MAX);
+            let call = Call::Query { query, level: ReadLevel::Stale, next };
             return unanswered(cluster, ready, 16, 256, &call).await;
         }
         "unread-answers" => return unanswered(cluster, ready, 64, 100_000, &Call::Status).await,

@@ -42,7 +42,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let leader = nodes[0].leadership().borrow().leader.ok_or("node 1 knows no leader")?;
     let client = nodes[leader.0 as usize - 1].client().with_identity("bench");
 
-    let (start, rounds) = (Instant::now(), commands.div_ceil(clients));
+    let start = Instant::now();
+    let rounds = commands.div_ceil(clients);
     let sending: JoinSet<_> = (0..clients).map(|_| increment(client.clone(), rounds)).collect();
     let last = sending.join_all().await.into_iter().max();
     let seconds = start.elapsed().as_secs_f64();
@@ -56,7 +57,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Returns the last value.
 async fn increment(client: Client, times: u64) -> u64 {
-    let (command, mut value) = (Command::Incr { name: "hits".to_owned(), by: 1 }, 0);
+    let command = Command::Incr { name: "hits".to_owned(), by: 1 };
+    let mut value = 0;
     for _ in 0..times {
         let reply = client.execute_as::<Counters>(&command).await.expect("the cluster answers");
         value = reply.expect("the counter has room");

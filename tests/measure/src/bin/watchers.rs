@@ -70,7 +70,8 @@ async fn main() {
         }
     }
     sleep(Duration::from_secs(1)).await;
-    let (began, mut publishing) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut publishing = JoinSet::new();
     let pause = Duration::from_secs(PUBLISHERS as u64) / rate as u32;
     for publisher in 0..PUBLISHERS {
         publishing.spawn(publish(client(NODES[0]), publisher, pause, measurement.clone()));

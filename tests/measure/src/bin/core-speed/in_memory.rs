@@ -46,7 +46,8 @@ impl Cluster {
         let membership = Membership::of_voters(addresses).expect("three voters are a membership");
         let genesis = Configurations::genesis(membership);
         let nodes = (1..=3).map(|id| {
-            let (me, recovered) = (NodeId(id), Recovered::default());
+            let me = NodeId(id);
+            let recovered = Recovered::default();
             let restored = Restored::nothing(genesis.clone());
             let learner = Learner::recover(me, LearnerOptions::default(), restored, &recovered);
             Node {

@@ -24,7 +24,8 @@ struct Arguments {
 fn main() {
     let Arguments { clients, commands } = Arguments::parse();
     let mut cluster = Cluster::new(clients as usize);
-    let (start, rounds) = (Instant::now(), commands.div_ceil(clients));
+    let start = Instant::now();
+    let rounds = commands.div_ceil(clients);
     (1..=rounds).for_each(|sequence| cluster.increment(sequence));
     println!("{:.0} commands/s", (rounds * clients) as f64 / start.elapsed().as_secs_f64());
 }
