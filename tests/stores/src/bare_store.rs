@@ -58,7 +58,8 @@ impl<D: DiskStateMachine> BareStore<D> {
 
     pub fn call<T>(&mut self, call: impl FnOnce(&mut D, &mut Context<'_>) -> T) -> T {
         self.slot += 1;
-        let (slot, time) = (Slot(self.slot), Time(self.slot));
+        let slot = Slot(self.slot);
+        let time = Time(self.slot);
         let context = Context::new(slot, time, SessionId(1), self.identity, &mut self.events);
         let mut context = context.with_date(DATE).with_framework_version(self.framework);
         context.version = self.version;
@@ -117,8 +118,11 @@ impl<D: DiskStateMachine> BareStore<D> {
 
     /// Another store with the same data, as a new node gets it.
     pub fn imported(&mut self) -> Self {
-        let (export, mut copy) = (self.export(), Self::empty());
-        (copy.slot, copy.version, copy.digest) = (self.slot, self.version, self.digest.clone());
+        let export = self.export();
+        let mut copy = Self::empty();
+        copy.slot = self.slot;
+        copy.version = self.version;
+        copy.digest = self.digest.clone();
         copy.framework = self.framework;
         copy.identity = self.identity;
         copy.store().import(self.version, &mut &export[..]).unwrap();

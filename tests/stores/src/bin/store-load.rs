@@ -74,7 +74,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = file.client(Credentials::load(&options.folder.join("client"))?);
     let connect =
         || Client::new(ClientConfig { timeout: Duration::from_secs(300), ..config.clone() });
-    let (since_due, since_sent) = (Histogram::new(3)?.into(), Histogram::new(3)?.into());
+    let since_due = Histogram::new(3)?.into();
+    let since_sent = Histogram::new(3)?.into();
     let began = Instant::now();
     let load = Rc::new(SharedLoad { options, calls: 0.into(), began, since_due, since_sent });
     std::thread::spawn(move || {
@@ -82,7 +83,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         IS_STOPPED.store(true, Ordering::Relaxed);
     });
 
-    let (tasks, mut clients, mut client) = (LocalSet::new(), JoinSet::new(), connect()?);
+    let tasks = LocalSet::new();
+    let mut clients = JoinSet::new();
+    let mut client = connect()?;
     let appender = tasks.spawn_local(append(connect()?, load.clone()));
     for number in 1..=load.options.clients {
         clients.spawn_local_on(call_often(client.clone(), load.clone(), number), &tasks);
@@ -94,7 +97,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seconds = began.elapsed().as_secs_f64();
     IS_STOPPED.store(true, Ordering::Relaxed);
     let appended = tasks.run_until(appender).await?;
-    let (since_due, since_sent) = (load.since_due.borrow(), load.since_sent.borrow());
+    let since_due = load.since_due.borrow();
+    let since_sent = load.since_sent.borrow();
     let report = json!({
         "per_second": since_due.len() as f64 / seconds,
         "p50_ms": since_due.value_at_quantile(0.5) as f64 / 1e3,
