@@ -63,7 +63,8 @@ impl fmt::Display for SearchFailure {
 pub fn search(calls: &[Call], limits: SearchLimits) -> Result<(), SearchFailure> {
     let mut calls = calls.to_vec();
     calls.sort_by_key(|call| call.invoked);
-    let (mut from, mut open) = (Cut { time: 0, value: 0 }, Vec::new());
+    let mut from = Cut { time: 0, value: 0 };
+    let mut open = Vec::new();
     let mut groups = calls.chunks(limits.part).peekable();
     while let Some(group) = groups.next() {
         open.extend_from_slice(group);

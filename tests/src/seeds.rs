@@ -50,7 +50,8 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     let number = |text: &str| {
         text.parse().map_err(|_| format!("{text} is not a seed (an unsigned 64-bit integer)"))
     };
-    let (first, end) = (number(first)?, number(end)?);
+    let first = number(first)?;
+    let end = number(end)?;
     if first < end { Ok(first..end) } else { Err(format!("the range {text} is empty")) }
 }
 
@@ -111,12 +112,14 @@ pub fn run_range<R: SeedRuns>(runs: &R, arguments: SeedArguments) -> ExitCode {
     let Some(seeds) = arguments.seeds else { return ExitCode::from(64) };
     let cores = || std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
     let jobs = arguments.jobs.unwrap_or_else(cores).get();
-    let (count, end) = (seeds.end - seeds.start, seeds.end);
+    let count = seeds.end - seeds.start;
+    let end = seeds.end;
     let (sender, reports) = channel();
     let next = AtomicU64::new(seeds.start);
     let failed = std::thread::scope(|scope| {
         for _ in 0..jobs {
-            let (sender, next) = (sender.clone(), &next);
+            let sender = sender.clone();
+            let next = &next;
             scope.spawn(move || {
                 loop {
                     let first = next.fetch_add(SEEDS_PER_WORKER, Ordering::Relaxed);
@@ -164,8 +167,12 @@ fn worker<R: SeedRuns>(runs: &R, seeds: Range<u64>) -> ExitCode {
 /// Receives the reports of all seeds, prints failures and progress, and returns the number of
 /// failed seeds.
 fn collect<R: SeedRuns>(runs: &R, reports: &Receiver<SeedReport<R::Results>>, count: u64) -> u64 {
-    let (start, mut printed) = (Instant::now(), Instant::now());
-    let (mut sums, mut done, mut failed, mut used) = (R::Results::default(), 0, 0, 0.0);
+    let start = Instant::now();
+    let mut printed = Instant::now();
+    let mut sums = R::Results::default();
+    let mut done = 0;
+    let mut failed = 0;
+    let mut used = 0.0;
     for SeedReport { seed, seconds, result } in reports {
         done += 1;
         used += seconds;

@@ -97,7 +97,9 @@ fn run_worker(canary: &Canary, first: u64, likely: Option<u64>) -> std::io::Resu
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
-    let (mut last, mut caught, mut message) = (first, None, String::new());
+    let mut last = first;
+    let mut caught = None;
+    let mut message = String::new();
     for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {
         let line = line?;
         let mut words = line.splitn(3, ' ');
@@ -122,7 +124,8 @@ fn report(canaries: &[&Canary], starts: &[u64], table: &str, jobs: usize) -> Exi
     let tasks: Vec<(usize, u64)> = (0..canaries.len())
         .flat_map(|place| starts.iter().map(move |start| (place, *start)))
         .collect();
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    let next = AtomicUsize::new(0);
+    let done = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
@@ -179,7 +182,10 @@ fn row(canary: &Canary, outcomes: &[&Outcome]) -> String {
         Property::Safety => "safety",
         Property::Progress => "progress",
     };
-    let (id, rule, source) = (canary.id, canary.rule, canary.source);
-    let (checkers, seeds) = (checkers.join(", "), seeds.join(", "));
+    let id = canary.id;
+    let rule = canary.rule;
+    let source = canary.source;
+    let checkers = checkers.join(", ");
+    let seeds = seeds.join(", ");
     format!("| `{id}` | {property} | {rule} | {source} | {checkers} | {seeds} |")
 }

@@ -157,7 +157,9 @@ fn select<'a>(names: &[&'a str]) -> Result<Vec<Search>, &'a str> {
 
 fn search(configurations: &[Search]) -> bool {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let (start, mut states, mut failed) = (Instant::now(), 0, 0);
+    let start = Instant::now();
+    let mut states = 0;
+    let mut failed = 0;
     row(&COLUMNS.map(|(name, _)| name.to_owned()));
     for configuration in configurations {
         let verdict = configuration.run(threads);

@@ -156,15 +156,23 @@ impl Cluster {
     ) -> Cluster {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let addresses = free_addresses(layout.nodes().count()).expect("there are free ports");
-        let (nodes, dir) = (layout.arguments(&addresses), path_text(folder.path()));
+        let nodes = layout.arguments(&addresses);
+        let dir = path_text(folder.path());
         let nodes: Vec<_> = nodes.iter().map(String::as_str).collect();
         let mut command = app_command(app, [command, &nodes, &["--dir", dir]].concat());
         machine.apply(&mut command);
         run_command(command).assert_ok();
         let addresses = (1..).zip(addresses).collect();
-        let (nodes, machines) = (BTreeMap::new(), BTreeMap::new());
         let http = BTreeMap::new();
-        let cluster = Cluster { app, layout, nodes, addresses, http, machines, folder };
+        let cluster = Cluster {
+            app,
+            layout,
+            nodes: BTreeMap::new(),
+            addresses,
+            http,
+            machines: BTreeMap::new(),
+            folder,
+        };
         // Each node fills its segments with zeros, and most tests write only a few kilobytes.
         cluster.set_segment_bytes(2 << 20);
         cluster

@@ -97,7 +97,9 @@ impl Worker {
     async fn run_client(self: Arc<Self>) -> Vec<Call> {
         let client = Client::new(self.config.clone()).expect("the configuration is valid");
         let session = retry(|| client.open()).await;
-        let (mut calls, mut sequence, mut index) = (Vec::new(), 0, 0);
+        let mut calls = Vec::new();
+        let mut sequence = 0;
+        let mut index = 0;
         while !self.stopping.load(Ordering::Relaxed) {
             index += 1;
             let invoked = self.now();

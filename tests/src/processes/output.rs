@@ -21,7 +21,8 @@ pub struct CommandOutput {
 impl From<&Output> for CommandOutput {
     fn from(output: &Output) -> CommandOutput {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+        let stdout = text(&output.stdout);
+        let stderr = text(&output.stderr);
         CommandOutput { code: output.status.code(), stdout, stderr }
     }
 }

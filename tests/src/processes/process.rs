@@ -52,7 +52,8 @@ impl Process {
     pub fn start_with_stderr(mut command: Command, stderr: impl Into<Stdio>) -> Process {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().expect("an app can be run");
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
         let (sender, lines) = channel();
         if let Some(stdout) = stdout {
             // Ends when the child closes stdout. Ignore errors: the receiver may be dropped.

@@ -33,7 +33,8 @@ impl Proxy {
     /// If a socket cannot be created.
     pub fn start(node: &str, replies: usize) -> Proxy {
         let bind = || UdpSocket::bind("127.0.0.1:0").expect("there is a free port");
-        let (front, back) = (bind(), bind());
+        let front = bind();
+        let back = bind();
         back.connect(node).expect("the address of the node is valid");
         let address = front.local_addr().expect("a bound socket has an address");
         let state = Arc::<State>::default();

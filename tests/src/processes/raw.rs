@@ -31,7 +31,8 @@ impl RawConnection {
     /// # Panics
     /// If the node rejects the certificate.
     pub async fn open(cluster: &Cluster, identity: &str, node: u64, alpn: &str) -> RawConnection {
-        let (folder, id) = (cluster.folder().join(identity), cluster.client_config().cluster);
+        let folder = cluster.folder().join(identity);
+        let id = cluster.client_config().cluster;
         Self::open_at(id, &folder, node, cluster.address(node), alpn).await
     }
 
