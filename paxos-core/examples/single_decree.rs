@@ -78,7 +78,9 @@ impl Story {
                 Effect::Send(envelope) => self.send(envelope),
                 // A real acceptor syncs the records first.
                 Effect::Persist(persist) => {
-                    persist.then.into_iter().for_each(|envelope| self.send(envelope))
+                    for envelope in persist.then {
+                        self.send(envelope);
+                    }
                 }
                 Effect::Apply { value, .. } => {
                     self.say(&format!("{to} learns that {value} is chosen."))

@@ -83,7 +83,9 @@ struct Encoded(Vec<u8>);
 impl Encoded {
     #[inline(never)]
     fn extend_in_parts(&mut self, bytes: &[u8]) {
-        bytes.chunks(COPY_BYTES).for_each(|part| self.0.extend_from_slice(part));
+        for part in bytes.chunks(COPY_BYTES) {
+            self.0.extend_from_slice(part);
+        }
     }
 }
 

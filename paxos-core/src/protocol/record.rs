@@ -140,7 +140,9 @@ impl Recovered {
                 self.promised = self.promised.max(promised);
                 self.trim(trimmed);
                 self.incarnation = self.incarnation.max(incarnation);
-                peers.into_iter().for_each(|(node, run)| self.add_run(node, run));
+                for (node, run) in peers {
+                    self.add_run(node, run);
+                }
             }
             Record::Promised(ballot) => self.promised = self.promised.max(ballot),
             Record::Accepted { slot, ballot, value } => {

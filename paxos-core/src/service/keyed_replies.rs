@@ -140,7 +140,9 @@ impl Serialize for KeyedReplies {
 impl<'de> Deserialize<'de> for KeyedReplies {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut keyed = KeyedReplies::default();
-        Vec::deserialize(deserializer)?.into_iter().for_each(|reply| keyed.insert(reply));
+        for reply in Vec::deserialize(deserializer)? {
+            keyed.insert(reply);
+        }
         Ok(keyed)
     }
 }

@@ -391,7 +391,9 @@ impl<'de> Deserialize<'de> for Sessions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (opened, stored) = <(u64, Vec<Stored<'_>>)>::deserialize(deserializer)?;
         let mut sessions = Sessions { opened, ..Sessions::default() };
-        stored.into_iter().for_each(|session| sessions.insert(session));
+        for session in stored {
+            sessions.insert(session);
+        }
         Ok(sessions)
     }
 }

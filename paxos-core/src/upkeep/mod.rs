@@ -139,7 +139,9 @@ impl Upkeep {
     ) -> Self {
         let UpkeepOptions { me, incarnation, stored, offered, initial_lease, .. } = options;
         let mut upgrader = Upgrader::new(me, incarnation, offered, stored);
-        replica.iter().for_each(|replica| upgrader.on_applied(replica.framework));
+        if let Some(replica) = &replica {
+            upgrader.on_applied(replica.framework);
+        }
         let mut status = UpkeepStatus::new(me, stored, initial_lease);
         status.holds_upgrade = upgrader.holds();
         status.replica = replica;
@@ -287,8 +289,12 @@ impl Upkeep {
 
     fn on_applied(&mut self, readings: Readings, report: ReplicaReport) {
         let ReplicaReport { slots, summary } = report;
-        slots.restored.into_iter().for_each(|digest| self.divergence.on_restored(digest));
-        slots.digests.into_iter().for_each(|digest| self.divergence.on_applied(digest));
+        if let Some(digest) = slots.restored {
+            self.divergence.on_restored(digest);
+        }
+        for digest in slots.digests {
+            self.divergence.on_applied(digest);
+        }
         self.upgrader.on_applied(summary.framework);
         self.status.replica = Some(summary);
         let run = (self.options.me, self.options.incarnation);

@@ -46,7 +46,9 @@ impl Detector for Fixed {
     }
 
     fn discount_pause(&mut self, late: Duration, now: Time) {
-        self.last_heartbeats.values_mut().for_each(|heard| *heard = heard.after(late).min(now));
+        for heard in self.last_heartbeats.values_mut() {
+            *heard = heard.after(late).min(now);
+        }
     }
 
     fn retain(&mut self, peers: &BTreeSet<NodeId>) {
