@@ -218,7 +218,9 @@ impl CallTable {
 /// Releases the lock first, because a call on another thread needs it at once.
 fn wake(waiting: MutexGuard<'_, Waiting>, wakers: impl IntoIterator<Item = Waker>) {
     drop(waiting);
-    wakers.into_iter().for_each(Waker::wake);
+    for waker in wakers {
+        waker.wake();
+    }
 }
 
 impl Waiting {

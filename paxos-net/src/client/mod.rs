@@ -506,7 +506,9 @@ impl Client {
     /// Closes the connections at once. The sessions stay open until they expire.
     pub fn close_now(&self) {
         self.inner.closed.store(true, Ordering::Relaxed);
-        self.inner.nodes.dialer().local.iter().for_each(LocalNode::cancel_restart);
+        if let Some(local) = &self.inner.nodes.dialer().local {
+            local.cancel_restart();
+        }
         self.inner.nodes.close();
         self.inner.quic.close(0u32.into(), b"done");
     }

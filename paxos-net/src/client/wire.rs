@@ -137,7 +137,9 @@ impl Dialer {
             let answered = calls.clone();
             let closed = calls.clone();
             let deliver = move |responses: Vec<_>| {
-                responses.into_iter().for_each(|response| answered.complete(response));
+                for response in responses {
+                    answered.complete(response);
+                }
             };
             let close = move |reason| closed.close(reason);
             let (connection, welcome) = local.connect(deadline, deliver, close).await?;

@@ -79,8 +79,8 @@ fn prefer_causes(findings: &mut Vec<HealthFinding>) {
     });
     if has(Symptom::DiskStalled) || has(Symptom::DiskHung) {
         // A database waits for the same disk, and so would a new process.
-        findings
-            .iter_mut()
-            .for_each(|finding| finding.severity = finding.severity.min(Severity::Unready));
+        for finding in &mut findings {
+            finding.severity = finding.severity.min(Severity::Unready);
+        }
     }
 }

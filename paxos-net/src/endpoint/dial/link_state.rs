@@ -296,7 +296,9 @@ impl LinkState {
 
     /// The peer has a new link to this node. Its earlier answers may be lost.
     pub(super) fn forget_copies(&self) {
-        self.ledgers.lock().iter_mut().for_each(Ledger::forget_copies);
+        for ledger in self.ledgers.lock().iter_mut() {
+            ledger.forget_copies();
+        }
     }
 
     /// `read`: the bytes that have arrived from the peer.
@@ -325,7 +327,9 @@ impl LinkState {
         let was = self.up.lock().take();
         self.lingering.lock().clear();
         self.datagrams.lock().clear();
-        self.outboxes.iter().for_each(Outbox::clear);
+        for outbox in &self.outboxes {
+            outbox.clear();
+        }
         *self.ledgers.lock() = Default::default();
         was.inspect(|(connection, _)| Close::DONE.apply(connection)).is_some()
     }

@@ -89,15 +89,21 @@ impl ClientConnection {
             if version >= FrameworkVersion::V3 { RESULT_FRAME_MAX } else { CLIENT_FRAME_MAX };
         let replies = Replies::to(move |mut responses| {
             client.requests_done(responses.len());
-            responses.iter_mut().for_each(ClientResponse::remove_replay_mark);
+            for response in &mut responses {
+                response.remove_replay_mark();
+            }
             responses.retain_mut(|response| {
                 !(response.is_large() && client.queue_large(response, frame_max))
             });
             if version <= FrameworkVersion::V2 {
-                responses.iter_mut().for_each(ClientResponse::restrict_to_v2);
+                for response in &mut responses {
+                    response.restrict_to_v2();
+                }
             }
             if version == FrameworkVersion::V1 {
-                responses.iter_mut().for_each(ClientResponse::restrict_to_v1);
+                for response in &mut responses {
+                    response.restrict_to_v1();
+                }
             }
             counts.add_busy(&responses);
             client.respond_within(&responses, frame_max);

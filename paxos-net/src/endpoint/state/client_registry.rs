@@ -76,7 +76,9 @@ impl ClientRegistry {
         clients.retain(|client| client.strong_count() > 0);
         let connected: Vec<_> = clients.iter().filter_map(Weak::upgrade).collect();
         drop(clients);
-        connected.iter().for_each(|client| self.send_addresses(client));
+        for client in &connected {
+            self.send_addresses(client);
+        }
     }
 
     /// Sends the current addresses to a client, unless it has them.

@@ -83,6 +83,8 @@ impl Shared {
         self.quic.close(Close::STOPPING.code(), Close::STOPPING.reason());
         self.peers.wake_links();
         let callbacks = std::mem::take(&mut *self.stop_callbacks.lock());
-        callbacks.iter().filter_map(Weak::upgrade).for_each(|callback| callback());
+        for callback in callbacks.iter().filter_map(Weak::upgrade) {
+            callback();
+        }
     }
 }

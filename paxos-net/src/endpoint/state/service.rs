@@ -127,7 +127,9 @@ impl Replies {
     /// Sends responses. A reply or answer of more than [`RESULT_MAX`] bytes becomes an error.
     pub fn send(&self, mut responses: Vec<ClientResponse>) {
         if !self.is_closed() {
-            responses.iter_mut().for_each(|response| response.restrict_to_size(RESULT_MAX));
+            for response in &mut responses {
+                response.restrict_to_size(RESULT_MAX);
+            }
             (self.take)(responses);
         }
     }

@@ -123,7 +123,9 @@ impl ClientResponse {
         if let Response::Watched(Page::Events { events, .. }) = &mut self.response {
             let failed =
                 events.iter_mut().filter(|event| marks::failure_in(&event.bytes).is_some());
-            failed.for_each(|event| event.bytes.clear());
+            for event in failed {
+                event.bytes.clear();
+            }
         }
     }
 
