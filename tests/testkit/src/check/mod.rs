@@ -194,10 +194,11 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
         let steps = source.shrink(|steps: &[Step]| {
             let script = Script::of(&self.generators, steps);
             let found = (0..rounds).find_map(|_| compare(&script, &self.invariants).err());
-            found
-                .filter(|finding| finding.kind() == kind)
-                .map(|finding| smallest = finding)
-                .is_some()
+            let Some(finding) = found.filter(|finding| finding.kind() == kind) else {
+                return false;
+            };
+            smallest = finding;
+            true
         });
         match smallest {
             Mismatch::Found(finding) => finding,
