@@ -79,7 +79,7 @@ fn prefer_causes(findings: &mut Vec<HealthFinding>) {
     });
     if has(Symptom::DiskStalled) || has(Symptom::DiskHung) {
         // A database waits for the same disk, and so would a new process.
-        for finding in &mut findings {
+        for finding in findings {
             finding.severity = finding.severity.min(Severity::Unready);
         }
     }
