@@ -64,8 +64,10 @@ impl ForkCheck {
 
     /// Whether the replica may apply this value to its next slot. If so, it must.
     pub fn admit_value(&mut self, value: &Value) -> bool {
-        let is_stopped = self.has_stopped(self.me);
-        let Some(applied) = self.applied.as_mut().filter(|_| !is_stopped) else { return false };
+        if self.has_stopped(self.me) {
+            return false;
+        }
+        let Some(applied) = &mut self.applied else { return false };
         // Only the replica knows whether this slot is the switch. Until it has said so, a tip after
         // the slot would look like one of another history.
         if !applied.has_begun() {

@@ -24,10 +24,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     let days = |span: Span| span.to_duration(SpanRelativeTo::days_are_24_hours());
     let parsed = SpanParser::new().parse_span(text).and_then(days).ok();
     let positive = parsed.and_then(|duration| Duration::try_from(duration).ok());
-    positive.filter(|_| !may_have_thousands(text)).ok_or_else(|| {
-        let end = text.floor_char_boundary(QUOTED_BYTES_MAX);
-        DurationError(format!("{}{}", &text[..end], if end < text.len() { "..." } else { "" }))
-    })
+    if let Some(duration) = positive
+        && !may_have_thousands(text)
+    {
+        return Ok(duration);
+    }
+    let end = text.floor_char_boundary(QUOTED_BYTES_MAX);
+    let ellipsis = if end < text.len() { "..." } else { "" };
+    Err(DurationError(format!("{}{ellipsis}", &text[..end])))
 }
 
 /// Whether a comma, as in `3,600s`, can be a decimal mark or a separator of thousands.

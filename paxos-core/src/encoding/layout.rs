@@ -50,17 +50,20 @@ impl TypeLayout {
         let mut pending = vec![(0, 0, place.to_owned())];
         while let Some((old_index, new_index, place)) = pending.pop() {
             let shapes = self.0.get(old_index).zip(new.0.get(new_index));
-            let Some((old, new)) = shapes.filter(|_| compared.insert((old_index, new_index)))
-            else {
+            let Some((old, new)) = shapes else { continue };
+            if !compared.insert((old_index, new_index)) {
                 continue;
-            };
+            }
             let place = if new.name.is_empty() { &place } else { &new.name };
             if let Some(change) = old.change(new, counts) {
                 return Some(format!("in `{place}`, {change}"));
             }
-            let parts = old.parts.iter().zip(&new.parts).filter(|_| old.kind == new.kind);
+            if old.kind != new.kind {
+                continue;
+            }
+            let parts = old.parts.iter().zip(&new.parts);
             for (position, (old_part, new_part)) in parts.enumerate() {
-                let name = new.names.get(position).filter(|_| !new.has_aliases());
+                let name = if new.has_aliases() { None } else { new.names.get(position) };
                 let place = name.map_or(place.clone(), |name| format!("{place}::{name}"));
                 pending.push((*old_part, *new_part, place));
             }
@@ -84,9 +87,10 @@ impl Shape {
                 Some("a number has changed to or from a byte or a float".to_owned())
             }
             (Enum, Enum) => self.moved(new, "variant"),
-            (Fields, Fields) => self
-                .moved(new, "field")
-                .or_else(|| self.resized(new).filter(|_| counts == FieldCounts::Fixed)),
+            (Fields, Fields) if counts == FieldCounts::Fixed => {
+                self.moved(new, "field").or_else(|| self.resized(new))
+            }
+            (Fields, Fields) => self.moved(new, "field"),
             _ => None,
         }
     }

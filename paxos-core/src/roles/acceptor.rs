@@ -228,7 +228,9 @@ impl Acceptor {
                 self.lease.adapt_to(now, length);
                 let granted = self.lease.grant(now, ballot, length);
                 let RoundId(round) = RoundId(round).answer();
-                self.blocked = self.blocked.filter(|_| !granted);
+                if granted {
+                    self.blocked = None;
+                }
                 let ballot = self.life.mark(ballot);
                 AcceptorReply::Now(Unsynced::Confirmed { to: from, ballot, round, granted })
             }

@@ -206,7 +206,9 @@ impl SnapshotSync {
         } else if !self.exports_on_demand {
             self.declined.remove(&peer);
         }
-        if let Some(declined) = self.declined.get(&peer).filter(|_| self.partial.is_some()) {
+        if let Some(declined) = self.declined.get(&peer)
+            && self.partial.is_some()
+        {
             let patience =
                 if self.exports_on_demand { SENDER_PATIENCE } else { SENDER_PATIENCE_IN_MEMORY };
             if now < declined.after(patience) {
@@ -286,8 +288,11 @@ impl SnapshotSync {
         let asked = files.clone().find(|stored| stored.end == end).map(|stored| (stored, offset));
         // Two nodes export different slots, so the peer should look for the one that it began with.
         let may_begin_again = offset == 0 || !self.exports_on_demand;
-        let other =
-            files.max_by_key(|file| file.end).filter(|_| may_begin_again).map(|newest| (newest, 0));
+        let other = if may_begin_again {
+            files.max_by_key(|file| file.end).map(|newest| (newest, 0))
+        } else {
+            None
+        };
         let Some((snapshot, offset)) = asked.or(other) else {
             let snapshot = Manifest::unexported(newest.end);
             if offset == 0 {

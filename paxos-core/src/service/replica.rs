@@ -364,7 +364,9 @@ impl<S: StateMachine> Replica<S> {
             ExtendedEntry::Migrated(migrated) => self.run_migrated(slot, batch, &migrated),
             ExtendedEntry::Announce(Announcement { date, types }) => {
                 self.framework = self.framework.max(FrameworkVersion::V2);
-                if let Some(types) = types.filter(|_| !self.extension.offsets.is_late(batch)) {
+                if let Some(types) = types
+                    && !self.extension.offsets.is_late(batch)
+                {
                     self.adopt_types(types);
                 }
                 let mut events = Vec::new();

@@ -68,7 +68,10 @@ impl LeaseTuner {
         quorum: Option<LinkMeasurement>,
     ) -> Option<LeaseChange> {
         let previous = self.trend.take();
-        let link = quorum.filter(|_| !setting.is_fixed && !self.initial.is_zero())?;
+        if setting.is_fixed || self.initial.is_zero() {
+            return None;
+        }
+        let link = quorum?;
         // On a near link, long round trips come from a busy processor.
         let round_trip = if link.is_far() { link.round_trip } else { Duration::ZERO };
         let length = Self::length_for(round_trip).max(self.initial);

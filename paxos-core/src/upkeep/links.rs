@@ -81,7 +81,7 @@ impl Upkeep {
         let Some(replica) = self.status.replica else { return };
         let may_propose = self.proposes_under(readings).is_some()
             && self.upgrader.required() >= FrameworkVersion::V2;
-        let quorum = quorum.filter(|_| may_propose);
+        let quorum = if may_propose { quorum } else { None };
         if let Some(change) = self.tuner.propose(readings.now, replica.lease, quorum) {
             let proposal = Duty::Setting.propose(ExtendedEntry::Lease(change).encode());
             out.push(UpkeepEffect::Local(proposal));

@@ -405,7 +405,7 @@ impl Upkeep {
 
     /// The ballot of this node, if it leads and its log has room.
     fn proposes_under(&self, readings: Readings) -> Option<Ballot> {
-        self.leads_under().filter(|_| !readings.is_log_full)
+        if readings.is_log_full { None } else { self.leads_under() }
     }
 
     /// The first slot that is not applied.

@@ -151,8 +151,8 @@ impl Upgrader {
 
     /// The lowest offer of the round; `None` if an answer is missing or the members have changed.
     fn common_offer(&self, known: &MembershipStatus) -> Option<FrameworkVersion> {
-        let lowest = self.offers.values().copied().min().flatten();
-        lowest.filter(|_| self.offers.keys().eq(&needed(known)))
+        let lowest = self.offers.values().copied().min().flatten()?;
+        self.offers.keys().eq(&needed(known)).then_some(lowest)
     }
 }
 

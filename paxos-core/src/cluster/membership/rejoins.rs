@@ -65,8 +65,11 @@ impl Configurations {
         rejoins.retain(|node, _| present.members.contains_key(node));
         if let Some(node) = Reconfigure::rejoining_node(&change.by) {
             let is_valid = change.membership == *present && present.members.contains_key(&node);
+            if !is_valid {
+                return Err(ChangeError::Rejoin);
+            }
             let former = self.newest_life(node);
-            let new = former.next().filter(|_| is_valid).ok_or(ChangeError::Rejoin)?;
+            let new = former.next().ok_or(ChangeError::Rejoin)?;
             rejoins.insert(node, LastRejoin { from, former, new });
         }
         Ok(rejoins)

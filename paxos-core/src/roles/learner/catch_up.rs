@@ -75,8 +75,10 @@ impl Learner {
         let mut bytes = 0;
         let mut chosen = Vec::new();
         let snapshot =
-            self.snapshot_ends.get(&self.me).copied().filter(|_| first < self.chosen_from);
-        if let Some(snapshot) = snapshot.filter(|_| self.has_log_on_disk) {
+            if first < self.chosen_from { self.snapshot_ends.get(&self.me).copied() } else { None };
+        if let Some(snapshot) = snapshot
+            && self.has_log_on_disk
+        {
             let fetch = LogFetch {
                 peer: to,
                 first,

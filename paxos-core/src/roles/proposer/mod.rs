@@ -443,7 +443,9 @@ impl Proposer {
 
     /// If the proposal is an announcement, commands are refused until another one has a slot.
     fn refuse(&mut self, waiting: &WaitingProposal, refusal: Refusal, out: &mut Vec<Effect>) {
-        if let Some(leadership) = self.leadership.as_mut().filter(|_| waiting.is_announcement()) {
+        if let Some(leadership) = &mut self.leadership
+            && waiting.is_announcement()
+        {
             leadership.has_date = false;
         }
         out.push(Effect::Refuse { ticket: waiting.ticket, refusal });
@@ -642,7 +644,9 @@ impl Role for Proposer {
                 let initial = self.configurations.at(self.next).lease;
                 self.lease = (*length != initial).then_some(*length);
                 // Without leases, nothing reports a stopped clock.
-                if let Some(leadership) = self.leadership.as_mut().filter(|_| length.is_zero()) {
+                if let Some(leadership) = &mut self.leadership
+                    && length.is_zero()
+                {
                     leadership.rounds.drop_lease(now);
                 }
             }

@@ -71,7 +71,10 @@ impl Proposer {
     fn confirm_reads(&mut self, now: Time, out: &mut Vec<Effect>) {
         let ready =
             self.reads.front().is_some_and(|read| read.next <= self.next) && self.may_read();
-        let Some(leadership) = self.leadership.as_mut().filter(|_| ready) else { return };
+        if !ready {
+            return;
+        }
+        let Some(leadership) = &mut self.leadership else { return };
         let due = match (leadership.rounds.reads_sent(), self.timers.read_spacing) {
             (None, _) => now,
             (Some(sent), Some(spacing)) => sent.after(spacing),

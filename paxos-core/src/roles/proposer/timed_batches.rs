@@ -53,11 +53,10 @@ impl Proposer {
     /// Requests a batch without commands if one is due. Returns whether it did.
     pub(super) fn schedule_timed_batch(&mut self, now: Time) -> bool {
         let due = self.leadership.as_ref().and_then(|leadership| self.timed_batch_at(leadership));
-        let Some(leadership) =
-            self.leadership.as_mut().filter(|_| due.is_some_and(|due| due <= now))
-        else {
+        if due.is_none_or(|due| now < due) {
             return false;
-        };
+        }
+        let Some(leadership) = &mut self.leadership else { return false };
         leadership.empty_wanted = true;
         let mut interval = self.options.empty_batch_interval;
         if self.has_early_batches {

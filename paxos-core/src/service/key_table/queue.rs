@@ -118,7 +118,10 @@ impl ReplyQueue {
 
     /// The reply at this offset of a block. `previous` is the time of the reply before it.
     fn read(&self, block: usize, offset: usize, previous: Time) -> Option<QueuedReply<'_>> {
-        let bytes = self.blocks.get(block)?.0.get(offset..).filter(|_| offset < BLOCK_BYTES)?;
+        if offset >= BLOCK_BYTES {
+            return None;
+        }
+        let bytes = self.blocks.get(block)?.0.get(offset..)?;
         let ((delay, stored), rest) = postcard::take_from_bytes::<(u64, _)>(bytes).ok()?;
         let at = Time(previous.0.checked_add(delay)?);
         let size = (bytes.len() - rest.len()) as u64;
