@@ -326,9 +326,11 @@ impl Client {
     /// With an adaptive timeout, the time of a call restarts whenever the oldest call in its
     /// window gets an answer: until then, it has waited for the link.
     pub(super) fn postponed(&self, window: Option<&Window>, deadline: Instant) -> Instant {
-        match window.filter(|_| self.timeout_round_trips > 0) {
-            Some(window) => deadline.max(window.advanced() + self.inner.timeout),
-            None => deadline,
+        match window {
+            Some(window) if self.timeout_round_trips > 0 => {
+                deadline.max(window.advanced() + self.inner.timeout)
+            }
+            _ => deadline,
         }
     }
 

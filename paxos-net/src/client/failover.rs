@@ -88,7 +88,7 @@ impl Failover {
             old_leader,
             new_leader: ballot.node.0,
             cause: loss.map(|loss| loss.change.why.clone()),
-            duration_ms: outage.or_else(|| phase(record)).filter(|_| old_leader.is_some()),
+            duration_ms: if old_leader.is_some() { outage.or_else(|| phase(record)) } else { None },
             text: String::new(),
         }
     }

@@ -236,7 +236,7 @@ impl Nodes {
     fn choose(self: &Arc<Self>, demand: &Demand, early_open: Option<Duration>) -> Choice {
         let nodes = self.rotated();
         let mut pool = self.pool.lock();
-        let early_open = early_open.filter(|_| pool.is_new());
+        let early_open = if pool.is_new() { early_open } else { None };
         pool.choose(nodes, demand, |node| self.start_dial(node, early_open))
     }
 

@@ -146,7 +146,7 @@ async fn status_at<C: ReplicatedSetting>(
         return Err(ClientError::Configuration(text));
     }
     let is_current = details.network.as_ref().is_none_or(|network| network.lease_next >= next);
-    Ok(C::status(&membership, details).filter(|_| is_current))
+    Ok(if is_current { C::status(&membership, details) } else { None })
 }
 
 fn unsupported<C: ReplicatedSetting>(change: C, cluster: FrameworkVersion) -> ClientError {

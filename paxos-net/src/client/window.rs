@@ -73,7 +73,7 @@ impl Windows {
     /// The window in which a call counts.
     pub(super) fn of(&self, call: &Call) -> Option<&Window> {
         // A watch waits for events, and must not delay other requests meanwhile.
-        self.of_size(call.payload_size()).filter(|_| !matches!(call, Call::Watch { .. }))
+        if matches!(call, Call::Watch { .. }) { None } else { self.of_size(call.payload_size()) }
     }
 
     /// The window for a command or query of this size.

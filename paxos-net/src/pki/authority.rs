@@ -269,8 +269,10 @@ impl Authority {
             blocks.push(Pem::new("CERTIFICATE", signer.certificate.to_vec()));
         }
         // The list of every authority contains all serial numbers, since they are unique.
-        for signer in self.signers.iter().filter(|_| !self.revoked.is_empty()) {
-            blocks.push(Pem::new("X509 CRL", signer.revocation_list(&self.revoked)?.to_vec()));
+        if !self.revoked.is_empty() {
+            for signer in &self.signers {
+                blocks.push(Pem::new("X509 CRL", signer.revocation_list(&self.revoked)?.to_vec()));
+            }
         }
         Ok(pem::encode_many_config(&blocks, EncodeConfig::new().set_line_ending(LineEnding::LF)))
     }

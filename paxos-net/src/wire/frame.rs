@@ -224,12 +224,13 @@ impl FrameReader {
             if self.incomplete.as_mut().is_some_and(|frame| !frame.update(received)) {
                 return Err(Ended::Overloaded);
             }
-            match self.incomplete.as_ref().filter(|_| received > 0) {
-                None => self.read_more().await?,
-                Some(frame) => {
-                    let end = *deadline.get_or_insert_with(|| Instant::now() + frame.timeout);
-                    timeout_at(end, self.read_more()).await.map_err(|_| Ended::Stalled)??;
-                }
+            if received > 0
+                && let Some(frame) = &self.incomplete
+            {
+                let end = *deadline.get_or_insert_with(|| Instant::now() + frame.timeout);
+                timeout_at(end, self.read_more()).await.map_err(|_| Ended::Stalled)??;
+            } else {
+                self.read_more().await?;
             }
         }
     }

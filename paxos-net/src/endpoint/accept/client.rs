@@ -247,5 +247,6 @@ fn id_of_unknown_call(codec: Codec, frame: &[u8]) -> Option<u64> {
     // serde reports an unknown variant as a custom error.
     let is_well_formed = codec == Codec::Json
         || postcard::from_bytes::<ClientRequest>(frame) == Err(postcard::Error::SerdeDeCustom);
-    codec.decode_start::<Head>(frame).filter(|_| is_well_formed).map(|head| head.id)
+    let head = codec.decode_start::<Head>(frame)?;
+    is_well_formed.then_some(head.id)
 }

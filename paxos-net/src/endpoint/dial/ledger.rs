@@ -91,7 +91,9 @@ impl Ledger {
 
     pub(super) fn on_queued(&mut self, bytes: usize, key: Option<CopyKey>) {
         self.queued += bytes as u64;
-        if let Some(key) = key.filter(|_| self.keys.len() < ENTRIES_MAX) {
+        if let Some(key) = key
+            && self.keys.len() < ENTRIES_MAX
+        {
             self.keys.insert(key);
             self.under_way.push_back((self.queued, key));
         }
