@@ -194,10 +194,10 @@ impl<'a, S: StateMachine> ServiceCheck<'a, S> {
         let steps = source.shrink(|steps: &[Step]| {
             let script = Script::of(&self.generators, steps);
             let found = (0..rounds).find_map(|_| compare(&script, &self.invariants).err());
-            let Some(finding) = found.filter(|finding| finding.kind() == kind) else {
+            let Some(mismatch) = found.filter(|mismatch| mismatch.kind() == kind) else {
                 return false;
             };
-            smallest = finding;
+            smallest = mismatch;
             true
         });
         match smallest {

@@ -183,6 +183,6 @@ fn events(events: &[Event], mode: Mode) -> Result<Part, Finding> {
     };
     let hash = values::hash(&events.iter().map(content).collect::<Vec<_>>())?;
     let shown = |event: &Event| json!({ event.topic.as_str(): format!("{:x}", event.bytes) });
-    let json = events.iter().filter(|_| mode.in_detail).map(shown).collect();
+    let json = if mode.in_detail { events.iter().map(shown).collect() } else { json!([]) };
     Ok(Part { name: "list of events", hash, snapshot: None, json })
 }
