@@ -327,7 +327,8 @@ impl SnapshotSync {
         &mut self,
         now: Time,
         from: NodeId,
-        (snapshot, offset): (Manifest, u64),
+        snapshot: Manifest,
+        offset: u64,
         bytes: bytes::Bytes,
         out: &mut Vec<Effect>,
     ) {
@@ -449,7 +450,7 @@ impl Role for SnapshotSync {
                     self.on_unexported(now, from, offset);
                 }
                 SnapshotMessage::Chunk { snapshot, offset, bytes } => {
-                    self.on_chunk(now, from, (snapshot, offset), bytes, out);
+                    self.on_chunk(now, from, snapshot, offset, bytes, out);
                 }
             },
             Input::Message(_, Message::Local(message)) => match message {

@@ -125,7 +125,9 @@ impl Learner {
         &mut self,
         now: Time,
         from: NodeId,
-        (first, chosen, end): (Slot, Vec<(Ballot, Value)>, Slot),
+        first: Slot,
+        chosen: Vec<(Ballot, Value)>,
+        end: Slot,
         out: &mut Vec<Effect>,
     ) {
         let before = self.next;

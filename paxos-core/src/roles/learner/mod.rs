@@ -385,7 +385,7 @@ impl Learner {
                 self.update_peer(from, end);
                 match snapshot {
                     Some(saved) => self.on_missing_slots(from, saved, out),
-                    None => self.on_fill(now, from, (first, chosen, end), out),
+                    None => self.on_fill(now, from, first, chosen, end, out),
                 }
             }
         }

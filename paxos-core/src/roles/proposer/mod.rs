@@ -363,8 +363,14 @@ impl Proposer {
         }
     }
 
-    fn on_nack(&mut self, now: Time, from: NodeId, nack: (Ballot, Ballot), out: &mut Vec<Effect>) {
-        let (ballot, promised) = nack;
+    fn on_nack(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        ballot: Ballot,
+        promised: Ballot,
+        out: &mut Vec<Effect>,
+    ) {
         if !promised.is_within_reach_of(self.round) {
             return;
         }
@@ -591,10 +597,10 @@ impl Role for Proposer {
             Input::Message(from, Message::Proposer(message)) => match message {
                 ProposerMessage::Promise(page) => self.on_promise(now, from, page, out),
                 ProposerMessage::Nack { ballot, promised } => {
-                    self.on_nack(now, from, (ballot, promised), out);
+                    self.on_nack(now, from, ballot, promised, out);
                 }
                 ProposerMessage::Confirmed { ballot, round, granted } => {
-                    self.on_confirmed(now, from, (ballot, round, granted), out);
+                    self.on_confirmed(now, from, ballot, round, granted, out);
                 }
             },
             Input::Message(_, Message::Local(message)) => match message {

@@ -122,7 +122,9 @@ impl Proposer {
         &mut self,
         now: Time,
         from: NodeId,
-        (ballot, round, granted): (Ballot, u64, bool),
+        ballot: Ballot,
+        round: u64,
+        granted: bool,
         out: &mut Vec<Effect>,
     ) {
         let Some(leadership) = &mut self.leadership else { return };
