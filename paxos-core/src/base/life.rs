@@ -9,8 +9,8 @@ use crate::base::ids::{Ballot, NodeId};
 /// Each life has this many incarnations. One start per second uses them up in 31 years.
 const INCARNATIONS: u64 = 1_000_000_000;
 
-/// The position of a life in the node of a marked ballot.
-const MARK_SHIFT: u32 = 32;
+/// The position of the life tag in the node of a ballot.
+const TAG_SHIFT: u32 = 32;
 
 /// How often a node has rejoined its cluster without its data. For the protocol, two lives are two
 /// members that share an id. `docs/internals/rejoin.md` in the repository has the argument.
@@ -32,9 +32,9 @@ impl Life {
         Life(u16::try_from(incarnation / INCARNATIONS).unwrap_or(u16::MAX))
     }
 
-    /// The life of the acceptor that has sent this [marked](Self::mark) ballot to its owner.
-    pub fn of_answer(marked: Ballot, owner: NodeId) -> Life {
-        Life(((marked.node.0 ^ owner.0) >> MARK_SHIFT) as u16)
+    /// The life of the acceptor that has sent this [tagged](Self::mark) ballot to its owner.
+    pub fn of_answer(tagged: Ballot, owner: NodeId) -> Life {
+        Life(((tagged.node.0 ^ owner.0) >> TAG_SHIFT) as u16)
     }
 
     /// The next life; `None` after 65,535 rejoins.
@@ -47,19 +47,19 @@ impl Life {
         u64::from(self.0) * INCARNATIONS
     }
 
-    /// The ballot as an acceptor of this life returns it in `Promise`, `Accepted` and `Confirmed`.
-    /// These messages are frozen. They go to the node of the ballot, so that field has room for the
-    /// life. The first life changes nothing.
+    /// Adds the life tag, with which an acceptor returns a ballot in `Promise`, `Accepted` and
+    /// `Confirmed`. These messages are frozen. They go to the node of the ballot, so that field has
+    /// room for the life. The first life changes nothing.
     #[must_use]
     pub fn mark(self, ballot: Ballot) -> Ballot {
-        Ballot { node: NodeId(ballot.node.0 ^ (u64::from(self.0) << MARK_SHIFT)), ..ballot }
+        Ballot { node: NodeId(ballot.node.0 ^ (u64::from(self.0) << TAG_SHIFT)), ..ballot }
     }
 
-    /// Undoes [`Self::mark`]. If another life has made the mark, the result is the ballot of
-    /// another node, which the receiver ignores.
+    /// Removes the life tag that [`Self::mark`] adds. If the tag is that of another life, the
+    /// result is the ballot of another node, which the receiver ignores.
     #[must_use]
-    pub fn unmark(self, marked: Ballot) -> Ballot {
-        self.mark(marked)
+    pub fn unmark(self, tagged: Ballot) -> Ballot {
+        self.mark(tagged)
     }
 }
 

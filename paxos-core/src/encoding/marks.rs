@@ -1,7 +1,7 @@
 //! Prefixes that give the bytes of a command, reply, event or state another meaning.
 //!
-//! The messages that carry these bytes are frozen. Each mark has 10 arbitrary bytes that are no
-//! valid varint, so an older program fails to decode marked bytes instead of misreading them.
+//! The messages that carry these bytes are frozen. Each prefix has 10 arbitrary bytes that are no
+//! valid varint, so an older program fails to decode prefixed bytes instead of misreading them.
 
 use std::fmt::Display;
 
@@ -51,12 +51,12 @@ pub fn is_denial(bytes: &[u8]) -> bool {
     failure_in(bytes) == Some(DENIED)
 }
 
-/// Marks the stored reply to a repeated idempotency key.
+/// Adds a prefix to the stored reply to a repeated idempotency key.
 pub fn replayed(reply: &[u8]) -> Bytes {
     [&REPLAYED, reply].concat().into()
 }
 
-/// The reply without its mark, if the bytes are [`replayed`].
+/// The reply without its prefix, if the bytes are [`replayed`].
 pub fn replayed_in(bytes: &Bytes) -> Option<Bytes> {
     bytes.starts_with(&REPLAYED).then(|| bytes.slice(REPLAYED.len()..))
 }

@@ -1,4 +1,4 @@
-//! The self-describing encoding: a mark, a table of [`WrappedNil`] in postcard, and MessagePack.
+//! The self-describing encoding: a prefix, a table of [`WrappedNil`] in postcard, and MessagePack.
 //!
 //! Values take their human-readable form. serde buffers the content of `tag`, `untagged` and
 //! `flatten`, and expects that form there.

@@ -68,7 +68,7 @@ pub enum ProposerMessage {
     /// The acceptor has promised no higher ballot. If the message is lost, the next `Confirm`
     /// causes another one.
     Confirmed {
-        /// The ballot of the leader, with the [mark](crate::Life::mark) of the acceptor.
+        /// The ballot of the leader, with the [life tag](crate::Life::mark) of the acceptor.
         ballot: Ballot,
         /// The number of the `Confirm` round.
         round: u64,
@@ -80,7 +80,7 @@ pub enum ProposerMessage {
 /// One page of a promise.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
-    /// The promised ballot, with the [mark](crate::Life::mark) of the acceptor.
+    /// The promised ballot, with the [life tag](crate::Life::mark) of the acceptor.
     pub ballot: Ballot,
     /// The first slot that this page reports.
     pub first: Slot,
@@ -110,7 +110,7 @@ pub enum LearnerMessage {
     /// Phase 2b: a vote. It goes only to the learner on the leader's node. If it is lost, the
     /// leader repeats its `Accept`.
     Accepted {
-        /// The ballot of the accepted proposal, with the [mark](crate::Life::mark) of the acceptor.
+        /// The accepted ballot, with the [life tag](crate::Life::mark) of the acceptor.
         ballot: Ballot,
         /// The slot of the value.
         slot: Slot,

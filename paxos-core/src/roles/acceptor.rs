@@ -64,7 +64,7 @@ impl Default for AcceptorOptions {
 /// Invariant: a promise or a vote leaves only inside a [`Persist`], so it is sent after its record
 /// is synced.
 ///
-/// Invariant: each promise, vote and confirmation has the [mark](Life::mark) of its life.
+/// Invariant: each promise, vote and confirmation has its [life tag](Life::mark).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acceptor {
     me: NodeId,
