@@ -422,7 +422,7 @@ impl Client {
         Ok(marks::replayed_in(&reply).unwrap_or(reply))
     }
 
-    /// The reply may be marked as replayed.
+    /// The reply may have the prefix of a replay.
     async fn run_once(&self, key: IdempotencyKey, command: Bytes) -> Result<Bytes, ClientError> {
         let _call = self.begin_call()?;
         let operation = Operation::RunOnce { key, command };
@@ -567,7 +567,7 @@ fn bind(network: &Network) -> std::io::Result<quinn::Endpoint> {
     let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let socket = network.sockets.open(both).or_else(|_| network.sockets.open(ipv4))?;
     let mut config = quinn::EndpointConfig::default();
-    // A client has no earlier connections, so any mark will do.
+    // A client has no earlier connections, so any suffix will do.
     seed_endpoint(&mut config, &network.entropy, 0);
     quinn::Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }

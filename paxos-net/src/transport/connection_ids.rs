@@ -10,20 +10,20 @@ use ring::hkdf;
 
 use crate::transport::network::Entropy;
 
-/// The length of an id, as in the generators of quinn. One half is random, the other is the mark.
+/// The length of an id, as in the generators of quinn. A random half precedes the suffix.
 const ID_BYTES: usize = 8;
 
 /// The length of the id with which a dial begins, as in quinn.
 const FIRST_ID_BYTES: usize = 20;
 
 /// Makes all choices of an endpoint follow from a seeded `entropy`, and does nothing otherwise. An
-/// endpoint recognises the connection ids of earlier ones with the same `mark`.
-pub(crate) fn seed_endpoint(config: &mut quinn::EndpointConfig, entropy: &Entropy, mark: u32) {
+/// endpoint recognises the connection ids of earlier ones with the same `suffix`.
+pub(crate) fn seed_endpoint(config: &mut quinn::EndpointConfig, entropy: &Entropy, suffix: u32) {
     let Some(seed) = entropy.quic_seed() else { return };
     config.rng_seed(Some(seed));
     let random = sequence_of(seed);
-    let mark = mark.to_le_bytes();
-    config.cid_generator(move || Box::new(SeededIds { random: random.clone(), mark }));
+    let suffix = suffix.to_le_bytes();
+    config.cid_generator(move || Box::new(SeededIds { random: random.clone(), suffix }));
 }
 
 /// Makes retry packets follow from a seeded `entropy`, and does nothing otherwise. They are not
@@ -52,18 +52,18 @@ fn sequence_of(seed: [u8; 32]) -> Random {
 /// repeat the id of an old connection, and then not reset that connection.
 struct SeededIds {
     random: Random,
-    mark: [u8; ID_BYTES / 2],
+    suffix: [u8; ID_BYTES / 2],
 }
 
 impl ConnectionIdGenerator for SeededIds {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = self.random.draw().to_le_bytes();
-        id[ID_BYTES / 2..].copy_from_slice(&self.mark);
+        id[ID_BYTES / 2..].copy_from_slice(&self.suffix);
         ConnectionId::new(&id)
     }
 
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
-        if id.ends_with(&self.mark) { Ok(()) } else { Err(InvalidCid) }
+        if id.ends_with(&self.suffix) { Ok(()) } else { Err(InvalidCid) }
     }
 
     fn cid_len(&self) -> usize {

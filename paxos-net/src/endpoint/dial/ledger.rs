@@ -77,7 +77,7 @@ pub(super) struct Ledger {
     in_grace: VecDeque<(Instant, CopyKey)>,
     keys: FxHashSet<CopyKey>,
     /// `queued` at the calls of [`Ledger::lag`], as far as these bytes have not arrived.
-    marks: VecDeque<(u64, Instant)>,
+    samples: VecDeque<(u64, Instant)>,
 }
 
 impl Ledger {
@@ -105,7 +105,7 @@ impl Ledger {
         while let Some((_, key)) = self.under_way.pop_front_if(|(end, _)| *end <= bytes) {
             self.in_grace.push_back((now + GRACE, key));
         }
-        while self.marks.pop_front_if(|(end, _)| *end <= bytes).is_some() {}
+        while self.samples.pop_front_if(|(end, _)| *end <= bytes).is_some() {}
     }
 
     /// Allows a copy of every message, because their answers may be lost.
@@ -117,11 +117,11 @@ impl Ledger {
 
     /// The age of the oldest byte that has not arrived. It is as exact as the calls are frequent.
     pub(super) fn lag(&mut self, now: Instant) -> Duration {
-        let marked = self.marks.back().map_or(self.arrived, |(end, _)| *end);
-        if self.queued > marked && self.marks.len() < ENTRIES_MAX {
-            self.marks.push_back((self.queued, now));
+        let sampled = self.samples.back().map_or(self.arrived, |(end, _)| *end);
+        if self.queued > sampled && self.samples.len() < ENTRIES_MAX {
+            self.samples.push_back((self.queued, now));
         }
-        self.marks.front().map_or(Duration::ZERO, |(_, at)| now.duration_since(*at))
+        self.samples.front().map_or(Duration::ZERO, |(_, at)| now.duration_since(*at))
     }
 }
 

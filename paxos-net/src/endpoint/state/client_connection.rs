@@ -90,7 +90,7 @@ impl ClientConnection {
         let replies = Replies::to(move |mut responses| {
             client.requests_done(responses.len());
             for response in &mut responses {
-                response.remove_replay_mark();
+                response.remove_replay_prefix();
             }
             responses.retain_mut(|response| {
                 !(response.is_large() && client.queue_large(response, frame_max))

@@ -160,7 +160,7 @@ impl Call {
         Call::Reconfigure { base: Slot(base.0 | REJOIN), membership: Box::new(membership) }
     }
 
-    /// Whether it comes from [`Client::rejoin`](crate::Client::rejoin). If so, removes that mark.
+    /// Whether it comes from [`Client::rejoin`](crate::Client::rejoin). If so, removes that flag.
     /// A rejoin cannot be forced.
     pub fn take_rejoin(&mut self) -> bool {
         match self {

@@ -28,11 +28,11 @@ impl ClientResponse {
         self.exceeding(COMMAND_MAX)
     }
 
-    /// The size of the reply, the answer or the events in bytes, without the mark of a replay.
+    /// The size of the reply, the answer or the events in bytes, without the prefix of a replay.
     pub(crate) fn result_size(&self) -> usize {
         match &self.response {
             Response::Done(Outcome::Replied(reply)) => {
-                marks::replayed_in(reply).map_or(reply.len(), |unmarked| unmarked.len())
+                marks::replayed_in(reply).map_or(reply.len(), |original| original.len())
             }
             Response::Watched(Page::Events { events, .. }) => {
                 events.iter().map(|event| event.topic.len() + event.bytes.len()).sum()
@@ -113,7 +113,7 @@ impl ClientResponse {
         {
             *rejection = Rejection::NotACommand;
         }
-        // That release ignores bytes after a reply, so it would take a mark for a float or a byte.
+        // That release ignores bytes after a reply, so it would read a prefix as a float or byte.
         if let Response::Done(Outcome::Replied(bytes)) | Response::Answer { answer: bytes, .. } =
             &mut self.response
             && marks::failure_in(bytes).is_some()
@@ -130,11 +130,11 @@ impl ClientResponse {
     }
 
     /// On the connection of a client, a repeated reply has the same bytes as the first one.
-    pub(crate) fn remove_replay_mark(&mut self) {
+    pub(crate) fn remove_replay_prefix(&mut self) {
         if let Response::Done(Outcome::Replied(reply)) = &mut self.response
-            && let Some(unmarked) = marks::replayed_in(reply)
+            && let Some(original) = marks::replayed_in(reply)
         {
-            *reply = unmarked;
+            *reply = original;
         }
     }
 }
