@@ -104,6 +104,15 @@ pub struct ObservedChange {
     pub ready_ms: Option<u64>,
 }
 
+/// A state that [`NodeStatus::state`] shows instead of the role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeState {
+    Leads,
+    Down,
+    CutOff,
+    Stopped,
+}
+
 impl ClusterStatus {
     /// Combines reports. Nodes without a report are shown as down.
     pub fn new(
@@ -117,7 +126,7 @@ impl ClusterStatus {
                 other => {
                     let error = other.and_then(|report| report.as_ref().err());
                     let why = error.map(ClientError::reason);
-                    NodeStatus { state: "down", why, ..NodeStatus::default() }
+                    NodeStatus { state: NodeState::Down.name(), why, ..NodeStatus::default() }
                 }
             };
             NodeStatus { node: node.0, addr: address.clone(), ..status }
@@ -138,7 +147,12 @@ impl ClusterStatus {
 impl NodeStatus {
     /// Whether it has answered, has not stopped at a fork, and is no former life.
     pub fn is_running(&self) -> bool {
-        self.up && self.state != "stopped"
+        self.up && self.parsed_state() != Some(NodeState::Stopped)
+    }
+
+    /// `None` if the state is only the role.
+    pub(super) fn parsed_state(&self) -> Option<NodeState> {
+        NodeState::ALL.into_iter().find(|state| state.name() == self.state)
     }
 
     fn of(report: &NodeReport, leader: Option<u64>) -> Self {
@@ -146,8 +160,8 @@ impl NodeStatus {
         let role = role(report);
         let reach = Unavailable::of(&report.status);
         let state = match leader {
-            _ if reach.reached < reach.needed => "cut off",
-            Some(leader) if leader == report.node.0 => "leads",
+            _ if reach.reached < reach.needed => NodeState::CutOff.name(),
+            Some(leader) if leader == report.node.0 => NodeState::Leads.name(),
             _ => role,
         };
         let before = |next: Slot| stores_state(report).then_some(next.0.saturating_sub(1));
@@ -189,6 +203,19 @@ impl ObservedChange {
             Some(ElectionPhase::Elect(took)) => ObservedChange { elect_ms: millis(took), ..line },
             Some(ElectionPhase::Ready(took)) => ObservedChange { ready_ms: millis(took), ..line },
             None => line,
+        }
+    }
+}
+
+impl NodeState {
+    const ALL: [Self; 4] = [Self::Leads, Self::Down, Self::CutOff, Self::Stopped];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Leads => "leads",
+            Self::Down => "down",
+            Self::CutOff => "cut off",
+            Self::Stopped => "stopped",
         }
     }
 }

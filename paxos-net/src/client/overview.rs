@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use paxos_core::{ElectionPolicy, NodeId};
+use paxos_core::{DetectorChoice, ElectionPolicy, NodeId};
 use serde::Serialize;
 
-use super::cluster_status::{ClusterStatus, NodeStatus, Observation};
+use super::cluster_status::{ClusterStatus, NodeState, NodeStatus, Observation};
 use super::failover::Failover;
 use crate::wire::extension::{CommandRate, NetworkDetails, NodeDetails};
 use crate::wire::finding::HealthFinding;
@@ -71,17 +71,23 @@ impl Overview {
 /// The level from which the detector of a node suspects a peer, in thousandths.
 fn suspected_from(network: &NetworkDetails) -> u64 {
     let is_phi = match network.settings.get("detector").filter(|name| !name.is_empty()) {
-        Some(name) => name == "\"phi\"",
+        Some(name) => parse_detector(name) == Some(DetectorChoice::Phi),
         None => network.election.policy == ElectionPolicy::Phi,
     };
     if is_phi { network.election.phi.threshold_milli.into() } else { 1000 }
+}
+
+/// Parses a name in quotes, which is the same in TOML and JSON. `None` if this release lacks it.
+fn parse_detector(quoted: &str) -> Option<DetectorChoice> {
+    serde_json::from_str(quoted).ok()
 }
 
 fn headline(status: &ClusterStatus, rate: Option<CommandRate>) -> String {
     let up = status.nodes.iter().filter(|node| node.is_running()).count();
     let health = format!("{up} of {} up", status.nodes.len());
     // A leader without a quorum is about to resign, and completes no command.
-    let Some(leader) = status.nodes.iter().find(|node| node.state == "leads") else {
+    let leader = status.nodes.iter().find(|node| node.parsed_state() == Some(NodeState::Leads));
+    let Some(leader) = leader else {
         return format!("{health}, no leader");
     };
     let mut text = format!("{health}, node {} leads", leader.node);
@@ -134,5 +140,20 @@ mod tests {
         let suspects = |policy| overview(["voter", "leads", "voter"], policy).suspects[&1].clone();
         assert_eq!(suspects(ElectionPolicy::Fixed), [8, 9]);
         assert_eq!(suspects(ElectionPolicy::Phi), [9]);
+    }
+
+    #[test]
+    fn the_detector_in_the_settings_overrides_the_policy() {
+        let level = |policy, detector: &str| {
+            let mut network = NetworkDetails::default();
+            network.election.policy = policy;
+            network.election.phi.threshold_milli = 5000;
+            network.settings.insert("detector".to_owned(), detector.to_owned());
+            suspected_from(&network)
+        };
+        assert_eq!(level(ElectionPolicy::Fixed, "\"phi\""), 5000);
+        assert_eq!(level(ElectionPolicy::Phi, ""), 5000);
+        assert_eq!(level(ElectionPolicy::Phi, "\"chen\""), 1000);
+        assert_eq!(level(ElectionPolicy::Phi, "\"unknown\""), 1000);
     }
 }

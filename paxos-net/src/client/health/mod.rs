@@ -12,7 +12,7 @@ use paxos_core::membership::Shortfall;
 use paxos_core::roles::election::peers::MAX_LAG;
 use paxos_core::{Membership, NodeId, RoleKind};
 
-use super::cluster_status::ClusterStatus;
+use super::cluster_status::{ClusterStatus, NodeState};
 use super::error::ClientError;
 use crate::transport::dial::DialError;
 use crate::wire::extension::NodeDetails;
@@ -183,7 +183,7 @@ impl ClusterHealth {
                 self.findings.iter().filter(|finding| finding.node == Some(NodeId(line.node)))
             {
                 match finding.symptom {
-                    Symptom::Forked | Symptom::FormerLife => line.state = "stopped",
+                    Symptom::Forked | Symptom::FormerLife => line.state = NodeState::Stopped.name(),
                     Symptom::Refused if !line.up => line.why = Some(finding.text.clone()),
                     _ => {}
                 }
