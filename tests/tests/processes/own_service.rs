@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 const JOB_QUEUE: &str = "job-queue";
 
-const ADD: &str = r#"{"Add":{"mail":"ada"}}"#;
+const STORE: &str = r#"{"Store":{"mail":"ada"}}"#;
 const DIVIDE_BY_ZERO: &str = r#"{"Share":{"workers":0}}"#;
 
 #[track_caller]
@@ -37,9 +37,9 @@ fn await_alarm(cluster: &mut Cluster, node: u64, text: &str) {
 #[test]
 fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
-    assert_eq!(run(&cluster, ADD), 1);
+    assert_eq!(run(&cluster, STORE), 1);
     cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
-    assert_eq!(run(&cluster, ADD), 2);
+    assert_eq!(run(&cluster, STORE), 2);
     let client = cluster.spawn(&["run", DIVIDE_BY_ZERO, "--timeout", "60s"]);
     // The last node may lose its quorum before it learns that the command is chosen.
     let stopped = until("a majority has stopped", || {
@@ -77,7 +77,7 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     again.into_iter().nth(first).unwrap().wait().assert_error(70, &[DIVIDE_BY_ZERO]);
 
     let _nodes = ["1", "2", "3"].map(|node| serve_corrected(&cluster, node));
-    assert_eq!(run(&cluster, ADD), 3);
+    assert_eq!(run(&cluster, STORE), 3);
     assert_eq!(run(&cluster, DIVIDE_BY_ZERO), 2, "the first division has run once");
     until("all is well", || cluster.run(&["status", "--check"]).ok());
 }
@@ -85,7 +85,7 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
 #[test]
 fn a_panic_on_the_snapshot_thread_stops_the_node_and_ends_snapshot_now() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
-    run(&cluster, r#"{"Add":null}"#);
+    run(&cluster, r#"{"Store":null}"#);
     let admin = cluster.folder().join("admin");
     let line = ["snapshot", "now", "--node", "3", "--identity", path_text(&admin)];
     until("the node stops", || {
@@ -94,13 +94,13 @@ fn a_panic_on_the_snapshot_thread_stops_the_node_and_ends_snapshot_now() {
         cluster.node(3).has_exited().then_some(())
     });
     cluster.take(3).wait().assert_error(70, &["a job is null", "snapshot store"]);
-    assert_eq!(run(&cluster, ADD), 2);
+    assert_eq!(run(&cluster, STORE), 2);
 }
 
 #[test]
 fn backup_shows_the_alarm_of_a_state_without_a_snapshot() {
     let cluster = Cluster::started_app(JOB_QUEUE);
-    run(&cluster, r#"{"Add":false}"#);
+    run(&cluster, r#"{"Store":false}"#);
     let admin = cluster.folder().join("admin");
     let backup = cluster.folder().join("backup");
     let line = ["backup", path_text(&backup), "--identity", path_text(&admin), "--timeout", "1s"];
@@ -119,7 +119,7 @@ fn backup_shows_the_alarm_of_a_state_without_a_snapshot() {
 #[test]
 fn verify_backup_restore_and_serve_refuse_a_state_with_an_unknown_field() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
-    run(&cluster, ADD);
+    run(&cluster, STORE);
     cluster.kill(3);
     let newer = serve_corrected(&cluster, "3");
     let backup = cluster.folder().join("backup");
@@ -152,7 +152,7 @@ fn verify_backup_restore_and_serve_refuse_a_state_with_an_unknown_field() {
 #[test]
 fn status_and_doctor_report_replicas_that_differ() {
     let mut cluster = Cluster::started_app(JOB_QUEUE);
-    run(&cluster, r#""Now""#);
+    run(&cluster, r#""ReturnSystemTime""#);
     await_alarm(&mut cluster, 1, "the replies of node 1 and node 2 differ within slots");
 }
 
@@ -164,5 +164,5 @@ fn status_and_doctor_report_a_blocked_leader_and_commands_continue() {
     run(&cluster, &block.to_string());
     await_alarm(&mut cluster, leader, "a call into the service does not return");
     until("another node leads", || (cluster.leader() != leader).then_some(()));
-    assert_eq!(run(&cluster, ADD), 1);
+    assert_eq!(run(&cluster, STORE), 1);
 }

@@ -1,21 +1,26 @@
 //! A user's program for tests with real processes: a faulty job queue with the operator commands.
 //! With `--corrected`, it is the next program of that user.
 
-mod queue;
+#[allow(dead_code, reason = "the tests of paxos-actors use the rest")]
+#[path = "../../../../paxos-actors/tests/nodes/own_service/fixtures/jobs.rs"]
+mod jobs;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use paxos_actors::Preset;
 use paxos_actors::http::Routes;
+use paxos_actors::{Context, Encoding, Preset, RestoreError, StateMachine};
 use paxos_app::commands::ClusterCommand;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
 use paxos_app::{app, logging};
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-use crate::queue::{Command, CorrectedQueue, Queue};
+use crate::jobs::Jobs;
+
+type Command = jobs::Command<Value>;
 
 /// A job queue with the mistakes of a new user
 #[derive(Parser)]
@@ -45,6 +50,65 @@ enum Action {
     },
     #[command(flatten)]
     Cluster(Box<ClusterCommand>),
+}
+
+/// The first program.
+#[derive(Default, Serialize, Deserialize)]
+struct Queue {
+    jobs: Jobs<Value>,
+}
+
+/// The next program. It survives a division by zero, and counts those in a new field.
+#[derive(Default, Serialize, Deserialize)]
+struct CorrectedQueue {
+    jobs: Jobs<Value>,
+    #[serde(default)]
+    refused: u64,
+}
+
+impl StateMachine for Queue {
+    const NAME: &'static str = "job-queue";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+    type Command = Command;
+    type Reply = u64;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, context: &mut Context<'_>, command: Command) -> u64 {
+        self.jobs.apply(context, command).number()
+    }
+
+    fn query(&self, (): ()) {}
+
+    /// Checks two rules that `apply` does not enforce. The snapshot thread calls this.
+    fn restore(snapshot: &[u8], _: u32) -> Result<Self, RestoreError> {
+        let queue: Self =
+            Encoding::decode(snapshot).map_err(|why| RestoreError(why.to_string()))?;
+        assert!(!queue.jobs.stored.contains(&Value::Null), "a job is null");
+        if queue.jobs.stored.contains(&Value::Bool(false)) {
+            return Err(RestoreError("a job is false".to_owned()));
+        }
+        Ok(queue)
+    }
+}
+
+impl StateMachine for CorrectedQueue {
+    const NAME: &'static str = Queue::NAME;
+    const ENCODING: Encoding = Queue::ENCODING;
+    type Command = Command;
+    type Reply = u64;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, context: &mut Context<'_>, command: Command) -> u64 {
+        if matches!(command, Command::Share { workers: 0 }) {
+            self.refused += 1;
+            return self.refused;
+        }
+        self.jobs.apply(context, command).number()
+    }
+
+    fn query(&self, (): ()) {}
 }
 
 fn main() -> ExitCode {
