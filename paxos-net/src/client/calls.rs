@@ -44,6 +44,9 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(250);
 /// Minimum time for one node before another one is tried, if the deadline allows it. At least six
 /// round trips.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// The leader may watch the members this long before it proposes a change, besides its round trips.
+/// It begins anew with each attempt.
+const GUARD_TIME: Duration = Duration::from_secs(2);
 /// The longest time that one node has for an attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 /// No retry begins with less time left than this, or than one round trip.
@@ -636,6 +639,7 @@ pub(super) fn attempt_time(call: &Call, left: Duration, round_trip: Duration) ->
         Call::Reconfigure { .. } | Call::Transfer { .. } if left / 2 > ATTEMPT_MAX => {
             return left / 2;
         }
+        Call::Reconfigure { .. } => (left / 2).max(GUARD_TIME + 8 * round_trip),
         _ if is_large(call) => left - left / 8,
         _ => left / 2,
     };

@@ -73,6 +73,27 @@ fn a_working_voter_of_two_is_not_replaced_by_one_that_has_yet_to_start() {
     }
 }
 
+/// The guard waits for the disk of the learner, and begins anew with each attempt of the client.
+#[test]
+fn a_distant_learner_that_the_quorum_needs_is_promoted_within_the_usual_timeout() {
+    in_virtual_time(async {
+        let round_trip = 300 * MS;
+        let mut setup = Setup::of_voters(3, MS).unwrap();
+        setup.learners = 1;
+        let mut cluster = Cluster::of(&setup, 1, Trace::new(Printed::Nothing)).unwrap();
+        cluster.checkers().allow_round_trips(SECOND, setup.election.heartbeat_interval);
+        cluster.set_links(LinkProfile { round_trip, ..LinkProfile::default() });
+        for node in [1, 2, 4] {
+            cluster.start(NodeId(node)).unwrap();
+        }
+        cluster.settle(round_trip).await.unwrap();
+        let admin = cluster.admin().unwrap();
+        let known = admin.members().await.unwrap();
+        let next = known.membership.with_role(NodeId(4), MemberRole::Voter).unwrap();
+        admin.reconfigure(known.from, next).await.unwrap();
+    });
+}
+
 /// Returns the answers of the leaders.
 fn sweep(seeds: Range<u64>) -> Vec<Result<(), String>> {
     seeds.flat_map(|seed| in_virtual_time(OperatedCluster::run(seed))).collect()

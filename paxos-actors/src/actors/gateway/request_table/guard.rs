@@ -179,7 +179,8 @@ impl RequestTable {
             Err(_) if rejoining.is_some() => probe.lag_max(evidence),
             Err(_) => Duration::MAX,
         };
-        (waited >= patience || pending.deadline <= now).then_some(verdict)
+        // The deadline ends the wait for a refusal. It must not let a change pass early.
+        (waited >= patience || (verdict.is_err() && pending.deadline <= now)).then_some(verdict)
     }
 
     fn change_of(&self, pending: &Pending) -> Option<Reconfigure> {
