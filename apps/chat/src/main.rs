@@ -28,8 +28,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   chat demo
-  chat say tea \"who wants some?\" --cluster D/cluster.toml
-  chat tail tea -f --cluster D/cluster.toml";
+  chat say tea \"who wants some?\" --cluster my-cluster/cluster.toml
+  chat tail tea -f --cluster my-cluster/cluster.toml";
 
 /// A replicated chat log: every reader receives each message once and in the same order
 #[derive(Subcommand)]
@@ -110,12 +110,12 @@ mod tests {
     #[test]
     fn documented_command_lines_parse() {
         for line in [
-            "chat init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D",
-            "chat serve --cluster D/cluster.toml --node 1",
-            "chat say tea hello --cluster D/cluster.toml --via 127.0.0.1:7403",
+            "chat init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster",
+            "chat serve --cluster my-cluster/cluster.toml --node 1",
+            "chat say tea hello --cluster my-cluster/cluster.toml --via 127.0.0.1:7403",
             "chat say tea -",
             "chat say tea -- --help",
-            "chat tail tea -f -n 5 --via 127.0.0.1:7403 --cluster D/cluster.toml",
+            "chat tail tea -f -n 5 --via 127.0.0.1:7403 --cluster my-cluster/cluster.toml",
             "chat tail tea --from start -o json",
             "chat tail tea -f --from 88211 --via 3",
             "chat history tea --before 88210 --limit 50 --read linearizable",
@@ -123,7 +123,7 @@ mod tests {
             "chat rooms --read lease -o json",
             "chat verify --all-nodes tea",
             "chat verify tea --via 127.0.0.1:7402",
-            "chat members add h4:7400 --role learner --identity D/admin",
+            "chat members add h4:7400 --role learner --identity my-cluster/admin",
             "chat demo",
         ] {
             let parsed = parse(line);

@@ -30,12 +30,12 @@ const EXAMPLES: &str = "\
 Examples:
   {app} dev
   {app} status --cluster dev/cluster.toml
-  {app} init --nodes h1:7400,h2:7400,h3:7400 --dir D";
+  {app} init --nodes h1:7400,h2:7400,h3:7400 --dir my-cluster";
 
 const DEV_EXAMPLES: &str = "\
 Examples:
   {app} dev
-  {app} dev --dir D --port 9001
+  {app} dev --dir my-cluster --port 9001
   {app} dev --port 0 -o json";
 
 const COMMAND_EXAMPLES: &str = r#"Examples:
@@ -50,8 +50,8 @@ const QUERY_EXAMPLES: &str = r#"Examples:
 
 const EXPORT_EXAMPLES: &str = "\
 Examples:
-  {app} export out.sqlite --cluster D/cluster.toml --identity D/admin
-  {app} export out.sqlite --from B
+  {app} export out.sqlite --cluster my-cluster/cluster.toml --identity my-cluster/admin
+  {app} export out.sqlite --from my-backup
   {app} export out.sqlite --from /var/backups/{app} --until 2027-01-05T14:30:00Z";
 
 const MAN_PAGES_EXAMPLES: &str = "\

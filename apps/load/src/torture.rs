@@ -38,7 +38,7 @@ const EXAMPLES: &str = "\
 Examples:
   {app} torture --clients 8 --ops 10000 --kill-leader-every 2s
   {app} torture --kill-leader-every 2s --policy phi-ranked
-  {app} torture --cluster D/cluster.toml --until-stdin-closes    (kills no nodes)";
+  {app} torture --cluster my-cluster/cluster.toml --until-stdin-closes    (kills no nodes)";
 
 /// Increment one counter while leaders are killed, and check that no increment is lost
 ///

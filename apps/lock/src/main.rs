@@ -35,8 +35,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   lock demo
-  lock init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D
-  lock run nightly --cluster D/cluster.toml -- ./backup.sh";
+  lock init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
+  lock run nightly --cluster my-cluster/cluster.toml -- ./backup.sh";
 
 /// Replicated locks with a fair queue and fencing tokens
 #[derive(Subcommand)]
@@ -136,7 +136,7 @@ mod tests {
     fn documented_command_lines_parse() {
         for line in [
             "lock run nightly -w 30s --ttl 10s --on-lost kill --grace 3s -- true",
-            "lock run nightly -n -E 1 --cluster D/cluster.toml -- sh -c exit",
+            "lock run nightly -n -E 1 --cluster my-cluster/cluster.toml -- sh -c exit",
             "lock run nightly -s -o ./report",
             "lock once nightly --every 24h --retry-killed -- ./backup.sh",
             "lock acquire nightly -w 0.5 -o json",

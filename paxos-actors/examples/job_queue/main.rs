@@ -2,8 +2,8 @@
 //! Run it with `cargo run --example job_queue --`:
 //!
 //! ```text
-//! job_queue init D 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
-//! job_queue serve D/cluster.toml 1 127.0.0.1:8080    # the same with nodes 2 and 3, on other ports
+//! job_queue init my-cluster 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! job_queue serve my-cluster/cluster.toml 1 127.0.0.1:8080    # also nodes 2 and 3, on other ports
 //! curl http://127.0.0.1:8080/jobs -d 'send the invoice'
 //! curl http://127.0.0.1:8080/jobs
 //! ```

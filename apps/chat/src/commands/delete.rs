@@ -14,7 +14,7 @@ const EXAMPLES: &str = "\
 Examples:
   chat delete tea
   chat delete tea -o json
-  chat delete tea --cluster D/cluster.toml";
+  chat delete tea --cluster my-cluster/cluster.toml";
 
 /// Delete a room with all its messages
 ///

@@ -17,19 +17,19 @@ use crate::commands::shared::{escaped, parse_room};
 
 pub const INVITE_EXAMPLES: &str = "\
 Examples:
-  chat invite plans bob --identity D/ada
+  chat invite plans bob --identity my-cluster/ada
   chat invite plans http    (all users of the page)
   chat invite plans client/bob -o json";
 
 pub const REMOVE_EXAMPLES: &str = "\
 Examples:
-  chat remove plans bob --identity D/ada
-  chat remove plans ada --identity D/admin
+  chat remove plans bob --identity my-cluster/ada
+  chat remove plans ada --identity my-cluster/admin
   chat remove plans http -o json";
 
 const WHO_EXAMPLES: &str = "\
 Examples:
-  chat who plans --identity D/ada
+  chat who plans --identity my-cluster/ada
   chat who plans -o json
   chat who plans --read stale --via 2";
 

@@ -19,7 +19,7 @@ const EXAMPLES: &str = "\
 Examples:
   chat rooms
   chat rooms -o json --via 127.0.0.1:7402
-  chat rooms --read linearizable --cluster D/cluster.toml";
+  chat rooms --read linearizable --cluster my-cluster/cluster.toml";
 
 /// Print all rooms, with their newest and oldest message and the time of the newest
 #[derive(Args, Debug)]

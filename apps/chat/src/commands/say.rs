@@ -38,7 +38,7 @@ const BYTES_MAX: usize = 128 << 10;
 const EXAMPLES: &str = "\
 Examples:
   chat say tea \"who wants some?\"
-  chat say tea hello --cluster D/cluster.toml --identity D/client
+  chat say tea hello --cluster my-cluster/cluster.toml --identity my-cluster/client
   tail -f app.log | chat say logs -    (send each line as a message)";
 
 /// Send a message to a room, under the name in your certificate

@@ -28,32 +28,32 @@ const AUTHORITY_FOLDER: &str = "ca";
 const SHOW_EXAMPLES: &str = "\
 Examples:
   {app} certs show
-  {app} certs show --cluster D/cluster.toml
+  {app} certs show --cluster my-cluster/cluster.toml
   {app} certs show -o json";
 
 const NEW_EXAMPLES: &str = "\
 Examples:
-  {app} certs new client alice --cluster D/cluster.toml
+  {app} certs new client alice --cluster my-cluster/cluster.toml
   {app} certs new admin bob --days 30
   {app} certs new node 3 --names counter.example.org";
 
 const RENEW_EXAMPLES: &str = "\
 Examples:
-  {app} certs renew --all --cluster D/cluster.toml
+  {app} certs renew --all --cluster my-cluster/cluster.toml
   {app} certs renew node-1 node-2 --names counter.example.org,192.0.2.7
   {app} certs renew admin --days 90";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
   {app} certs revoke 5c21a0e4e30c4f08a1d1c2b9f0e6d7a3
-  {app} certs revoke 5c21a0e4e30c4f08a1d1c2b9f0e6d7a3 --cluster D/cluster.toml
+  {app} certs revoke 5c21a0e4e30c4f08a1d1c2b9f0e6d7a3 --cluster my-cluster/cluster.toml
   {app} certs show";
 
 const REPLACE_CA_EXAMPLES: &str = "\
 Examples:
-  {app} certs replace-ca --cluster D/cluster.toml
-  {app} certs renew --all --cluster D/cluster.toml
-  {app} certs retire-ca --cluster D/cluster.toml";
+  {app} certs replace-ca --cluster my-cluster/cluster.toml
+  {app} certs renew --all --cluster my-cluster/cluster.toml
+  {app} certs retire-ca --cluster my-cluster/cluster.toml";
 
 /// The arguments of `certs`.
 #[derive(Args, Debug)]

@@ -28,32 +28,32 @@ use crate::subcommands::status::StatusCommand;
 
 const INIT_EXAMPLES: &str = "\
 Examples:
-  {app} init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D
+  {app} init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
   {app} init --nodes h1:7400,h2:7400,h3:7400
   {app} init --nodes h1:7400,h2:7400,h3:7400,h4:7400,h5:7400 --priorities 1=2,2=1 --phase2 2";
 
 const SERVE_EXAMPLES: &str = "\
 Examples:
-  {app} serve --cluster D/cluster.toml --node 1
-  {app} serve --cluster D/cluster.toml --node 1 --http 127.0.0.1:8401
+  {app} serve --cluster my-cluster/cluster.toml --node 1
+  {app} serve --cluster my-cluster/cluster.toml --node 1 --http 127.0.0.1:8401
   {app} serve --node 3 --bind 0.0.0.0:7400 --data-dir /var/lib/{app}/data";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
   {app} status
-  {app} status --check --cluster D/cluster.toml
+  {app} status --check --cluster my-cluster/cluster.toml
   {app} status --check --without 2 -o json";
 
 const DASH_EXAMPLES: &str = "\
 Examples:
   {app} dash
-  {app} dash --cluster D/cluster.toml
-  {app} dash --identity D/admin";
+  {app} dash --cluster my-cluster/cluster.toml
+  {app} dash --identity my-cluster/admin";
 
 const DOCTOR_EXAMPLES: &str = "\
 Examples:
   {app} doctor
-  {app} doctor --cluster D/cluster.toml
+  {app} doctor --cluster my-cluster/cluster.toml
   {app} doctor --node 3 --data-dir /var/lib/{app}/data -o json";
 
 const MEMBERS_EXAMPLES: &str = "\
@@ -65,25 +65,25 @@ Examples:
 const CERTS_EXAMPLES: &str = "\
 Examples:
   {app} certs show
-  {app} certs new client alice --cluster D/cluster.toml
+  {app} certs new client alice --cluster my-cluster/cluster.toml
   {app} certs renew --all";
 
 const LEADER_EXAMPLES: &str = "\
 Examples:
   {app} leader show
-  {app} leader transfer --identity D/admin --cluster D/cluster.toml
+  {app} leader transfer --identity my-cluster/admin --cluster my-cluster/cluster.toml
   {app} leader transfer 2 --identity admin";
 
 const LEASE_EXAMPLES: &str = "\
 Examples:
   {app} lease show
-  {app} lease set 500ms --identity D/admin --cluster D/cluster.toml
+  {app} lease set 500ms --identity my-cluster/admin --cluster my-cluster/cluster.toml
   {app} lease set auto --identity admin";
 
 const KEYS_EXAMPLES: &str = "\
 Examples:
   {app} keys show
-  {app} keys set --lifetime 24h --identity D/admin --cluster D/cluster.toml
+  {app} keys set --lifetime 24h --identity my-cluster/admin --cluster my-cluster/cluster.toml
   {app} keys set --size 1GiB --identity admin";
 
 const SNAPSHOT_EXAMPLES: &str = "\
@@ -95,24 +95,24 @@ Examples:
 const BACKUP_EXAMPLES: &str = "\
 Examples:
   {app} backup --follow /var/backups/{app} --identity admin
-  {app} backup B --cluster D/cluster.toml --identity D/admin
+  {app} backup my-backup --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} backup - --identity admin | gzip > backup.tar.gz";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
-  {app} restore B --nodes h1:7400,h2:7400,h3:7400 --dir new
+  {app} restore my-backup --nodes h1:7400,h2:7400,h3:7400 --dir new
   {app} restore /var/backups/{app} --until 2027-01-05T14:30:00Z --nodes 127.0.0.1:7501
   {app} restore - --nodes h1:7400 --dir alone < backup.tar";
 
 const LOG_EXAMPLES: &str = "\
 Examples:
-  {app} log verify --node 1 --cluster D/cluster.toml
+  {app} log verify --node 1 --cluster my-cluster/cluster.toml
   {app} log dump --node 1 --from 1000
   {app} log dump --node 2 -o json";
 
 const MIGRATE_EXAMPLES: &str = "\
 Examples:
-  {app} migrate --cluster D/cluster.toml --node 1
+  {app} migrate --cluster my-cluster/cluster.toml --node 1
   {app} migrate --node 2 --identity /var/lib/{app}/node-2
   {app} migrate --node 3 -o json";
 
@@ -244,7 +244,7 @@ impl ClusterCommand {
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum ExtendedCommand {
-    /// Convert the data directory of a stopped node of release 24bdc03
+    /// Convert the data directory of a stopped node of the first release
     ///
     /// Stop all nodes, run this for each of them, and start them with this program. The old files
     /// are kept. If the command is interrupted or the disk is full, run it again. Data of later

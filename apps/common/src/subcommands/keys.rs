@@ -15,13 +15,13 @@ use crate::cli::timeline::grouped;
 const SHOW_EXAMPLES: &str = "\
 Examples:
   {app} keys show
-  {app} keys show --cluster D/cluster.toml
+  {app} keys show --cluster my-cluster/cluster.toml
   {app} keys show -o json";
 
 const SET_EXAMPLES: &str = "\
 Examples:
   {app} keys set --lifetime 24h --identity admin
-  {app} keys set --size 1GiB --cluster D/cluster.toml --identity D/admin
+  {app} keys set --size 1GiB --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} keys set --lifetime 10m --size 64MiB --identity admin -o json";
 
 /// The arguments of `keys`.

@@ -25,19 +25,19 @@ const DETAILS_GRACE: Duration = Duration::from_millis(500);
 const SHOW_EXAMPLES: &str = "\
 Examples:
   {app} leader show
-  {app} leader show --cluster D/cluster.toml
+  {app} leader show --cluster my-cluster/cluster.toml
   {app} leader show -o json";
 
 const HISTORY_EXAMPLES: &str = "\
 Examples:
   {app} leader history
-  {app} leader history --cluster D/cluster.toml
+  {app} leader history --cluster my-cluster/cluster.toml
   {app} leader history -o json";
 
 const TRANSFER_EXAMPLES: &str = "\
 Examples:
   {app} leader transfer --identity admin
-  {app} leader transfer 2 --cluster D/cluster.toml --identity D/admin
+  {app} leader transfer 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} leader transfer 2 --identity admin -o json";
 
 /// The arguments of `leader`.

@@ -15,13 +15,13 @@ use crate::cli::output::Output;
 const SHOW_EXAMPLES: &str = "\
 Examples:
   {app} lease show
-  {app} lease show --cluster D/cluster.toml
+  {app} lease show --cluster my-cluster/cluster.toml
   {app} lease show -o json";
 
 const SET_EXAMPLES: &str = "\
 Examples:
   {app} lease set 500ms --identity admin
-  {app} lease set none --cluster D/cluster.toml --identity D/admin
+  {app} lease set none --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} lease set auto --identity admin -o json";
 
 /// The arguments of `lease`.

@@ -19,13 +19,13 @@ pub use crate::compat::in_log::*;
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   {app} log verify --node 1
-  {app} log verify --node 2 --cluster D/cluster.toml
+  {app} log verify --node 2 --cluster my-cluster/cluster.toml
   {app} log verify --node 3 --identity /etc/node-3 -o json";
 
 const DUMP_EXAMPLES: &str = "\
 Examples:
   {app} log dump --node 1
-  {app} log dump --node 2 --cluster D/cluster.toml --from 1000
+  {app} log dump --node 2 --cluster my-cluster/cluster.toml --from 1000
   {app} log dump --node 3 -o json";
 
 type CommandDecoder = fn(&Value) -> Vec<LoggedCommand>;

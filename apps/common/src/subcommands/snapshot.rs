@@ -32,19 +32,19 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const NOW_EXAMPLES: &str = "\
 Examples:
   {app} snapshot now --identity admin
-  {app} snapshot now --node 2 --cluster D/cluster.toml --identity D/admin
+  {app} snapshot now --node 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} snapshot now --identity admin --timeout 1m";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
   {app} snapshot list --node 1
-  {app} snapshot list --node 2 --cluster D/cluster.toml
+  {app} snapshot list --node 2 --cluster my-cluster/cluster.toml
   {app} snapshot list --node 3 -o json";
 
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   {app} snapshot verify --node 1
-  {app} snapshot verify --node 2 --cluster D/cluster.toml
+  {app} snapshot verify --node 2 --cluster my-cluster/cluster.toml
   {app} snapshot verify --node 3 --identity /etc/node-3 -o json";
 
 /// The arguments of `snapshot`.

@@ -14,7 +14,7 @@ use crate::commands::named::{DEFAULT, NamedCounter, parse_name};
 const EXAMPLES: &str = "\
 Examples:
   counter get
-  counter get hits --cluster D/cluster.toml
+  counter get hits --cluster my-cluster/cluster.toml
   counter get hits --read stale -o json --via 127.0.0.1:7402";
 
 /// Print the value of a counter

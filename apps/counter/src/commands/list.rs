@@ -16,7 +16,7 @@ const EXAMPLES: &str = "\
 Examples:
   counter list
   counter list --read lease -o json
-  counter list --cluster D/cluster.toml --via 127.0.0.1:7401";
+  counter list --cluster my-cluster/cluster.toml --via 127.0.0.1:7401";
 
 /// Print all counters and their values
 ///

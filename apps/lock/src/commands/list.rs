@@ -17,7 +17,7 @@ const EXAMPLES: &str = "\
 Examples:
   lock list
   lock list backups/ -o json
-  lock list --read lease --cluster D/cluster.toml";
+  lock list --read lease --cluster my-cluster/cluster.toml";
 
 /// List the locks that are currently held
 ///

@@ -12,7 +12,7 @@ use crate::commands::run::RunOptions;
 const EXAMPLES: &str = "\
 Examples:
   lock once backup --every 24h ./backup.sh
-  0 2 * * *  lock once backup --every 22h --cluster D/cluster.toml ./backup.sh   (in crontab)
+  0 2 * * *  lock once backup --every 22h --cluster my-cluster/cluster.toml ./backup.sh (in crontab)
   lock once report --every 1h --retry-killed -c 'make report'";
 
 /// Run a command at most once per period, on one of several hosts

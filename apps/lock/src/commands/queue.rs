@@ -15,7 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   lock queue nightly
   lock queue nightly -o json
-  lock queue nightly --cluster D/cluster.toml --via 127.0.0.1:7401";
+  lock queue nightly --cluster my-cluster/cluster.toml --via 127.0.0.1:7401";
 
 /// Show the sessions that wait for a lock, next in line first
 #[derive(Args, Debug)]

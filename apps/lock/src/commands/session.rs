@@ -22,8 +22,8 @@ Examples:
 pub const RELEASE_EXAMPLES: &str = "\
 Examples:
   lock release --session 7
-  lock release --session $session --cluster D/cluster.toml
-  lock release nightly --identity D/admin     (also if other clients hold it)";
+  lock release --session $session --cluster my-cluster/cluster.toml
+  lock release nightly --identity my-cluster/admin     (also if other clients hold it)";
 
 /// The lock or the session that `release` ends.
 #[derive(Args, Debug)]

@@ -28,43 +28,43 @@ pub use crate::compat::in_members::*;
 const LIST_EXAMPLES: &str = "\
 Examples:
   {app} members list
-  {app} members list --cluster D/cluster.toml
+  {app} members list --cluster my-cluster/cluster.toml
   {app} members list -o json";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
   {app} members add h4:7400 --identity admin
-  {app} members add 127.0.0.1:7404 --cluster D/cluster.toml --identity D/admin
+  {app} members add 127.0.0.1:7404 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members add h4:7400 --role voter --identity admin";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
   {app} members promote 4 --identity admin
-  {app} members promote 4 --cluster D/cluster.toml --identity D/admin
+  {app} members promote 4 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members promote 4 --identity admin --force";
 
 const DEMOTE_EXAMPLES: &str = "\
 Examples:
   {app} members demote 2 --identity admin
-  {app} members demote 2 --cluster D/cluster.toml --identity D/admin
+  {app} members demote 2 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members demote 2 --identity admin -o json";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   {app} members remove 3 --identity admin
-  {app} members remove 3 --cluster D/cluster.toml --identity D/admin
+  {app} members remove 3 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members remove 3 --identity admin --timeout 1m";
 
 const MOVE_EXAMPLES: &str = "\
 Examples:
   {app} members move 3 h9:7400 --identity admin
-  {app} members move 3 127.0.0.1:7409 --cluster D/cluster.toml --identity D/admin
+  {app} members move 3 h9:7400 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members move 3 h9:7400 --identity admin --force";
 
 const REPLACE_EXAMPLES: &str = "\
 Examples:
   {app} members replace 3 h4:7400 --identity admin
-  {app} members replace 3 127.0.0.1:7404 --cluster D/cluster.toml --identity D/admin
+  {app} members replace 3 h4:7400 --cluster my-cluster/cluster.toml --identity my-cluster/admin
   {app} members replace 3 h4:7400 --identity admin --timeout 1m";
 
 /// The arguments of `members`.
