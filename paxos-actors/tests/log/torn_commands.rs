@@ -35,7 +35,7 @@ impl LastWrite {
         // Each of these commands begins a segment, at the same offset.
         let mut command = vec![FILLER; SIZE * 3 / 4];
         vote(1, &command);
-        let start = vote(2, &command).0.windows(8).position(|it| it == [FILLER; 8]).unwrap();
+        let start = vote(2, &command).0.windows(8).position(|bytes| bytes == [FILLER; 8]).unwrap();
         command[offset - start..][..old.len()].copy_from_slice(old);
         for slot in 3..LAST_SLOT - 1 {
             assert!(vote(slot, &command).0[offset..].starts_with(old));

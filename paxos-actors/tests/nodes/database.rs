@@ -113,7 +113,7 @@ async fn start<const VERSION: u32>(cluster: &Cluster, probe: &Probe) -> NodeHand
 async fn export(admin: &Client) -> Slot {
     let needed = admin.read_index().await.unwrap();
     admin.take_snapshot(NODE).await.unwrap();
-    let newest = async || admin.snapshot_chunk(NODE, None, 0).await.map(|it| it.0.end).ok();
+    let newest = async || admin.snapshot_chunk(NODE, None, 0).await.map(|chunk| chunk.0.end).ok();
     until("the export is stored", async || newest().await >= Some(needed)).await;
     newest().await.unwrap()
 }

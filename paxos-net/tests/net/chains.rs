@@ -33,7 +33,7 @@ fn company() -> Company {
 }
 
 fn endpoint(node: u64, credentials: &Credentials) -> Endpoint {
-    World::new().endpoint_with(&Stub::new(node), |it| it.credentials = credentials.clone())
+    World::new().endpoint_with(&Stub::new(node), |config| config.credentials = credentials.clone())
 }
 
 async fn call(client: &Credentials, node: u64, server: &Credentials) -> Result<(), ClientError> {

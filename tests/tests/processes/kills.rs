@@ -29,7 +29,7 @@ fn await_history(cluster: &Cluster, next: u64) {
         let history: Value = serde_json::from_str(output.assert_ok()).unwrap();
         let changes = history["changes"].as_array().unwrap();
         assert!(
-            changes.iter().all(|change| change["why"].as_str().is_some_and(|it| !it.is_empty()))
+            changes.iter().all(|change| change["why"].as_str().is_some_and(|why| !why.is_empty()))
         );
         let contains = |(leader, part): (Option<u64>, &str)| {
             let is = |change: &Value| change["leader"].as_u64() == leader && change[part].is_u64();

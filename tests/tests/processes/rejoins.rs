@@ -36,7 +36,7 @@ pub fn await_log(process: &Process, text: &str) {
 /// Overwrites the first frame of each segment.
 pub fn damage_log(cluster: &Cluster, node: u64) {
     let files = fs::read_dir(data(cluster, node)).unwrap().map(|entry| entry.unwrap().path());
-    for path in files.filter(|path| path.extension().is_some_and(|it| it == "seg")) {
+    for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "seg")) {
         fs::File::options().write(true).open(path).unwrap().write_all_at(b"damage", 512).unwrap();
     }
 }
@@ -79,7 +79,7 @@ fn outputs_during_losses(app: &str, cluster: &mut Cluster, line: &[&str]) -> Vec
     let next = AtomicU64::new(1);
     let run = &|| {
         let number = next.fetch_add(1, Ordering::Relaxed).to_string();
-        run_app(app, line.iter().map(|it| it.replace("NUMBER", &number))).assert_ok().to_owned()
+        run_app(app, line.iter().map(|word| word.replace("NUMBER", &number))).assert_ok().to_owned()
     };
     thread::scope(|scope| {
         let (progress, acknowledged) = channel();
@@ -104,7 +104,7 @@ fn outputs_during_losses(app: &str, cluster: &mut Cluster, line: &[&str]) -> Vec
 
 /// How many of the numbers from 1 to `count` the text lacks, and how many others it has.
 fn missing_and_surplus(count: usize, text: &str) -> (usize, usize) {
-    let words = text.split(|it: char| !it.is_ascii_digit());
+    let words = text.split(|character: char| !character.is_ascii_digit());
     let numbers: Vec<usize> = words.filter_map(|word| word.parse().ok()).collect();
     let found = BTreeSet::from_iter(numbers.iter().copied()).range(1..=count).count();
     (count - found, numbers.len() - found)

@@ -212,6 +212,7 @@ fn await_health(cluster: &SampleCluster) {
 fn roles_in(cluster: &SampleCluster, command: &str, field: &str) -> String {
     let output = cluster.run(&format!("{command} -o json --timeout 60s"));
     let listed: Value = serde_json::from_str(output.assert_ok()).unwrap();
-    let role = |it: &Value| format!("{} {}", it["node"], it["role"].as_str().unwrap_or("down"));
+    let role =
+        |node: &Value| format!("{} {}", node["node"], node["role"].as_str().unwrap_or("down"));
     listed[field].as_array().unwrap().iter().map(role).collect::<Vec<_>>().join(", ")
 }

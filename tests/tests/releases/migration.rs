@@ -47,7 +47,9 @@ impl StateMachine for Tally {
             TallyCommand::Add(_, by) => {
                 present.checked_add(by).ok_or(CounterError::Overflow { present, by })?
             }
-            TallyCommand::Set(_, value, expected) if expected.is_none_or(|it| it == present) => {
+            TallyCommand::Set(_, value, expected)
+                if expected.is_none_or(|expected| expected == present) =>
+            {
                 value
             }
             TallyCommand::Set(..) => return Err(CounterError::Differs { present }),
@@ -88,8 +90,8 @@ fn assert_replicas_agree<S: StateMachine>(app: &'static str) -> Vec<u8> {
         }
         while let Some(segment) = inspection.next_segment().unwrap() {
             let records = segment.found.into_iter().map(|found| found.record);
-            let values =
-                records.filter(|it| matches!(it, Record::Accepted { .. } | Record::Chosen { .. }));
+            let values = records
+                .filter(|record| matches!(record, Record::Accepted { .. } | Record::Chosen { .. }));
             values.for_each(|record| log.absorb(record));
         }
     }

@@ -26,8 +26,10 @@ struct Written {
 impl Written {
     fn add(&mut self, step: &NodeStep<'_>) {
         let NodeStep::Written(records) = step else { return };
-        let chosen = records.iter().filter(|it| matches!(it, Record::Chosen { .. })).count();
-        self.votes += records.iter().filter(|it| matches!(it, Record::Accepted { .. })).count();
+        let chosen =
+            records.iter().filter(|record| matches!(record, Record::Chosen { .. })).count();
+        self.votes +=
+            records.iter().filter(|record| matches!(record, Record::Accepted { .. })).count();
         self.chosen += chosen;
         self.groups_without_sync += usize::from(chosen > 0 && chosen == records.len());
     }

@@ -90,7 +90,8 @@ fn shut_down_leaders(shutdowns: u64, stall_max: Duration) {
             longest_wait.set(Duration::ZERO);
             let (stall, stalled) = (random.duration_below(stall_max), 1 + random.below(7));
             let hits_the_campaign = random.below(4) > 0;
-            for node in cluster.nodes().into_iter().filter(|it| stalled >> (it.0 - 1) & 1 == 1) {
+            for node in cluster.nodes().into_iter().filter(|node| stalled >> (node.0 - 1) & 1 == 1)
+            {
                 let trigger = cluster.stall_trigger(node, stall).unwrap();
                 if hits_the_campaign { at_campaign.lock().push(trigger) } else { trigger() }
             }

@@ -72,21 +72,23 @@ thread_local! {
 impl Journal {
     /// The state after the newest command that any node has run.
     fn newest() -> Option<Place> {
-        JOURNAL.with_borrow(|it| Some((it.commands.last_key_value()?.0.0.next(), 0)))
+        JOURNAL.with_borrow(|journal| Some((journal.commands.last_key_value()?.0.0.next(), 0)))
     }
 
     fn note_use(door: Door, caller: &str, states: [Place; 2]) {
-        JOURNAL.with_borrow_mut(|it| it.uses.push(Use { door, caller: caller.into(), states }));
+        JOURNAL.with_borrow_mut(|journal| {
+            journal.uses.push(Use { door, caller: caller.into(), states })
+        });
     }
 
     fn note_error(door: Door, caller: &str, error: &ClientError) {
         if matches!(error, ClientError::Denied) {
-            JOURNAL.with_borrow_mut(|it| it.denials.insert((door, caller.into())));
+            JOURNAL.with_borrow_mut(|journal| journal.denials.insert((door, caller.into())));
         }
     }
 
     fn violations(&self) -> Vec<&Use> {
-        self.uses.iter().filter(|it| it.caller != OWNER && !self.has_right(it)).collect()
+        self.uses.iter().filter(|usage| usage.caller != OWNER && !self.has_right(usage)).collect()
     }
 
     fn has_right(&self, Use { caller, states: [first, last], .. }: &Use) -> bool {
@@ -124,10 +126,10 @@ impl StateMachine for Audited {
     fn apply(&mut self, context: &mut Context<'_>, command: ChatCommand) {
         let place = (context.slot, context.index);
         Journal::note_use(Door::Command, context.identity, [place; 2]);
-        JOURNAL.with_borrow_mut(|it| it.commands.insert(place, command.clone()));
+        JOURNAL.with_borrow_mut(|journal| journal.commands.insert(place, command.clone()));
         self.removed.values_mut().for_each(|left| *left = left.saturating_sub(1));
         if let ChatCommand::Remove { member, .. } = &command {
-            self.removed.insert(member.clone(), JOURNAL.with_borrow(|it| it.delay));
+            self.removed.insert(member.clone(), JOURNAL.with_borrow(|journal| journal.delay));
         }
         self.chat.apply(context, command).unwrap();
     }
@@ -273,8 +275,8 @@ fn check_seeds<S: AuditedChat>(count: u64) {
     for seed in 0..count + 20 {
         let journal = run::<S>(seed, 0);
         assert!(journal.violations().is_empty(), "seed {seed}: {:?}", journal.violations());
-        let uses = journal.uses.into_iter().filter(|it| it.caller != OWNER);
-        allowed.extend(uses.map(|it| (it.door, it.caller)));
+        let uses = journal.uses.into_iter().filter(|usage| usage.caller != OWNER);
+        allowed.extend(uses.map(|usage| (usage.door, usage.caller)));
         denied.extend(journal.denials);
         let expected = [DOORS, DOORS - 1].map(|doors| doors * GUESTS.len());
         if seed + 1 >= count && [allowed.len(), denied.len()] == expected {

@@ -30,7 +30,7 @@ impl PlantedBug for Executed {
     ) -> Result<Applied, Undecodable> {
         let applied = replica.apply(slot, value)?;
         let command = LoggedCommand::of(value, &applied.outcomes);
-        self.0.extend(command.and_then(|it| Some((it.command, it.reply?))));
+        self.0.extend(command.and_then(|logged| Some((logged.command, logged.reply?))));
         Ok(applied)
     }
 }

@@ -293,7 +293,9 @@ fn campaign_under_an_old_membership() -> (Cluster, u64) {
     });
     let leader = cluster.run_until_led();
     // Nodes trim below their oldest snapshot, so the slots of the change will stay in the log.
-    cluster.run_until("there is a snapshot", Duration::from_secs(60), |it| it.trimmed(leader) > 1);
+    cluster.run_until("there is a snapshot", Duration::from_secs(60), |cluster| {
+        cluster.trimmed(leader) > 1
+    });
     cluster.run_until_more(10);
     let [lagging, other] = followers(leader);
     cluster.stop_clients();
@@ -382,10 +384,12 @@ fn choose_a_long_series_of_late_batches(framework: FrameworkVersion) {
         let old = cluster.leader().unwrap();
         let [one, other] = followers(old);
         cluster.keep_only(&[]);
-        cluster.run_until("the leader resigns", limit, |it| !it.leads(old));
+        cluster.run_until("the leader resigns", limit, |cluster| !cluster.leads(old));
         let known = cluster.applied(old);
         cluster.keep_only(&[(one, other)]);
-        cluster.run_until("the successor stamps the log", limit, |it| it.applied(one) > known + 12);
+        cluster.run_until("the successor stamps the log", limit, |cluster| {
+            cluster.applied(one) > known + 12
+        });
         cluster.crash(cluster.leader().unwrap());
         cluster.heal();
         cluster.run_for(Duration::from_secs(5));

@@ -58,7 +58,7 @@ impl DiskStateMachine for Probed {
 
     fn open(probe: &Arc<Probe>, folder: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
         Inner::open(&KvConfig::default(), folder)
-            .map(|(it, mark)| (Probed(it, probe.clone()), mark))
+            .map(|(service, mark)| (Probed(service, probe.clone()), mark))
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: Command) -> io::Result<Self::Reply> {

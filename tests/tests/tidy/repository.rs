@@ -48,10 +48,7 @@ pub fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 /// A line without its comment.
 pub fn code(line: &str) -> &str {
-    match line.trim_start().starts_with("//") {
-        true => "",
-        false => line.split(" // ").next().unwrap_or(line),
-    }
+    if line.trim_start().starts_with("//") { "" } else { line.split(" // ").next().unwrap_or(line) }
 }
 
 /// Each line that breaks a rule, with its file and line number.

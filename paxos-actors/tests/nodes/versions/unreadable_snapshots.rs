@@ -66,7 +66,8 @@ async fn snapshot_until(admin: &Client, holds: impl Fn(&Status) -> bool) -> Stat
 }
 
 async fn keeps_its_log_and_raises_an_alarm<J: Job>(padding: usize) {
-    let mut cluster = Cluster::init_with::<Queue<J>>(1, |it| it.preset.snapshots.keep = 1);
+    let mut cluster =
+        Cluster::init_with::<Queue<J>>(1, |options| options.preset.snapshots.keep = 1);
     let admin = cluster.admin.clone();
     let is_saved = |status: &Status| status.snapshot_end == status.next && status.alarms == 0;
     cluster.restart::<Queue<J>>(1).await;

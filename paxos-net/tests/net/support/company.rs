@@ -102,7 +102,7 @@ impl Company {
         mut params: CertificateParams,
         key: KeyPair,
     ) {
-        let earlier = self.certificates.values().filter(|it| it.issuer == issuer).count();
+        let earlier = self.certificates.values().filter(|issued| issued.issuer == issuer).count();
         params.serial_number = Some(SerialNumber::from(earlier as u64 + 1));
         let certificate = if label == issuer {
             params.self_signed(&key)

@@ -19,7 +19,9 @@ fn leased(lease: Duration) -> Cluster {
 
 /// Runs the cluster until a node other than `old` leads, and returns that node.
 fn await_other_leader(cluster: &mut Cluster, old: u64, within: Duration) -> u64 {
-    let other = |it: &Cluster| it.nodes().into_iter().find(|node| *node != old && it.leads(*node));
+    let other = |cluster: &Cluster| {
+        cluster.nodes().into_iter().find(|node| *node != old && cluster.leads(*node))
+    };
     cluster.run_until("another leads", within, |cluster| other(cluster).is_some());
     other(cluster).unwrap()
 }

@@ -66,7 +66,7 @@ fn large_commands_cross_a_slow_link_once_and_control_messages_overtake_them() {
 /// arrive.
 async fn bytes_to_a_slow_follower(timers: TimerMode) -> Result<(), String> {
     let fast = LinkProfile::of(2 * MS);
-    let mut world = World::led_with(3, fast, |it| it.settings.timers = timers).await;
+    let mut world = World::led_with(3, fast, |setup| setup.settings.timers = timers).await;
     let (leader, slow) = (world.leader(), world.followers()[0]);
     for other in world.others(slow) {
         world.cluster.set_link(slow, other, slow_link());

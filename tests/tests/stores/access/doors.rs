@@ -256,7 +256,8 @@ async fn try_client(client: &Client, node: u64, case: &str, expected: Result<Str
     assert_eq!(query(client, ReadLevel::Stale).await, expected, "{case}");
     for topics in [news(), TopicFilter::Prefix(String::new())] {
         let first = client.watch(vec![topics], Position::default()).next().await;
-        let is_news = first.map(|it| matches!(it, Watched::Event { topic, .. } if topic == "news"));
+        let is_news =
+            first.map(|watched| matches!(watched, Watched::Event { topic, .. } if topic == "news"));
         assert_eq!(is_news, expected.clone().map(|_| true), "{case}");
     }
     let topics = vec![news(), TopicFilter::Exact("secret".to_owned())];
