@@ -3,6 +3,7 @@
 pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
+pub use crate::roles::assembly::RoleAssembly;
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::LogClocks;
 pub use crate::service::replica::history_mark::HistoryMark;

@@ -53,6 +53,7 @@
 //! `docs/learn/glossary.md` in the repository defines all other terms.
 
 pub mod acceptor;
+pub(crate) mod assembly;
 pub mod election;
 pub mod learner;
 pub mod lease;
