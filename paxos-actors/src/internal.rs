@@ -2,6 +2,8 @@
 
 pub use crate::database::progress::report_progress;
 pub use crate::database::reader::limit_of_rule;
+#[cfg(feature = "http")]
+pub use crate::http::{event_id::reprint_event_id, token::tokens_in};
 pub use crate::log::error::LOST_DATA_ADVICE;
 pub use crate::node::rejoin::Rejoin;
 pub use crate::node::transfer::{

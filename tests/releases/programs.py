@@ -49,6 +49,7 @@ def of_release(commit: str) -> Path:
 
 def of_tree(sources: Path, commit: str) -> Path:
     line = ["cargo", "build", "--locked", "--workspace", "--target-dir", "target"]
+    line += ["--profile=test"]
     line += [f"--bin={name}" for name in names(commit)]
     result = subprocess.run(line, cwd=sources, check=False)
     require(result.returncode == 0, f"the build in {sources} failed")

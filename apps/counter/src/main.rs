@@ -10,7 +10,7 @@ use clap::Subcommand;
 use paxos_actors::http::Routes;
 use paxos_app::Program;
 
-use counter::{CounterService, ShortCounters};
+use counter::CounterService;
 use load::bench::Bench;
 use load::padded::{self, Padded};
 use load::torture::Torture;
@@ -31,8 +31,8 @@ static ALLOCATOR: paxos_allocator::MiMalloc = paxos_allocator::MiMalloc;
 const EXAMPLES: &str = "\
 Examples:
   counter demo
-  counter init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D
-  counter incr hits --by 2 --cluster D/cluster.toml";
+  counter init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster
+  counter incr hits --by 2 --cluster my-cluster/cluster.toml";
 
 /// A replicated counter: each increment counts exactly once, even if nodes fail
 #[derive(Subcommand)]
@@ -49,10 +49,10 @@ enum Command {
     Demo(CounterDemo),
 }
 
-fn program() -> Program<ShortCounters> {
+fn program() -> Program<CounterService> {
     let program = Program::new().named("counter", env!("CARGO_PKG_VERSION")).routes(routes::ROUTES);
     if padded::is_enabled() {
-        program.serve_with(|serve| serve.run::<Padded<ShortCounters>>(Routes::NONE))
+        program.serve_with(|serve| serve.run::<Padded<CounterService>>(Routes::NONE))
     } else {
         program
     }
@@ -89,36 +89,36 @@ mod tests {
     #[test]
     fn documented_command_lines_parse() {
         for line in [
-            "counter init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir D",
-            "counter serve --cluster D/cluster.toml --node 1",
+            "counter init --nodes 127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403 --dir my-cluster",
+            "counter serve --cluster my-cluster/cluster.toml --node 1",
             "counter serve --node 1 --until-stdin-closes",
-            "counter incr hits --by 2 --cluster D/cluster.toml --via 127.0.0.1:7403",
+            "counter incr hits --by 2 --cluster my-cluster/cluster.toml --via 127.0.0.1:7403",
             "counter incr --request-id 7:1",
             "counter get hits -o json",
             "counter set hits 5 --if-value 4 --timeout 250ms",
             "counter watch --count 3 -q",
             "counter torture --clients 8 --ops 10000 --kill-leader-every 2s --history h.jsonl",
-            "counter torture --cluster D/cluster.toml --until-stdin-closes",
+            "counter torture --cluster my-cluster/cluster.toml --until-stdin-closes",
             "counter bench --clients 64 --connections 2 --duration 10s --payload 100 -o json",
             "counter bench --no-short-calls",
             "counter status -o json",
-            "counter members list --cluster D/cluster.toml -o json",
-            "counter members add h4:7400 --role voter --identity D/admin",
-            "counter members promote 4 --identity D/admin",
-            "counter members demote 2 --identity D/admin",
-            "counter members remove 3 --identity D/admin --timeout 1m",
-            "counter members replace 3 h4:7400 --identity D/admin",
+            "counter members list --cluster my-cluster/cluster.toml -o json",
+            "counter members add h4:7400 --role voter --identity my-cluster/admin",
+            "counter members promote 4 --identity my-cluster/admin",
+            "counter members demote 2 --identity my-cluster/admin",
+            "counter members remove 3 --identity my-cluster/admin --timeout 1m",
+            "counter members replace 3 h4:7400 --identity my-cluster/admin",
             "counter get hits --read stale --at-least 7",
             "counter list --read lease",
             "counter leader show -o json",
-            "counter leader transfer 2 --identity D/admin --cluster D/cluster.toml",
-            "counter snapshot now --node 2 --identity D/admin",
+            "counter leader transfer 2 --identity admin --cluster my-cluster/cluster.toml",
+            "counter snapshot now --node 2 --identity my-cluster/admin",
             "counter snapshot list --node 1 -o json",
-            "counter snapshot verify --node 1 --identity D/node-1",
-            "counter backup B --node 3 --cluster D/cluster.toml --identity D/admin",
-            "counter restore B --nodes h1:1,h2:1 --dir new",
-            "counter log verify --node 1 --cluster D/cluster.toml",
-            "counter log dump --node 1 --identity D/node-1 --from 7 -o json",
+            "counter snapshot verify --node 1 --identity my-cluster/node-1",
+            "counter backup my-backup --node 3 --cluster my-cluster/cluster.toml --identity admin",
+            "counter restore my-backup --nodes h1:1,h2:1 --dir new",
+            "counter log verify --node 1 --cluster my-cluster/cluster.toml",
+            "counter log dump --node 1 --identity my-cluster/node-1 --from 7 -o json",
             "counter demo",
         ] {
             let parsed = parse(line);

@@ -1,4 +1,4 @@
-//! The counter service with short calls.
+//! The type that the program of release 0.3.0 ran.
 
 use paxos_actors::service::migrated::StoredPart;
 use paxos_core::{Context, StateMachine};
@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::{Answer, CounterCommand, CounterError, CounterService, Query};
 
-/// [`CounterService`] with [short calls](StateMachine::HAS_SHORT_CALLS), as the program `counter`
-/// runs it. Nodes and clients of both types work in one cluster.
+/// Works like [`CounterService`]. Nodes and clients of both types work in one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ShortCounters(CounterService);

@@ -44,7 +44,7 @@ const EXAMPLES: &str = "\
 Examples:
   {app} bench                                 (starts three local nodes)
   {app} bench --clients 1024 --payload 1000 -o json
-  {app} bench --cluster D/cluster.toml --duration 30s";
+  {app} bench --cluster my-cluster/cluster.toml --duration 30s";
 
 /// Measure throughput and latency of increments or reads
 ///
@@ -97,9 +97,8 @@ pub struct Bench {
     #[arg(value_parser = clap::value_parser!(u64).range(0..=256))]
     name_bytes: u64,
 
-    /// Run all calls on the thread of the state machine, as for a service that does not declare
-    /// them short; not available with --cluster
-    #[arg(long)]
+    /// Has no effect
+    #[arg(long, hide = true)]
     no_short_calls: bool,
 
     #[command(flatten)]
@@ -165,10 +164,6 @@ impl Bench {
         if self.nodes.is_some() && self.common.names_cluster() {
             return Err(Fault::usage("--nodes starts a temporary cluster: omit --cluster").into());
         }
-        if self.no_short_calls && self.common.names_cluster() {
-            let message = "--no-short-calls needs nodes that this command starts: omit --cluster";
-            return Err(Fault::usage(message).into());
-        }
         if self.payload > 0 && !padded::is_enabled() {
             if self.common.names_cluster() {
                 let message = "--payload needs nodes that this command starts: omit --cluster";
@@ -182,8 +177,7 @@ impl Bench {
     async fn measure<S: CountingService>(&self, output: &Output) -> anyhow::Result<Exit> {
         let layout = Layout { voters: self.nodes.unwrap_or(3).into(), ..Layout::THREE_VOTERS };
         let policy = PolicyOptions::default();
-        let settings = self.no_short_calls.then_some("short_calls = false");
-        let cluster = TestCluster::open_with::<S>(&self.common, &policy, layout, settings).await?;
+        let cluster = TestCluster::open_with::<S>(&self.common, &policy, layout).await?;
         let connections = self.connections();
         let sessions_max = self.clients.div_ceil(connections) as usize;
         // Each connection has a socket of its own, which is faster than a shared one.
@@ -414,7 +408,7 @@ mod tests {
         let latency = Quantiles { p50_us: 1500, p99_us: 2000, p999_us: 3000, max_us: 4000 };
         let report = BenchReport {
             cluster: "feed".to_owned(),
-            cluster_file: Some("D/cluster.toml".to_owned()),
+            cluster_file: Some("dev/cluster.toml".to_owned()),
             nodes: vec!["h1:7400".to_owned()],
             clients: 64,
             connections: 1,
@@ -431,7 +425,7 @@ mod tests {
         };
         let text = report.to_string();
         let first =
-            "64 clients, 1 connections, payload 0 bytes, 10.0 s, on h1:7400 of D/cluster.toml";
+            "64 clients, 1 connections, payload 0 bytes, 10.0 s, on h1:7400 of dev/cluster.toml";
         assert!(text.starts_with(&format!("{first}\nms ")), "{text}");
         assert!(text.ends_with("\n100 increments/s, 0 busy, 2 failed"), "{text}");
         let json = paxos_app::output::json(&report).unwrap();

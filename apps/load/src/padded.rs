@@ -25,7 +25,6 @@ pub struct Padded<S>(S);
 impl<S: StateMachine> StateMachine for Padded<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
-    const HAS_SHORT_CALLS: bool = S::HAS_SHORT_CALLS;
     type Command = (S::Command, Bytes);
     type Reply = S::Reply;
     type Query = S::Query;
@@ -33,10 +32,6 @@ impl<S: StateMachine> StateMachine for Padded<S> {
 
     fn introduced_in((command, _): &Self::Command) -> u32 {
         S::introduced_in(command)
-    }
-
-    fn is_short_query(query: &S::Query) -> bool {
-        S::is_short_query(query)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, (command, _): Self::Command) -> S::Reply {

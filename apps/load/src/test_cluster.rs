@@ -29,22 +29,20 @@ impl TestCluster {
         common: &Common,
         policy: &PolicyOptions,
     ) -> anyhow::Result<TestCluster> {
-        Self::open_with::<S>(common, policy, Layout::THREE_VOTERS, None).await
+        Self::open_with::<S>(common, policy, Layout::THREE_VOTERS).await
     }
 
-    /// Like [`TestCluster::open`], with other nodes than three voters, or with their settings.
+    /// Like [`TestCluster::open`], with other nodes than three voters.
     pub(crate) async fn open_with<S: StateMachine>(
         common: &Common,
         policy: &PolicyOptions,
         layout: Layout,
-        settings: Option<&str>,
     ) -> anyhow::Result<TestCluster> {
         if common.names_cluster() {
             return Ok(TestCluster { children: None, config: common.client_config()? });
         }
         let program = std::env::current_exe()?;
-        let children =
-            Children::start_with_settings::<S>(program, layout, policy.preset(), settings).await?;
+        let children = Children::start::<S>(program, layout, policy.preset()).await?;
         children.leader_within(ELECTION_TIMEOUT).await?;
         let config = ClientConfig { timeout: common.timeout, ..children.client_config()? };
         Ok(TestCluster { children: Some(children), config })

@@ -29,12 +29,13 @@ use tokio::sync::oneshot;
 use self::vote_limit::VoteLimit;
 use super::backup_calls;
 use super::heartbeat_log::HeartbeatLog;
+use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
 use crate::runtime::messages::{GatewayInput, LogInput, SurveyMessage};
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
-use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::ForUpkeep;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -137,7 +138,7 @@ impl Ingress {
             let identity = caller.identity.to_string();
             return ExtendedResponse::Refused(Refused::NotAllowed { identity });
         }
-        let is_log_full = !self.router.accepts_proposals();
+        let is_log_full = !self.router.backpressure.accepts_proposals();
         let proposal = self.router.upkeep.status().propose_setting(change, is_log_full);
         ExtendedResponse::Refused(match proposal {
             Ok(proposal) => {
@@ -170,7 +171,7 @@ impl Ingress {
         details.lives = peers.lives();
         details.pace = Some(self.router.slot_time() + network.election.heartbeat_interval);
         details.network = Some(Box::new(network));
-        details.commands = self.router.load.throughput.lock().rate;
+        details.commands = self.router.gauges.command_rate();
         details.keys = status.keys.map(Box::new);
         health::restrict_to(&caller.identity, &mut details);
         details
@@ -201,7 +202,7 @@ impl Ingress {
         let count = messages.len();
         let applied = || Some(self.router.upkeep.status().replica?.next);
         messages.retain(|message| votes.admits(message, applied));
-        self.router.load.dropped.fetch_add((count - messages.len()) as u64, Ordering::Relaxed);
+        self.router.gauges.count_dropped((count - messages.len()) as u64);
     }
 
     fn note_lag(&self, from: NodeId, heartbeat: &Heartbeat) {
@@ -210,9 +211,7 @@ impl Ingress {
             && router.forks.admit_messages(from)
             && let Some(replica) = router.upkeep.status().replica
         {
-            router.load.lag.lock().on_heartbeat(router.clock.now(), heartbeat.next, replica.next);
-            let mut catch_up = router.load.catch_up.lock();
-            catch_up.on_heartbeat(router.clock.now(), heartbeat.next, replica.next);
+            router.gauges.on_leader_heartbeat(router.clock.now(), heartbeat.next, replica.next);
         }
     }
 
@@ -227,11 +226,15 @@ impl Ingress {
         run.synced = run.synced.raised(heartbeat.synced);
         let is_due =
             run.synced != written.synced && written.at.after(SYNCED_RECORD_INTERVAL) <= now;
-        if is_due && self.router.log_capacity() == LogCapacity::Open {
+        if is_due && self.router.backpressure.log_capacity() == LogCapacity::Open {
             *written = Written { at: now, synced: run.synced };
             // Nothing waits for this record.
             let done = oneshot::channel().0;
-            self.router.log.do_send(LogInput::RecordRun { node, run: Some(run.clone()), done });
+            self.router.actors.log.do_send(LogInput::RecordRun {
+                node,
+                run: Some(run.clone()),
+                done,
+            });
         }
     }
 }
@@ -273,7 +276,7 @@ impl Service for Ingress {
             Ok(run) => {
                 peers.peer_connected(hello.node, from);
                 let (done, synced) = oneshot::channel();
-                self.router.log.do_send(LogInput::RecordRun { node: hello.node, run, done });
+                self.router.actors.log.do_send(LogInput::RecordRun { node: hello.node, run, done });
                 tokio::spawn(async move {
                     if synced.await.is_ok() {
                         answer.send(Ok(())).ok();
@@ -288,7 +291,7 @@ impl Service for Ingress {
         for message in &messages {
             if let Message::Snapshot(SnapshotMessage::Chunk { snapshot, offset, .. }) = message {
                 let now = self.router.clock.now();
-                self.router.load.catch_up.lock().on_chunk(now, snapshot, *offset);
+                self.router.gauges.on_chunk(now, snapshot, *offset);
             }
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
                 self.note_synced(from, heartbeat);
@@ -367,15 +370,15 @@ impl Service for Ingress {
     }
 
     fn relayed(&self, from: NodeId, relay: Relay) {
-        if self.router.gateway.try_send(GatewayInput::Relayed(from, relay)).is_err() {
-            self.router.load.dropped.fetch_add(1, Ordering::Relaxed);
+        if self.router.actors.gateway.try_send(GatewayInput::Relayed(from, relay)).is_err() {
+            self.router.gauges.count_dropped(1);
         }
     }
 
     fn requests(&self, caller: Caller, requests: Vec<ClientRequest>) {
         let ids: Vec<_> = requests.iter().map(|request| request.id).collect();
         let replies = caller.replies.clone();
-        if self.router.gateway.try_send(GatewayInput::Requests(caller, requests)).is_err() {
+        if self.router.actors.gateway.try_send(GatewayInput::Requests(caller, requests)).is_err() {
             let leader = self.leader();
             let busy =
                 |id| ClientResponse { id, leader, response: Response::Refused(Refused::Busy) };
@@ -399,7 +402,7 @@ impl Service for Ingress {
                 peers.report_members([peer]);
             }
         }
-        self.router.gateway.do_send(GatewayInput::LinkChanged(peer, up));
+        self.router.actors.gateway.do_send(GatewayInput::LinkChanged(peer, up));
     }
 
     fn port_closed(&self, peer: NodeId) {

@@ -21,13 +21,14 @@ use paxos_core::{DiskCondition, LocalMessage, Message, Record, Synced};
 use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
+use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::backups::StoreBackups;
 use crate::runtime::chosen_log::ReadSegments;
 use crate::runtime::environment::Writes;
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
 use crate::runtime::messages::LogInput;
-use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::{RaiseFormat, StoreLease};
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -176,13 +177,13 @@ impl LogActor {
     /// Submits a job with the lingering records before its own.
     fn submit_records(&mut self, mut job: Job, context: &mut Context<Self>) {
         job.records.splice(..0, self.lingering.drain(..));
-        if self.router.log_capacity() == LogCapacity::Full {
+        if self.router.backpressure.log_capacity() == LogCapacity::Full {
             // No message depends on records of chosen slots, and a restarted node fetches these
             // slots from its peers. The remaining space is reserved for promises.
             job.records.retain(Record::needs_sync);
         }
         job.bytes = job.records.iter().map(size).sum::<usize>() + job.then.len() * RECORD_BYTES;
-        self.router.load.writing.fetch_add(job.bytes, Ordering::Relaxed);
+        self.router.backpressure.log_queue().add(job.bytes);
         self.submit(job, context);
     }
 
@@ -251,14 +252,16 @@ impl LogActor {
 
     /// Reports when the disk stalls, is full, or works again.
     fn check(&mut self, context: &mut Context<Self>) {
-        let full = self.router.load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8;
-        let report = self.progress.check(full || self.router.load.is_database(DiskSpace::Full));
-        *self.router.load.log_stall.lock() = self.progress.stall;
+        let full = self.router.backpressure.log_space() > DiskSpace::Enough;
+        let report = self
+            .progress
+            .check(full || self.router.backpressure.database_space() == DiskSpace::Full);
+        self.router.gauges.set_log_stall(self.progress.stall);
         if let Some(condition) = report {
             self.router.upkeep.send(UpkeepInput::Disk(condition));
         }
         let tries = self.progress.checks.is_multiple_of(2);
-        if full && tries && !self.router.load.saving.load(Ordering::Relaxed) {
+        if full && tries && !self.router.snapshots.is_saving() {
             self.submit(Job { retry: true, ..Job::default() }, context);
         } else if full || self.progress.is_waiting() {
             self.schedule_check(context);
@@ -349,7 +352,7 @@ impl Handler<LogInput> for LogActor {
                     job.then.extend(persist.then);
                 }
                 if self.repeats_report(&job) {
-                    if self.router.load.is_database(DiskSpace::Full) {
+                    if self.router.backpressure.database_space() == DiskSpace::Full {
                         self.schedule_check(context);
                     }
                     return;
@@ -457,8 +460,8 @@ pub(crate) mod tests {
     use crate::runtime::chosen_log::ChosenLog;
     use crate::runtime::clock::Clock;
     use crate::runtime::forks::Forks;
-    use crate::runtime::load::Load;
-    use crate::runtime::router::Router;
+    use crate::runtime::router::{ActorAddresses, Router, StopSignal};
+    use crate::runtime::snapshot_status::ExportStatus;
     use crate::runtime::upkeep::UpkeepHandle;
 
     /// Replaces every other actor of a node.
@@ -488,25 +491,27 @@ pub(crate) mod tests {
                 ForkCheck::new(NodeId(1), &[]),
                 nobody.clone().recipient(),
             ),
-            roles: BTreeMap::new(),
-            log: nobody.clone().recipient(),
             upkeep: UpkeepHandle::new(nobody.clone().recipient(), status),
-            state: None,
             chosen_log: ChosenLog {
                 retained: Default::default(),
                 learner: None,
                 disk: nobody.clone().recipient(),
             },
-            extended_roles: Default::default(),
-            lease_store: nobody.clone().recipient(),
-            gateway: nobody.recipient(),
+            actors: ActorAddresses {
+                roles: BTreeMap::new(),
+                extended_roles: BTreeMap::new(),
+                log: nobody.clone().recipient(),
+                lease_store: nobody.clone().recipient(),
+                state: None,
+                gateway: nobody.recipient(),
+            },
             peers: OnceLock::new(),
-            failures: unbounded_channel().0,
-            load: Load::default(),
-            exports: None,
-            view_gate: Default::default(),
+            stop: StopSignal::new(unbounded_channel().0),
+            backpressure: Default::default(),
+            gauges: Default::default(),
+            snapshots: Default::default(),
+            exports: ExportStatus::channel().1,
             silent_until: Time(0),
-            http: OnceLock::new(),
         })
     }
 

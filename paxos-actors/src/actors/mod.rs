@@ -9,4 +9,5 @@ pub(crate) mod ingress;
 pub(crate) mod log;
 pub(crate) mod role;
 pub(crate) mod snapshot_store;
+pub(crate) mod state;
 pub(crate) mod upkeep;

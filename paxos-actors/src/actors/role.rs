@@ -11,7 +11,9 @@ use crate::log::LogReaderId;
 use crate::runtime::chosen_log::{ReadChosen, ReadSegments, SegmentValues};
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput};
+use crate::runtime::messages::{
+    ApplyInput, GatewayInput, LogInput, RoleInput, SnapshotInput, SnapshotRequest,
+};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease};
 
@@ -67,7 +69,7 @@ impl RoleActor {
         while let Some(effect) = self.role.poll_extended() {
             match effect {
                 ExtendedEffect::StoreLease(lease) => {
-                    self.router.lease_store.do_send(StoreLease(lease))
+                    self.router.actors.lease_store.do_send(StoreLease(lease))
                 }
                 ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
                 ExtendedEffect::Beat { punctual } => {
@@ -84,13 +86,13 @@ impl RoleActor {
             self.router.upkeep.send(input);
         }
         if !writes.is_empty() {
-            self.router.log.do_send(LogInput::Persist(writes));
+            self.router.actors.log.do_send(LogInput::Persist(writes));
         }
         if !for_state_machine.is_empty() {
             self.router.send_to_state_machine(ApplyInput::Effects(for_state_machine));
         }
         if !for_gateway.is_empty() {
-            self.router.gateway.do_send(GatewayInput::Effects(for_gateway));
+            self.router.actors.gateway.do_send(GatewayInput::Effects(for_gateway));
         }
     }
 
@@ -99,8 +101,7 @@ impl RoleActor {
         let reader = LogReaderId::Peer(peer);
         let router = self.router.clone();
         let answer = Box::new(move |values: SegmentValues| {
-            // The answer may make the peer ask for an export.
-            router.update_exports();
+            router.ask_snapshot_store(SnapshotRequest::UpdateOffer);
             router.dispatch(values.map(|values| fetch.answer(values)));
         });
         let read = ReadSegments { reader, first, values_max, bytes_max, answer };

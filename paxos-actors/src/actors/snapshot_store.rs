@@ -1,57 +1,80 @@
 //! The snapshot store creates, sends and receives snapshots. All of this is slow, so it has its own
 //! threads. In virtual time nothing is slow, and the actor does the work itself.
 
+pub(crate) mod actor;
 mod chunks;
-mod exports;
-mod repair;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, channel, sync_channel};
-use std::thread::JoinHandle;
 
-use actix::{Actor, ActorContext, Context, Handler};
+use actix::{Message, Recipient};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use paxos_core::upkeep::UpkeepInput;
-use paxos_core::{Configurations, Effect, LocalMessage, Manifest, RestoreError, Slot, Value};
-use tokio::time::Instant;
+use paxos_core::{
+    Configurations, Effect, LocalMessage, Manifest, RestoreError, Restored, Slot, Value,
+};
 
-use self::chunks::{ChunkSender, READS_MAX, is_read, refuse};
+use self::chunks::ChunkSender;
 use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots};
-use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::failure::Failure;
 use crate::runtime::health::SERVICE_REASON;
-use crate::runtime::messages::{ApplyInput, SnapshotInput};
+use crate::runtime::messages::{ApplyInput, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::SharedRouter;
-use crate::runtime::service::{AnyService, BoxedReplica};
+use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
 
 /// The name of this module in the log and in `RUST_LOG`.
-const LOG_TARGET: &str = "paxos_actors::snapshot_store";
+pub(super) const LOG_TARGET: &str = "paxos_actors::snapshot_store";
 
-/// States of fetched snapshots that the learner has not restored yet, by the first slot that they
-/// do not cover.
-pub type FetchedStates = Arc<Mutex<BTreeMap<Slot, BoxedReplica>>>;
+/// What differs between the snapshots of a state in memory and those of a database. All threads of
+/// the store call it.
+pub(crate) trait SnapshotKind: Send + Sync {
+    /// Whether an export follows the replica in each file.
+    fn has_exports(&self) -> bool;
 
-/// Takes the states that are not newer than the applied one.
-pub fn take_applied(fetched: &FetchedStates, next: Slot) -> BTreeMap<Slot, BoxedReplica> {
-    let mut fetched = fetched.lock();
-    let ahead = fetched.split_off(&next.next());
-    std::mem::replace(&mut fetched, ahead)
+    fn on_request(&self, request: SnapshotRequest);
+
+    /// The newest file is damaged, and one of the live state must replace it.
+    fn on_damage(&self);
+
+    /// Whether this request for a chunk is answered from a stored file.
+    fn admits_read(&self, read: &SnapshotInput) -> bool;
+
+    /// Stores the received file from which `replica` was decoded. Returns false if the file has to
+    /// be fetched again.
+    fn store_received(
+        &self,
+        snapshots: &Mutex<Snapshots>,
+        replica: &mut dyn AnyReplica,
+        export_offset: u64,
+    ) -> Result<bool, Failure>;
+
+    /// Tells the roles about the stored files, and then about a fetched state.
+    fn on_stored(&self, files: Vec<Manifest>, fetched: Option<Restored>);
 }
 
+/// To the apply actor: a fetched state, which it keeps until the learner restores it.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct FetchedState(pub(crate) BoxedReplica);
+
+/// To the snapshot store: work for the thread that writes its files.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct StoreJob(pub(crate) Box<StoreWork>);
+
+type StoreWork = dyn FnOnce(&mut SnapshotStore) -> Result<(), Failure> + Send;
+
 /// Performs the jobs, on whatever thread it runs.
-pub struct SnapshotStore {
+pub(crate) struct SnapshotStore {
     service: AnyService,
     /// Shared with the [`ChunkSender`].
     snapshots: Arc<Mutex<Snapshots>>,
-    /// `None` if the state is in memory.
-    database: Option<DatabaseFolder>,
+    kind: Arc<dyn SnapshotKind>,
     genesis: Configurations,
-    fetched: FetchedStates,
+    apply: Recipient<FetchedState>,
     router: SharedRouter,
     /// The peer's snapshot of which the last chunk was written.
     fetching: Option<Slot>,
@@ -61,38 +84,46 @@ pub struct SnapshotStore {
 
 impl SnapshotStore {
     /// A store with these snapshots.
-    pub fn new(
+    pub(crate) fn new(
         service: AnyService,
         snapshots: Snapshots,
-        database: Option<DatabaseFolder>,
+        kind: Arc<dyn SnapshotKind>,
         genesis: Configurations,
-        fetched: FetchedStates,
+        apply: Recipient<FetchedState>,
         router: SharedRouter,
     ) -> Self {
-        if database.is_none() {
-            report_size(&router, snapshots.bytes());
-        }
         SnapshotStore {
             service,
             snapshots: Arc::new(Mutex::new(snapshots)),
-            database,
+            kind,
             genesis,
-            fetched,
+            apply,
             router,
             fetching: None,
             unsaved: Vec::new(),
         }
     }
 
+    /// Stores a file with the head of a replica and the export of its database.
+    pub(super) fn save_export(
+        &self,
+        end: Slot,
+        head: &[u8],
+        export: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<(), SnapshotError> {
+        Snapshots::save_export(&self.snapshots, end, head, export)?;
+        let bytes = self.snapshots.lock().bytes();
+        tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot saved");
+        self.report_stored(None);
+        Ok(())
+    }
+
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
         match job {
             SnapshotInput::Create { values, state } => {
-                if let Some(folder) = self.database.clone() {
-                    return self.use_view(&folder);
-                }
-                self.router.load.creating_snapshot.store(true, Ordering::Relaxed);
+                self.router.snapshots.set_creating(true);
                 let created = self.create(values, state);
-                self.router.load.creating_snapshot.store(false, Ordering::Relaxed);
+                self.router.snapshots.set_creating(false);
                 created
             }
             SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset, bytes }) => {
@@ -103,7 +134,11 @@ impl SnapshotStore {
     }
 
     fn chunk_sender(&self) -> ChunkSender {
-        ChunkSender { snapshots: self.snapshots.clone(), router: self.router.clone() }
+        ChunkSender {
+            snapshots: self.snapshots.clone(),
+            kind: self.kind.clone(),
+            router: self.router.clone(),
+        }
     }
 
     /// Saves the state. If it was not encoded yet, creates it from the previous snapshot and the
@@ -119,7 +154,7 @@ impl SnapshotStore {
         values.extend(new_values);
         let mut encoding = Ok(());
         let newest = self.snapshots.lock().stored().last().cloned();
-        let needs_repair = self.router.load.snapshot_damage.needs_repair();
+        let needs_repair = self.router.snapshots.needs_repair();
         let is_covered = |end| {
             newest
                 .as_ref()
@@ -138,7 +173,7 @@ impl SnapshotStore {
                 if let Err(SnapshotError::Damaged { path, .. }) = &previous {
                     self.unsaved = values;
                     let bytes = self.snapshots.lock().bytes();
-                    repair::request_repair(&self.router, path);
+                    self.chunk_sender().request_repair(path);
                     self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
                     return Ok(());
                 }
@@ -162,9 +197,9 @@ impl SnapshotStore {
             self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
             return Ok(());
         };
-        self.router.load.saving.store(true, Ordering::Relaxed);
+        self.router.snapshots.set_saving(true);
         let saved = self.snapshots.lock().save(end, &state);
-        self.router.load.saving.store(false, Ordering::Relaxed);
+        self.router.snapshots.set_saving(false);
         match saved {
             Err(error) if error.is_no_space() => {
                 tracing::warn!(
@@ -179,7 +214,7 @@ impl SnapshotStore {
         self.router.upkeep.send(UpkeepInput::Snapshot(digest));
         tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
-        self.report_stored();
+        self.report_stored(None);
         Ok(())
     }
 
@@ -242,7 +277,7 @@ impl SnapshotStore {
     fn store_fetched(&mut self, content: SnapshotContent, bytes: u64) -> Result<(), Failure> {
         let SnapshotContent { end, state, export_offset, .. } = content;
         // An unusable snapshot must not replace a usable one.
-        let restored = if export_offset.is_some() == self.database.is_some() {
+        let restored = if export_offset.is_some() == self.kind.has_exports() {
             (self.service.restore_verified)(&state)
         } else {
             Err(RestoreError("only one of the programs has a database".to_owned()))
@@ -263,10 +298,8 @@ impl SnapshotStore {
         if !self.router.forks.admit_snapshot(replica.lineage()) {
             return Ok(self.snapshots.lock().discard()?);
         }
-        match export_offset {
-            Some(offset) if !self.import_and_store(&mut *replica, offset)? => return Ok(()),
-            Some(_) => {}
-            None => self.snapshots.lock().store()?,
+        if !self.kind.store_received(&self.snapshots, &mut *replica, export_offset.unwrap_or(0))? {
+            return Ok(());
         }
         self.unsaved.retain(|(slot, _)| *slot >= end);
         if self.unsaved.is_empty() {
@@ -274,33 +307,17 @@ impl SnapshotStore {
         }
         let restored = replica.restored();
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot fetched");
-        self.fetched.lock().insert(restored.next, replica);
-        self.report_stored();
-        self.router.send_local(LocalMessage::Restored(restored));
+        // Invariant: the state is in the mailbox of the apply actor before the learner knows it.
+        self.apply.do_send(FetchedState(replica));
+        self.report_stored(Some(restored));
         Ok(())
     }
 
-    fn report_stored(&self) {
-        self.router.load.snapshot_damage.on_stored();
-        *self.router.load.snapshot_stored.lock() = Some(Instant::now());
-        let stored = self.snapshots.lock().stored().to_vec();
-        match self.router.exports.as_ref().map(Mutex::lock) {
-            Some(mut exports) => {
-                exports.retention.set_files(&stored);
-                self.router.send_local(exports.stored());
-            }
-            None => {
-                report_size(&self.router, stored.last().map_or(0, |newest| newest.bytes));
-                self.router.send_local(LocalMessage::SnapshotsStored { snapshots: stored });
-            }
-        }
-        self.router.update_exports();
+    fn report_stored(&self, fetched: Option<Restored>) {
+        self.router.snapshots.on_stored();
+        let files = self.snapshots.lock().stored().to_vec();
+        self.kind.on_stored(files, fetched);
     }
-}
-
-/// The retained log leaves room for the next snapshot of a state in memory, which may have doubled.
-fn report_size(router: &SharedRouter, snapshot_bytes: u64) {
-    router.chosen_log.retained.set_state(snapshot_bytes, snapshot_bytes.saturating_mul(2));
 }
 
 /// The text of the alarm for a snapshot that cannot be decoded.
@@ -309,101 +326,4 @@ fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
         "the service cannot decode its own snapshot of every slot below {end}. The node discards \
          the snapshot and keeps its log, which grows in memory and on disk{SERVICE_REASON}{reason}"
     )
-}
-
-/// The actor of a snapshot store. It passes the jobs to threads, or performs them itself.
-pub struct SnapshotStoreActor {
-    /// `None` after the threads were told to end.
-    worker: Option<Worker>,
-    threads: Vec<JoinHandle<()>>,
-    router: SharedRouter,
-}
-
-enum Worker {
-    Threads { jobs: Sender<SnapshotInput>, reads: SyncSender<SnapshotInput> },
-    Inline(Box<SnapshotStore>),
-}
-
-impl SnapshotStoreActor {
-    /// The actor of a snapshot store, with threads if `threads` is set.
-    ///
-    /// # Errors
-    /// The system's error if no thread can be started.
-    pub fn new(mut store: SnapshotStore, threads: bool) -> std::io::Result<Self> {
-        let router = store.router.clone();
-        if !threads {
-            let worker = Some(Worker::Inline(Box::new(store)));
-            return Ok(SnapshotStoreActor { worker, threads: Vec::new(), router });
-        }
-        let chunk_sender = store.chunk_sender();
-        let (reads, queue) = sync_channel(READS_MAX);
-        let reader = spawn(&router, "snapshot-chunks", queue, move |job| chunk_sender.run(job))?;
-        let (jobs, queue) = channel();
-        let writer = spawn(&router, "snapshots", queue, move |job| store.run(job))?;
-        let worker = Some(Worker::Threads { jobs, reads });
-        Ok(SnapshotStoreActor { worker, threads: vec![reader, writer], router })
-    }
-}
-
-/// The thread performs one job after the other, until the node stops or a job fails.
-fn spawn(
-    router: &SharedRouter,
-    name: &str,
-    queue: Receiver<SnapshotInput>,
-    mut run: impl FnMut(SnapshotInput) -> Result<(), Failure> + Send + 'static,
-) -> std::io::Result<JoinHandle<()>> {
-    let shared = router.clone();
-    router.spawn_thread(name, "snapshot store", move || {
-        let mut jobs = queue.iter().take_while(|_| !shared.load.stopping.load(Ordering::Relaxed));
-        if let Err(failure) = jobs.try_for_each(&mut run) {
-            shared.fail(failure);
-        }
-    })
-}
-
-impl Actor for SnapshotStoreActor {
-    type Context = Context<Self>;
-}
-
-impl Drop for SnapshotStoreActor {
-    fn drop(&mut self) {
-        self.router.fail(Failure::Actor("snapshot store"));
-        self.worker = None;
-        for thread in self.threads.drain(..) {
-            thread.join().ok();
-        }
-    }
-}
-
-impl Handler<SnapshotInput> for SnapshotStoreActor {
-    type Result = ();
-
-    fn handle(&mut self, job: SnapshotInput, context: &mut Context<Self>) {
-        if matches!(job, SnapshotInput::Shutdown) {
-            return context.stop();
-        }
-        if let Some(exports) = &self.router.exports
-            && is_read(&job)
-        {
-            exports.lock().served_at = Some(self.router.clock.now());
-            if let SnapshotInput::Effect(Effect::ReadChunk { to, snapshot, .. }) = &job
-                && snapshot.is_unexported()
-            {
-                return exports::request_for_peer(&self.router, *to, snapshot.clone());
-            }
-        }
-        // A thread stops early only after an error, which it has reported.
-        match &mut self.worker {
-            Some(Worker::Inline(store)) => {
-                store.run(job).unwrap_or_else(|failure| self.router.fail(failure));
-            }
-            Some(Worker::Threads { reads, .. }) if is_read(&job) => {
-                if let Err(TrySendError::Full(job)) = reads.try_send(job) {
-                    refuse(&job);
-                }
-            }
-            Some(Worker::Threads { jobs, .. }) => drop(jobs.send(job)),
-            None => {}
-        }
-    }
 }

@@ -72,7 +72,7 @@ impl UpkeepActor {
     fn on_beat(&mut self, punctual: &[NodeId]) {
         let router = &self.router;
         if self.upkeep.status().leader.is_some_and(|ballot| ballot.node == router.me)
-            && let Some(proposer) = router.extended_roles.get(&RoleKind::Proposer)
+            && let Some(proposer) = router.actors.extended_roles.get(&RoleKind::Proposer)
         {
             proposer.try_send(ExtendedRoleInput(Arc::new(ExtendedInput::Beat))).ok();
         }
@@ -110,7 +110,7 @@ impl UpkeepActor {
     fn input(&mut self, input: UpkeepInput) {
         let router = &self.router;
         let mut readings = Readings::at(router.clock.now(), router.clock.date());
-        readings.is_log_full = !router.accepts_proposals();
+        readings.is_log_full = !router.backpressure.accepts_proposals();
         readings.service_call = router.upkeep.step();
         readings.has_stopped = router.forks.has_stopped();
         let mut effects = std::mem::take(&mut self.effects);
@@ -163,12 +163,15 @@ impl UpkeepActor {
             }
             UpkeepEffect::RolesIfIdle(input) => {
                 let input = Arc::new(input);
-                for role in router.extended_roles.values() {
+                for role in router.actors.extended_roles.values() {
                     role.try_send(ExtendedRoleInput(input.clone())).ok();
                 }
             }
             UpkeepEffect::Leader(change) => {
-                router.gateway.do_send(GatewayInput::Effects(vec![Effect::LeaderChanged(change)]));
+                router
+                    .actors
+                    .gateway
+                    .do_send(GatewayInput::Effects(vec![Effect::LeaderChanged(change)]));
             }
             UpkeepEffect::Paths(paths) => self.paths = Some(paths),
             UpkeepEffect::RaiseFormat(version) => {

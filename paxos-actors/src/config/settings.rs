@@ -42,8 +42,7 @@ pub struct NodeSettings {
     /// leadership, raises an alarm and fails its probes. At least 100 ms. Default: 5 s.
     #[serde(deserialize_with = "blocked_after")]
     pub blocked_after: Option<Duration>,
-    /// Whether the [short calls](paxos_core::StateMachine::HAS_SHORT_CALLS) of a service run on the
-    /// thread of the roles. It has no effect on other services. Default: true.
+    /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.
     #[serde(deserialize_with = "priority")]

@@ -12,7 +12,6 @@ mod on_disk;
 pub(crate) mod progress;
 pub(crate) mod reader;
 mod refusal;
-mod retention;
 mod state_machine;
 
 pub(crate) use self::applied_position::{applied_position_of, head_of};
@@ -23,5 +22,4 @@ pub use self::on_disk::OnDisk;
 pub(crate) use self::reader::DeniedQuery;
 pub use self::reader::{DatabaseReader, QueryContext, QueryLimits};
 pub use self::refusal::ServiceRefusal;
-pub(crate) use self::retention::Retention;
 pub use self::state_machine::{DiskStateMachine, SyncCallback};

@@ -5,6 +5,7 @@ mod diagram;
 mod listener;
 mod parts;
 mod recovery;
+mod stores;
 mod wiring;
 
 use std::net::SocketAddr;
@@ -13,9 +14,9 @@ use std::path::PathBuf;
 use paxos_core::NodeId;
 
 pub(crate) use self::wiring::Graph;
+use crate::actors::state::database::folder::DatabaseFolder;
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::NodeSettings;
-use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::service::AnyService;
 
 /// Everything that configures the actors of a node.
@@ -31,12 +32,4 @@ pub(crate) struct GraphConfig {
     pub(crate) address: String,
     /// The address to listen on, if it differs.
     pub(crate) bind: Option<SocketAddr>,
-}
-
-impl GraphConfig {
-    fn runs_short_calls(&self) -> bool {
-        self.service.has_short_calls
-            && self.database.is_none()
-            && self.settings.short_calls != Some(false)
-    }
 }

@@ -1,8 +1,10 @@
 //! Gives each part of the graph its options.
 
+use paxos_core::internal::RoleAssembly;
 use paxos_core::upkeep::{ReplicaSummary, UpkeepOptions};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Election, FrameworkVersion, Proposer, ProposerOptions, Time, Upkeep,
+    Acceptor, AcceptorOptions, Election, FrameworkVersion, Learner, Proposer, ProposerOptions,
+    Time, Upkeep,
 };
 use paxos_net::NetworkDetails;
 
@@ -12,13 +14,7 @@ use crate::config::gateway_options::GatewayOptions;
 use crate::config::settings::TimerMode;
 
 pub(super) fn acceptor(config: &GraphConfig, run: &Run, now: Time) -> Acceptor {
-    let options = AcceptorOptions {
-        lease: run.genesis.lease,
-        beside_replica: run.hosted.learns,
-        ..AcceptorOptions::default()
-    };
-    Acceptor::recover(config.me, options, &run.recovered, now)
-        .with_stored_lease(run.lease.unwrap_or(run.genesis.lease), now)
+    roles(config, run).acceptor(AcceptorOptions::default(), &run.recovered, run.lease, now)
 }
 
 pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
@@ -30,19 +26,18 @@ pub(super) fn proposer(config: &GraphConfig, run: &Run) -> Proposer {
         quorum_timeout: election.suspect_after,
         ..ProposerOptions::default()
     };
-    Proposer::new(config.me, run.incarnation, options, run.first_configurations())
-        .with_early_batches()
+    roles(config, run).proposer(options)
+}
+
+pub(super) fn learner(config: &GraphConfig, run: &Run, recovered: Learner) -> Learner {
+    roles(config, run).learner(recovered, true)
 }
 
 pub(super) fn election(config: &GraphConfig, run: &Run, seed: u64, now: Time) -> Election {
     let options = config.cluster.election.clone();
     // The leader raises the version of the service only if all nodes offer a higher one.
     let offered = if config.settings.hold_upgrade { 1 } else { config.service.offered };
-    let mut election =
-        Election::new(config.me, run.incarnation, options, run.first_configurations(), seed, now)
-            .with_service_version(offered)
-            .with_beat()
-            .beside_proposer(run.hosted.leads);
+    let mut election = roles(config, run).election(options, offered, seed, now);
     if let Some(choice) = config.settings.detector {
         election = election.with_detector_choice(choice);
     }
@@ -95,4 +90,13 @@ pub(super) fn network_details(config: &GraphConfig) -> NetworkDetails {
     ];
     details.settings = compared.map(|(key, value)| (key.to_owned(), value)).into();
     details
+}
+
+fn roles<'a>(config: &GraphConfig, run: &'a Run) -> RoleAssembly<'a> {
+    RoleAssembly {
+        me: config.me,
+        incarnation: run.incarnation,
+        hosted: run.hosted,
+        genesis: &run.genesis,
+    }
 }

@@ -9,13 +9,12 @@ use paxos_core::{
 };
 
 use super::GraphConfig;
-use crate::actors::apply::commits::Committer;
 use crate::actors::apply::watches::{WatchOptions, Watches};
+use crate::actors::state::database::commits::Committer;
+use crate::actors::state::database::retention::Retention;
 use crate::config::start_error::StartError;
-use crate::database::Retention;
 use crate::database::progress::report_progress;
 use crate::log::{Disk, DiskSpace, Log, Snapshots};
-use crate::runtime::exports::Exports;
 use crate::runtime::service::BoxedReplica;
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -119,9 +118,7 @@ pub(super) struct State {
     /// The stored snapshots.
     pub(super) snapshots: Snapshots,
     /// `None` if the state is in memory.
-    pub(super) committer: Option<Committer>,
-    /// Likewise. The router takes it.
-    pub(super) exports: Option<Exports>,
+    pub(super) database: Option<(Committer, Retention)>,
     /// The chosen values that the database cannot take, because its disk is full.
     pub(super) held: Vec<Effect>,
     /// What the roles must learn first: how far the log is chosen, and which states are durable.
@@ -161,9 +158,9 @@ impl State {
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
-            (committer, Exports::new(retention(config, &snapshots, &learner, next)))
+            (committer, retention(config, &snapshots, &learner, next))
         });
-        let (mut committer, exports) = database.unzip();
+        let (mut committer, retention) = database.unzip();
         let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
         let mut snapshot_schedule = SnapshotSchedule::new(options.every_bytes, newest_bytes);
         let begun = Instant::now();
@@ -206,7 +203,7 @@ impl State {
             commands, "commands after the snapshot applied in {seconds:.3} s"
         );
         let snapshot_sync = snapshot_sync(me, options.fetch_bytes_per_second, folder.is_some());
-        let first_messages = first_messages(&learner, &snapshots, exports.as_ref());
+        let first_messages = first_messages(&learner, &snapshots, retention.as_ref());
         Ok(State {
             learner,
             replica,
@@ -214,8 +211,7 @@ impl State {
             watches,
             snapshot_sync,
             snapshots,
-            committer,
-            exports,
+            database: committer.zip(retention),
             held,
             first_messages,
         })
@@ -226,10 +222,10 @@ impl State {
 fn first_messages(
     learner: &Learner,
     snapshots: &Snapshots,
-    exports: Option<&Exports>,
+    retention: Option<&Retention>,
 ) -> Vec<LocalMessage> {
-    let stored = snapshots.start_messages().map(|message| match (message, exports) {
-        (LocalMessage::SnapshotsStored { .. }, Some(exports)) => exports.stored(),
+    let stored = snapshots.start_messages().map(|message| match (message, retention) {
+        (LocalMessage::SnapshotsStored { .. }, Some(retention)) => retention.stored(),
         (message, _) => message,
     });
     [learner.advanced()].into_iter().chain(stored).collect()

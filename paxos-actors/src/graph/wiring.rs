@@ -29,31 +29,33 @@ use actix::{Addr, Arbiter, AsyncContext, Context};
 use paxos_core::upkeep::UpkeepStatus;
 use paxos_core::{HostedRoles, Role, RoleKind, Time};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::watch;
 
 use super::listener::Listener;
 use super::recovery::{self, Run};
+use super::stores::{self, DatabaseWiring};
 use super::{GraphConfig, diagram, parts};
-use crate::actors::apply::query_pool::QueryPool;
-use crate::actors::apply::short_calls::ShortCallActor;
-use crate::actors::apply::{Applier, ApplyActor};
+use crate::actors::apply::ApplyActor;
 use crate::actors::gateway::GatewayActor;
 use crate::actors::ingress::Ingress;
 use crate::actors::log::LogActor;
 use crate::actors::role::{MAILBOX, RoleActor};
-use crate::actors::snapshot_store::{FetchedStates, SnapshotStore, SnapshotStoreActor};
+use crate::actors::snapshot_store::SnapshotStore;
+use crate::actors::snapshot_store::actor::SnapshotStoreActor;
+use crate::actors::state::StoreRules;
 use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
 use crate::log::{OpenError, RetainedLog};
+use crate::runtime::backpressure::Backpressure;
 use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
-use crate::runtime::database_folder::database_of;
 use crate::runtime::environment::{Environment, Observer, Writes};
-use crate::runtime::exports::Exports;
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
-use crate::runtime::load::Load;
-use crate::runtime::router::{Router, SharedRouter, StateActors};
+use crate::runtime::gauges::Gauges;
+use crate::runtime::router::{ActorAddresses, Router, SharedRouter, StateActors, StopSignal};
+use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
 use crate::runtime::upkeep::UpkeepHandle;
 
 /// The running actors of a node, and their connection to the outside.
@@ -75,15 +77,16 @@ impl Graph {
     ) -> Result<Self, StartError> {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
-        let (run, mut log, mut state) = recovery::recover(config, disk, snapshots)?;
-        let mailboxes = Mailboxes::new(run.hosted, config.runs_short_calls());
+        let (run, mut log, state) = recovery::recover(config, disk, snapshots)?;
+        let mailboxes = Mailboxes::new(run.hosted);
         let replica = state.as_ref().map(|state| state.replica.summary());
         let upkeep = parts::upkeep(config, &run, log.version(), replica);
         let acceptor = run.hosted.accepts.then(|| parts::acceptor(config, &run, clock.now()));
+        let (export_status, exports) = ExportStatus::channel();
         let known = KnownAtStart {
             upkeep: upkeep.status().clone(),
             silent_until: acceptor.as_ref().map_or(Time(0), |acceptor| acceptor.silent_until()),
-            exports: state.as_mut().and_then(|state| state.exports.take()),
+            exports,
             retained: log.retained().clone(),
             backups: KnownBackups::new(
                 clock.now(),
@@ -127,54 +130,46 @@ impl Graph {
         // State, with the two roles that feed it. A witness has none of this.
         let mut thread = None;
         let mut first_messages = Vec::new();
-        let mut database = None;
+        let mut store_rules = StoreRules::default();
         if let Some(mut state) = state {
-            let learner = state.learner.beside_acceptor(run.hosted.accepts).with_log_on_disk(true);
+            let wiring = DatabaseWiring {
+                has_threads,
+                status: export_status,
+                snapshot_store: mailboxes.snapshot_store.address().recipient(),
+                gateway: mailboxes.gateway.address().recipient(),
+            };
+            let chosen = stores::choose(&mut state, wiring, &router);
+            store_rules = chosen.for_gateway;
+
+            let learner = parts::learner(config, &run, state.learner);
             roles.insert(RoleKind::Learner, Box::new(learner));
             roles.insert(RoleKind::SnapshotSync, Box::new(state.snapshot_sync));
             first_messages = state.first_messages;
 
-            let fetched = FetchedStates::default();
             let store = SnapshotStore::new(
                 config.service,
                 state.snapshots,
-                config.database.clone(),
+                chosen.for_snapshots,
                 run.first_configurations(),
-                fetched.clone(),
+                Addr::new(mailboxes.apply.sender()).recipient(),
                 router.clone(),
             );
             let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
-            let mut pool = None;
-            if let Some(committer) = &mut state.committer {
-                committer.has_threads = has_threads;
-                let opened = database_of(&mut *state.replica);
-                let gateway = mailboxes.gateway.address().recipient();
-                let folder = committer.folder.clone();
-                let new_pool = |_| QueryPool::new(folder, has_threads, gateway, router.clone());
-                pool = opened.reader().map(new_pool);
-                database = Some((opened.adds_data(), pool.is_some()));
-            }
-            let applier = Applier::new(
+            let apply = ApplyActor::new(
                 state.replica,
                 state.snapshot_schedule,
-                state.committer,
+                chosen.for_apply,
                 state.watches,
-                fetched,
+                state.held,
                 router.clone(),
-            )
-            .with_database(pool, state.held);
+            );
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
-            let apply = ApplyActor::new(applier);
-            if let Some(mailbox) = mailboxes.short_calls {
-                let address = Addr::new(mailboxes.apply.sender());
-                mailbox.run(ShortCallActor::new(&apply, address, router.clone()));
-            }
             run_apply(apply, mailboxes.apply, thread.as_ref());
         }
 
         // Gateway
-        let mut gateway = GatewayActor::new(
+        let gateway = GatewayActor::new(
             parts::gateway_options(config),
             config.service.check_command,
             (config.address.clone(), run.genesis.clone()),
@@ -182,10 +177,8 @@ impl Graph {
             leader.clone(),
             router.clone(),
         )
-        .with_heartbeat_interval(config.cluster.election.heartbeat_interval);
-        if let Some((adds_data, is_pooled)) = database {
-            gateway = gateway.with_database(adds_data, is_pooled);
-        }
+        .with_heartbeat_interval(config.cluster.election.heartbeat_interval)
+        .with_store_rules(store_rules);
 
         // Upkeep
         let to_gateway = mailboxes.gateway.address();
@@ -198,7 +191,6 @@ impl Graph {
             let role = roles.remove(&kind).expect("there is a role for each mailbox");
             mailbox.run(RoleActor::new(kind, role, router.clone()));
         }
-        router.update_exports();
         for message in first_messages {
             router.send_local(message);
         }
@@ -244,8 +236,6 @@ struct Mailboxes {
     log: Context<LogActor>,
     /// This actor may run on another thread, where its context is created.
     apply: AddressReceiver<ApplyActor>,
-    /// If it exists, all inputs of the apply actor pass it.
-    short_calls: Option<Context<ShortCallActor>>,
     snapshot_store: Context<SnapshotStoreActor>,
     gateway: Context<GatewayActor>,
     upkeep: Context<UpkeepActor>,
@@ -255,18 +245,17 @@ struct Mailboxes {
 struct KnownAtStart {
     upkeep: UpkeepStatus,
     silent_until: Time,
-    exports: Option<Exports>,
+    exports: watch::Receiver<ExportStatus>,
     retained: RetainedLog,
     backups: KnownBackups,
 }
 
 impl Mailboxes {
-    fn new(hosted: HostedRoles, runs_short_calls: bool) -> Self {
+    fn new(hosted: HostedRoles) -> Self {
         Mailboxes {
             roles: hosted.roles().map(|kind| (kind, Context::new())).collect(),
             log: Context::new(),
             apply: channel(MAILBOX).1,
-            short_calls: runs_short_calls.then(Context::new),
             snapshot_store: Context::new(),
             gateway: Context::new(),
             upkeep: Context::new(),
@@ -285,15 +274,7 @@ impl Mailboxes {
         let (failing, failures) = unbounded_channel();
         let roles = self.roles.iter().map(|(kind, role)| (*kind, role.address().recipient()));
         let apply = Addr::new(self.apply.sender());
-        let (apply, queries) = match &self.short_calls {
-            Some(mailbox) => (mailbox.address().recipient(), mailbox.address().recipient()),
-            None => (apply.clone().recipient(), apply.recipient()),
-        };
-        let router = Router {
-            me: config.me,
-            incarnation: run.incarnation,
-            clock,
-            observer,
+        let actors = ActorAddresses {
             roles: roles.collect(),
             extended_roles: self
                 .roles
@@ -302,6 +283,20 @@ impl Mailboxes {
                 .collect(),
             log: self.log.address().recipient(),
             lease_store: self.log.address().recipient(),
+            state: run.hosted.learns.then(|| StateActors {
+                apply: apply.clone().recipient(),
+                queries: apply.recipient(),
+                snapshot_store: self.snapshot_store.address().recipient(),
+                snapshot_requests: self.snapshot_store.address().recipient(),
+            }),
+            gateway: self.gateway.address().recipient(),
+        };
+        let router = Router {
+            me: config.me,
+            incarnation: run.incarnation,
+            clock,
+            observer,
+            actors,
             chosen_log: ChosenLog {
                 retained: known.retained,
                 learner: self
@@ -310,22 +305,16 @@ impl Mailboxes {
                     .map(|mailbox| mailbox.address().recipient()),
                 disk: self.log.address().recipient(),
             },
-            state: run.hosted.learns.then(|| StateActors {
-                apply,
-                queries,
-                snapshot_store: self.snapshot_store.address().recipient(),
-            }),
-            gateway: self.gateway.address().recipient(),
             peers: OnceLock::new(),
             upkeep: UpkeepHandle::new(self.upkeep.address().recipient(), known.upkeep),
-            failures: failing,
-            load: Load::default(),
-            exports: known.exports.map(Into::into),
-            view_gate: Default::default(),
+            stop: StopSignal::new(failing),
+            backpressure: Backpressure::default(),
+            gauges: Gauges::default(),
+            snapshots: SnapshotStatus::default(),
+            exports: known.exports,
             forks: Forks::new(config.me, run.forks.clone(), self.log.address().recipient()),
             backups: known.backups,
             silent_until: known.silent_until,
-            http: OnceLock::new(),
         };
         (Arc::new(router), failures)
     }

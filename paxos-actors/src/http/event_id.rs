@@ -54,6 +54,11 @@ impl FromStr for EventId {
     }
 }
 
+/// For the fuzzer: reads an id, and prints it again.
+pub fn reprint_event_id(text: &str) -> Option<String> {
+    text.parse::<EventId>().ok().map(|id| id.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

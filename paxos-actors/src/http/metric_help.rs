@@ -1,6 +1,6 @@
 //! The `# HELP` lines of the metrics.
 
-use metrics::describe_gauge;
+use prometheus::Opts;
 
 const HELP: [(&str, &str); 42] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
@@ -47,10 +47,8 @@ const HELP: [(&str, &str); 42] = [
     ("paxos_idempotency_key_share_ratio", "How much of its share the largest identity uses."),
 ];
 
-/// Describes all metrics to the current recorder. It keeps descriptions by name, whatever the kind
-/// of the metric, and prints only those of its own metrics.
-pub(super) fn describe_all() {
-    for (name, help) in HELP {
-        describe_gauge!(name, help);
-    }
+/// The name of a metric, with its help.
+pub(super) fn options_of(name: &str) -> Opts {
+    let (_, help) = HELP.iter().find(|(known, _)| *known == name).expect("each metric has a help");
+    Opts::new(name, *help)
 }

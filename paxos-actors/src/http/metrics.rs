@@ -1,19 +1,20 @@
 //! The figures of a node, in the text format of Prometheus.
 
-use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use actix_web::http::StatusCode;
-use metrics::{counter, gauge, histogram, with_local_recorder};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusRecorder};
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
 use paxos_net::{HealthFinding, Symptom};
+use prometheus::core::Collector;
+use prometheus::{Histogram, HistogramOpts, IntCounterVec};
 use tokio::time::Instant;
 
-use super::metric_help::describe_all;
-use crate::runtime::load::Durations;
+use super::metric_help::options_of;
+use super::metric_page::MetricPage;
+use crate::log::DiskSpace;
+use crate::runtime::gauges::Histograms;
 use crate::runtime::router::SharedRouter;
 
 /// The upper limits of the buckets of all histograms, in seconds.
@@ -24,8 +25,9 @@ const BUCKETS: [f64; 16] = [
 
 /// Collects the figures of one node. Most are computed when they are requested.
 pub(super) struct Metrics {
-    /// Collects the others: durations and HTTP responses.
-    recorder: PrometheusRecorder,
+    commits: Histogram,
+    writes: Histogram,
+    responses: IntCounterVec,
     started: Instant,
     router: SharedRouter,
     endpoint: LocalNode,
@@ -33,134 +35,123 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(router: SharedRouter, endpoint: LocalNode) -> Self {
-        let seconds = Matcher::Suffix("_seconds".to_owned());
-        let builder = PrometheusBuilder::new().set_buckets_for_metric(seconds, &BUCKETS);
-        let recorder = builder.expect("there are buckets").build_recorder();
-        let durations = with_local_recorder(&recorder, || {
-            describe_all();
-            let commit = histogram!("paxos_commit_duration_seconds");
-            let write = histogram!("paxos_log_write_duration_seconds");
-            Durations {
-                commit: Box::new(move |took| commit.record(took)),
-                write: Box::new(move |took| write.record(took)),
-            }
+        let commits = histogram("paxos_commit_duration_seconds");
+        let writes = histogram("paxos_log_write_duration_seconds");
+        let responses = IntCounterVec::new(options_of("paxos_http_responses_total"), &["status"])
+            .expect("the names are valid");
+        router.gauges.set_histograms(Histograms {
+            commit: Box::new(recorder(commits.clone())),
+            write: Box::new(recorder(writes.clone())),
         });
-        // A node has only one HTTP server.
-        router.load.durations.set(durations).ok();
-        Metrics { recorder, started: Instant::now(), router, endpoint }
+        Metrics { commits, writes, responses, started: Instant::now(), router, endpoint }
     }
 
     /// Counts an answer of the HTTP server.
     pub(super) fn count_response(&self, status: StatusCode) {
-        with_local_recorder(&self.recorder, || {
-            let status = status.as_str().to_owned();
-            counter!("paxos_http_responses_total", "status" => status).increment(1);
-        });
-    }
-
-    /// Adds new durations to the histograms, so that they take no more memory.
-    pub(super) fn run_upkeep(&self) {
-        self.recorder.handle().run_upkeep();
+        self.responses.with_label_values(&[status.as_str()]).inc();
     }
 
     /// All figures as text.
     pub(super) fn render(&self, report: &NodeReport, findings: &[HealthFinding]) -> String {
-        // With a new recorder, the figures of former peers are not repeated.
-        let recorder = PrometheusBuilder::new().build_recorder();
-        with_local_recorder(&recorder, || {
-            describe_all();
-            describe_findings(findings);
-            self.describe_cluster(report);
-            self.describe_log(report);
-            self.describe_keys();
-            self.describe_backups();
-            self.describe_network(report);
-        });
-        recorder.handle().render() + &self.recorder.handle().render()
+        let mut page = MetricPage::default();
+        describe_findings(&mut page, findings);
+        self.describe_cluster(&mut page, report);
+        self.describe_log(&mut page, report);
+        self.describe_keys(&mut page);
+        self.describe_backups(&mut page);
+        self.describe_network(&mut page, report);
+        page.add(self.commits.collect());
+        page.add(self.writes.collect());
+        page.add(self.responses.collect());
+        page.render()
     }
 
     /// The leader, the quorum, and the failure detector.
-    fn describe_cluster(&self, report: &NodeReport) {
+    fn describe_cluster(&self, page: &mut MetricPage, report: &NodeReport) {
         let status = &report.status;
         let leader = status.leader.map_or(0, |ballot| ballot.node.0);
-        gauge!("paxos_leader").set(leader as f64);
-        gauge!("paxos_is_leader").set(f64::from(leader == report.node.0));
-        for (reason, count) in self.router.load.leader_changes() {
-            counter!("paxos_leader_changes_total", "reason" => reason).absolute(count);
+        page.gauge("paxos_leader", leader as f64);
+        page.gauge("paxos_is_leader", f64::from(leader == report.node.0));
+        for (reason, count) in self.router.gauges.leader_changes() {
+            page.labelled_counter("paxos_leader_changes_total", "reason", reason, count);
         }
-        gauge!("paxos_reached_weight").set(status.reached_weight as f64);
-        gauge!("paxos_needed_weight").set(status.needed_weight as f64);
+        page.gauge("paxos_reached_weight", status.reached_weight as f64);
+        page.gauge("paxos_needed_weight", status.needed_weight as f64);
         for (peer, level) in &status.suspicion {
             let peer = peer.0.to_string();
-            gauge!("paxos_suspicion_level", "peer" => peer).set(*level as f64 / 1000.0);
+            page.labelled_gauge("paxos_suspicion_level", "peer", &peer, *level as f64 / 1000.0);
         }
-        counter!("paxos_false_suspicions_total").absolute(status.false_suspicions);
-        counter!("paxos_alarms_total").absolute(status.alarms);
-        gauge!("paxos_active_alarms").set(status.alarms as f64);
+        page.counter("paxos_false_suspicions_total", status.false_suspicions);
+        page.counter("paxos_alarms_total", status.alarms);
+        page.gauge("paxos_active_alarms", status.alarms as f64);
         let expiry = report.certificate.expires_s;
-        gauge!("paxos_certificate_expiry_timestamp_seconds").set(expiry as f64);
+        page.gauge("paxos_certificate_expiry_timestamp_seconds", expiry as f64);
         let days = report.certificate.days_left(SystemTime::now());
-        gauge!("paxos_certificate_days_left").set(days as f64);
+        page.gauge("paxos_certificate_days_left", days as f64);
     }
 
     /// The log, its queues, the state and the sessions.
-    fn describe_log(&self, report: &NodeReport) {
+    fn describe_log(&self, page: &mut MetricPage, report: &NodeReport) {
         let status = &report.status;
-        let load = &self.router.load;
+        let gauges = &self.router.gauges;
+        let backpressure = &self.router.backpressure;
         let chosen = status.next.0.saturating_sub(1);
-        gauge!("paxos_last_chosen_slot").set(chosen as f64);
-        counter!("paxos_chosen_slots_total").absolute(chosen);
+        page.gauge("paxos_last_chosen_slot", chosen as f64);
+        page.counter("paxos_chosen_slots_total", chosen);
         let applied = report.next.0.saturating_sub(1);
-        gauge!("paxos_last_applied_slot").set(applied as f64);
-        counter!("paxos_applied_slots_total").absolute(applied);
-        counter!("paxos_applied_commands_total").absolute(load.throughput.lock().commands);
-        gauge!("paxos_is_witness").set(f64::from(!report.hosts.contains(&RoleKind::Learner)));
+        page.gauge("paxos_last_applied_slot", applied as f64);
+        page.counter("paxos_applied_slots_total", applied);
+        page.counter("paxos_applied_commands_total", gauges.commands());
+        page.gauge("paxos_is_witness", f64::from(!report.hosts.contains(&RoleKind::Learner)));
         let lag = status.next.0.saturating_sub(report.next.0);
-        gauge!("paxos_unapplied_slots").set(lag as f64);
+        page.gauge("paxos_unapplied_slots", lag as f64);
         let unsaved = report.next.0.saturating_sub(status.snapshot_end.0);
-        gauge!("paxos_slots_since_snapshot").set(unsaved as f64);
-        let stored = load.snapshot_stored.lock().unwrap_or(self.started);
-        gauge!("paxos_snapshot_age_seconds").set(stored.elapsed());
-        gauge!("paxos_slots_in_flight").set(status.in_flight as f64);
-        for (queue, bytes) in [("log", &load.writing), ("state_machine", &load.applying)] {
-            gauge!("paxos_queue_bytes", "queue" => queue).set(bytes.load(Ordering::Relaxed) as f64);
+        page.gauge("paxos_slots_since_snapshot", unsaved as f64);
+        let committed = self.router.exports.borrow().committed_at;
+        let stored = self.router.snapshots.stored_at().max(committed).unwrap_or(self.started);
+        page.gauge("paxos_snapshot_age_seconds", stored.elapsed().as_secs_f64());
+        page.gauge("paxos_slots_in_flight", status.in_flight as f64);
+        let queues =
+            [("log", backpressure.log_queue()), ("state_machine", backpressure.apply_queue())];
+        for (name, queue) in queues {
+            page.labelled_gauge("paxos_queue_bytes", "queue", name, queue.bytes() as f64);
         }
-        gauge!("paxos_waiting_requests").set(load.waiting.load(Ordering::Relaxed) as f64);
-        gauge!("paxos_sessions").set(load.sessions.load(Ordering::Relaxed) as f64);
-        gauge!("paxos_log_has_space").set(f64::from(load.space.load(Ordering::Relaxed) == 0));
+        page.gauge("paxos_waiting_requests", gauges.waiting_requests() as f64);
+        page.gauge("paxos_sessions", gauges.sessions() as f64);
+        page.gauge("paxos_log_has_space", f64::from(backpressure.log_space() == DiskSpace::Enough));
     }
 
-    fn describe_backups(&self) {
+    fn describe_backups(&self, page: &mut MetricPage) {
         let backups = self.router.backups.measured(self.router.clock.now());
-        gauge!("paxos_backups").set(backups.len() as f64);
+        page.gauge("paxos_backups", backups.len() as f64);
         let lag = backups.iter().map(|(lag, _)| *lag).max();
-        gauge!("paxos_backup_lag_seconds").set(lag.unwrap_or_default());
+        page.gauge("paxos_backup_lag_seconds", lag.unwrap_or_default().as_secs_f64());
         let gaps = backups.iter().map(|(_, report)| report.gaps).max();
-        gauge!("paxos_backup_gaps").set(gaps.unwrap_or_default() as f64);
+        page.gauge("paxos_backup_gaps", gaps.unwrap_or_default() as f64);
         let failed = backups.iter().map(|(_, report)| report.failed_bases).max();
-        gauge!("paxos_backup_failed_bases").set(failed.unwrap_or_default() as f64);
+        page.gauge("paxos_backup_failed_bases", failed.unwrap_or_default() as f64);
     }
 
-    fn describe_keys(&self) {
+    fn describe_keys(&self, page: &mut MetricPage) {
         let usage = self.router.upkeep.status().keys.clone().unwrap_or_default();
-        gauge!("paxos_idempotency_keys").set(usage.keys as f64);
-        gauge!("paxos_idempotency_key_bytes").set(usage.bytes as f64);
-        gauge!("paxos_idempotency_key_share_ratio").set(usage.percent_of_share() as f64 / 100.0);
+        page.gauge("paxos_idempotency_keys", usage.keys as f64);
+        page.gauge("paxos_idempotency_key_bytes", usage.bytes as f64);
+        page.gauge("paxos_idempotency_key_share_ratio", usage.percent_of_share() as f64 / 100.0);
     }
 
     /// The links to other nodes, and everything that was refused or dropped.
-    fn describe_network(&self, report: &NodeReport) {
+    fn describe_network(&self, page: &mut MetricPage, report: &NodeReport) {
         for (peer, link) in &report.links {
             let peer = peer.0.to_string();
-            gauge!("paxos_link_up", "peer" => peer.clone()).set(f64::from(link.up));
-            counter!("paxos_link_sent_total", "peer" => peer.clone()).absolute(link.sent);
-            counter!("paxos_link_dropped_total", "peer" => peer.clone()).absolute(link.dropped);
+            page.labelled_gauge("paxos_link_up", "peer", &peer, f64::from(link.up));
+            page.labelled_counter("paxos_link_sent_total", "peer", &peer, link.sent);
+            page.labelled_counter("paxos_link_dropped_total", "peer", &peer, link.dropped);
             if let Some(micros) = link.rtt_us {
-                gauge!("paxos_round_trip_seconds", "peer" => peer).set(micros as f64 / 1e6);
+                page.labelled_gauge("paxos_round_trip_seconds", "peer", &peer, micros as f64 / 1e6);
             }
         }
-        let dropped = report.status.dropped + self.router.load.dropped.load(Ordering::Relaxed);
-        counter!("paxos_messages_dropped_total").absolute(dropped);
+        let dropped = report.status.dropped + self.router.gauges.dropped();
+        page.counter("paxos_messages_dropped_total", dropped);
         let refused = self.endpoint.report();
         for (reason, count) in [
             ("busy", refused.busy),
@@ -170,14 +161,23 @@ impl Metrics {
             ("too_large", refused.too_large + refused.incomplete),
             ("slow_client", refused.slow_clients),
         ] {
-            counter!("paxos_refused_total", "reason" => reason).absolute(count);
+            page.labelled_counter("paxos_refused_total", "reason", reason, count);
         }
     }
 }
 
-fn describe_findings(findings: &[HealthFinding]) {
+fn describe_findings(page: &mut MetricPage, findings: &[HealthFinding]) {
     for symptom in Symptom::OF_NODE {
         let is_found = findings.iter().any(|finding| finding.symptom == *symptom);
-        gauge!("paxos_finding", "symptom" => symptom.to_string()).set(f64::from(is_found));
+        page.labelled_gauge("paxos_finding", "symptom", &symptom.to_string(), f64::from(is_found));
     }
+}
+
+fn histogram(name: &str) -> Histogram {
+    let options = HistogramOpts::from(options_of(name)).buckets(BUCKETS.to_vec());
+    Histogram::with_opts(options).expect("the name and the buckets are valid")
+}
+
+fn recorder(histogram: Histogram) -> impl Fn(Duration) {
+    move |took| histogram.observe(took.as_secs_f64())
 }

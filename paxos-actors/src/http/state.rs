@@ -105,13 +105,12 @@ impl ServerState {
     }
 }
 
-/// Maintains the histograms, the token and [`ServerState::cut_off`] until the server is dropped.
+/// Maintains the token and [`ServerState::cut_off`] until the server is dropped.
 pub(super) async fn run_upkeep(server: Weak<ServerState>) {
     let mut failed_rounds = 0;
     loop {
         sleep(UPKEEP_INTERVAL).await;
         let Some(server) = server.upgrade() else { return };
-        server.metrics.run_upkeep();
         if server.access.needs_credentials {
             let server = server.clone();
             spawn_blocking(move || server.access.token.reload()).await.ok();

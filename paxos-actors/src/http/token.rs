@@ -120,6 +120,12 @@ impl StoredToken {
     }
 }
 
+/// For the fuzzer: the tokens that a file with this text makes valid, and the warning about it.
+pub fn tokens_in(text: &str) -> Option<(Vec<String>, Option<&'static str>)> {
+    let stored = parse(text, false)?;
+    Some((stored.forms().map(str::to_owned).collect(), stored.flaw()))
+}
+
 fn fits_header(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte))
 }
@@ -134,14 +140,17 @@ fn read(path: &Path) -> Result<Option<StoredToken>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(format!("{}: {error}", path.display())),
     };
-    let token = text.trim_start_matches('\u{feff}').trim().to_owned();
-    if !(TOKEN_MIN..=TOKEN_MAX).contains(&token.len()) {
+    parse(&text, mode & 0o004 != 0).map(Some).ok_or_else(|| {
         let path = path.display();
-        return Err(format!(
-            "{path}: a token needs at least {TOKEN_MIN} characters, and at most {TOKEN_MAX}"
-        ));
-    }
-    Ok(Some(StoredToken::new(token, mode & 0o004 != 0)))
+        format!("{path}: a token needs at least {TOKEN_MIN} characters, and at most {TOKEN_MAX}")
+    })
+}
+
+/// `None` if the text is too short or too long.
+fn parse(text: &str, others_can_read: bool) -> Option<StoredToken> {
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let has_valid_length = (TOKEN_MIN..=TOKEN_MAX).contains(&text.len());
+    has_valid_length.then(|| StoredToken::new(text.to_owned(), others_can_read))
 }
 
 /// Compares two secrets in a time that does not depend on where they differ.

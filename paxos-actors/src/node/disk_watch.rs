@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -27,13 +26,12 @@ pub(super) fn start(data: PathBuf, files: OwnFiles, router: &SharedRouter) {
 }
 
 async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<()> {
-    let running =
-        || router.upgrade().filter(|router| !router.load.stopping.load(Ordering::Relaxed));
+    let running = || router.upgrade().filter(|router| !router.stop.has_begun());
     let mut synced_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         note_pending_syncs(&files, &*running()?);
-        synced_at = running()?.load.written_at().map_or(synced_at, |at| at.max(synced_at));
+        synced_at = running()?.gauges.written_at().map_or(synced_at, |at| at.max(synced_at));
         let is_idle = synced_at.elapsed() >= IDLE_SYNC_INTERVAL;
         if is_idle {
             synced_at = Instant::now();
@@ -46,15 +44,19 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
             }
             None => is_idle.then(|| try_disk(&lock))?,
         });
+        let mut stall = Duration::ZERO;
         let failure = loop {
             match timeout(CHECK_INTERVAL, &mut check).await {
                 Ok(checked) => break checked.unwrap_or(Some(Failure::Actor("check of the files"))),
                 // In steps, so that a pause of the whole process does not count.
-                Err(_) => *running()?.load.check_stall.lock() += CHECK_INTERVAL,
+                Err(_) => {
+                    stall += CHECK_INTERVAL;
+                    running()?.gauges.set_check_stall(stall);
+                }
             }
         };
         let router = running()?;
-        *router.load.check_stall.lock() = Duration::ZERO;
+        router.gauges.set_check_stall(Duration::ZERO);
         if let Some(failure) = failure {
             router.fail(failure);
             // The program may never ask for the failure, and the log could still write.
@@ -63,10 +65,11 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
     }
 }
 
-fn note_pending_syncs(files: &OwnFiles, Router { load, .. }: &Router) {
+fn note_pending_syncs(files: &OwnFiles, router: &Router) {
     // The sync of a database may wait for space. That has its own finding, and reads still work.
-    let step = if load.is_database(DiskSpace::Short) { Duration::ZERO } else { CHECK_INTERVAL };
-    *load.sync_stall.lock() = files.syncs.advance(step);
+    let is_short = router.backpressure.database_space() >= DiskSpace::Short;
+    let step = if is_short { Duration::ZERO } else { CHECK_INTERVAL };
+    router.gauges.set_sync_stall(files.syncs.advance(step));
 }
 
 /// Writes and syncs only the date of the lock file, which needs no space.

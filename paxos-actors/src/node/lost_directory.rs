@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use paxos_core::{ClusterId, Life, NodeId};
 
+use crate::actors::state::database::folder::{bytes_in, is_database};
 use crate::config::start_error::StartError;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FormatError, IDENTITY,
     LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare, read_identity, replace_file,
 };
-use crate::runtime::database_folder::{bytes_in, is_database};
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::rejoin";

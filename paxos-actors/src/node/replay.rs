@@ -11,10 +11,10 @@ use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
 
+use crate::actors::state::database::folder::database_of;
 use crate::config::start_error::StartError;
 use crate::database::{applied_position_of, head_of};
 use crate::log::{Directory, SnapshotContent, Snapshots, snapshot_name};
-use crate::runtime::database_folder::database_of;
 use crate::runtime::service::{AnyService, BoxedReplica};
 
 /// A database commits after this many bytes of values, or as many as the head of its replica has.

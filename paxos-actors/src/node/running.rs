@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::config::NodeConfig;
 use super::external_detector::ExternalDetector;
 use super::{disk_watch, renewal};
+use crate::actors::state::database::folder::DatabaseFolder;
 use crate::config::folders::DATA;
 use crate::config::settings::NodeSettings;
 use crate::config::start_error::StartError;
@@ -29,7 +30,6 @@ use crate::database::Opener;
 use crate::graph::{Graph, GraphConfig};
 #[cfg(feature = "http")]
 use crate::http::{self, ServiceCalls};
-use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::environment::{Environment, Observer};
 use crate::runtime::failure::Failure;
 use crate::runtime::peers::Peers;
@@ -327,7 +327,7 @@ impl RunningNode {
             }
             http.stop().await;
         }
-        actors.router.load.stopping.store(true, Ordering::Relaxed);
+        actors.router.stop.begin();
         if let Some(client) = client {
             client.close().await;
         }
@@ -369,9 +369,9 @@ impl RunningNode {
         description.push_str(&format!("  {:<12}{url}\n", "http"));
         // Pages move to this URL, perhaps from another host.
         if let Some(public) = &settings.http_public_url {
-            actors.router.http.set(public.to_string()).ok();
+            actors.router.gauges.set_http_url(public.to_string());
         } else if !server.is_local() || http::names_this_host(host) {
-            actors.router.http.set(url).ok();
+            actors.router.gauges.set_http_url(url);
         }
         Ok(self.http.insert(server).certificate())
     }
@@ -410,8 +410,7 @@ async fn transfer_leadership(router: &SharedRouter, leader: &AtomicU64) {
         router.send_local(LocalMessage::Transfer { to: None });
         wait_until(TRANSFER_RETRY, has_moved).await;
     }
-    wait_until(DRAIN_TIMEOUT.max(4 * timeout), || router.load.waiting.load(Ordering::Relaxed) == 0)
-        .await;
+    wait_until(DRAIN_TIMEOUT.max(4 * timeout), || router.gauges.waiting_requests() == 0).await;
 }
 
 async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) {

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use paxos_core::{ClusterId, Configurations, ForkCheck, NodeId, Recovered, Slot, StateMachine};
 
 use super::replay::{LogReplay, LogReplayError, failed};
+use crate::actors::state::database::folder::{CONVERTED, LIVE};
 use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, OpenError, SNAPSHOTS,
     SnapshotContent, read_identity, salvage, snapshot_end, snapshot_name,
 };
-use crate::runtime::database_folder::{CONVERTED, LIVE};
 use crate::runtime::service::AnyService;
 
 /// A data directory that is only read. Its node cannot start meanwhile.

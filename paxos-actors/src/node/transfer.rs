@@ -15,11 +15,11 @@ use thiserror::Error;
 
 use super::legacy;
 use super::replay::LogReplay;
+use crate::actors::state::database::folder::{FreeSpace, database_of, is_database};
 use crate::config::start_error::StartError;
 use crate::database::{AnyDatabase, DiskStateMachine, OnDisk, applied_position_of};
 use crate::log::{SNAPSHOTS, SnapshotContent};
 use crate::runtime::clock::Clock;
-use crate::runtime::database_folder::{FreeSpace, database_of, is_database};
 use crate::runtime::service::AnyService;
 
 /// An import checks the free space after this many bytes.

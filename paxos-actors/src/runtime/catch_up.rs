@@ -15,7 +15,7 @@ const RATE_INTERVAL: Duration = Duration::from_secs(15);
 const MEASURED_MIN: Duration = Duration::from_secs(2);
 
 /// The step that a replica has last worked on.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUpMeter {
     step: Step,
     /// The bytes of the snapshot.
@@ -29,9 +29,7 @@ impl CatchUpMeter {
     /// A peer has sent the chunk at this offset, or has asked this node to wait.
     pub(crate) fn on_chunk(&mut self, now: Time, snapshot: &Manifest, offset: u64) {
         let step = if snapshot.is_unexported() { Step::Export } else { Step::Copy };
-        if self.step != Step::Import {
-            self.note(now, step, snapshot.bytes, snapshot.bytes.saturating_sub(offset));
-        }
+        self.note(now, step, snapshot.bytes, snapshot.bytes.saturating_sub(offset));
     }
 
     pub(crate) fn on_import(&mut self, now: Time, read: u64, total: u64) {
@@ -42,7 +40,7 @@ impl CatchUpMeter {
     pub(crate) fn on_heartbeat(&mut self, now: Time, chosen: Slot, applied: Slot) {
         let is_silent =
             self.samples.is_none_or(|samples| now.since(samples[2].0) >= TRANSFER_SILENCE_MAX);
-        if self.step == Step::Log || (is_silent && self.step != Step::Import) {
+        if self.step == Step::Log || is_silent {
             self.samples.take_if(|_| is_silent);
             self.note(now, Step::Log, 0, chosen.0.saturating_sub(applied.0));
         }
@@ -116,15 +114,5 @@ mod tests {
         assert_eq!(progress.describe().unwrap(), "it has 800 slots to apply, about 20 s left");
         progress.on_heartbeat(at(9), Slot(2000), Slot(700));
         assert!(progress.describe().unwrap().ends_with("does not gain on the leader"));
-    }
-
-    #[test]
-    fn a_heartbeat_does_not_hide_an_import() {
-        let mut progress = CatchUpMeter::default();
-        progress.on_import(at(0), 0, 4_000_000);
-        progress.on_import(at(10), 1_000_000, 4_000_000);
-        progress.on_heartbeat(at(60), Slot(9), Slot(1));
-        let expected = "it has imported 1.0 of 4.0 MB of a snapshot, about 30 s left";
-        assert_eq!(progress.describe().unwrap(), expected);
     }
 }

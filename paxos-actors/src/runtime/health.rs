@@ -1,6 +1,5 @@
 //! What a node knows about its own health, beyond its status report.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use paxos_core::Life;
@@ -48,7 +47,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
     details.findings.extend(lag(router));
-    details.findings.extend(router.load.snapshot_damage.finding().map(finding));
+    details.findings.extend(router.snapshots.finding().map(finding));
     details
 }
 
@@ -72,8 +71,8 @@ pub(crate) fn restrict_to(identity: &str, details: &mut NodeDetails) {
 
 fn stall(router: &Router) -> Option<(Symptom, String)> {
     let stalls = [
-        (router.load.disk_stall(), STALLED_AFTER, UNREADY_AFTER),
-        (*router.load.sync_stall.lock(), SYNC_STALLED_AFTER, SYNC_HUNG_AFTER),
+        (router.gauges.disk_stall(), STALLED_AFTER, UNREADY_AFTER),
+        (router.gauges.sync_stall(), SYNC_STALLED_AFTER, SYNC_HUNG_AFTER),
     ];
     let found = stalls.into_iter().filter(|(stall, stalled, _)| stall >= stalled);
     let (is_hung, stall) = found.map(|(stall, _, hung)| (stall >= hung, stall)).max()?;
@@ -85,12 +84,12 @@ fn stall(router: &Router) -> Option<(Symptom, String)> {
     ))
 }
 
-fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
-    let (symptom, text) = if load.space.load(Ordering::Relaxed) > DiskSpace::Enough as u8 {
+fn space(router: &Router) -> Option<(Symptom, String)> {
+    let (symptom, text) = if router.backpressure.log_space() > DiskSpace::Enough {
         (Symptom::DiskFull, "its disk is full, so its log cannot grow")
-    } else if load.is_database(DiskSpace::Full) {
+    } else if router.backpressure.database_space() == DiskSpace::Full {
         (Symptom::DiskFull, "its disk is full, so its database cannot commit")
-    } else if load.is_database(DiskSpace::Short) {
+    } else if router.backpressure.database_space() >= DiskSpace::Short {
         (Symptom::DiskShort, "its disk is nearly full, so as the leader it refuses to add data")
     } else {
         return None;
@@ -101,11 +100,11 @@ fn space(Router { load, .. }: &Router) -> Option<(Symptom, String)> {
 fn lag(router: &Router) -> Option<HealthFinding> {
     let applied = router.upkeep.status().replica?.next;
     let now = router.clock.now();
-    let known = router.load.lag.lock();
+    let known = router.gauges.lag();
     let lag = Some(known.at(now, applied)).filter(|lag| *lag >= Lag::NOTABLE)?;
     let symptom = if known.is_far(now, applied) { Symptom::FarBehind } else { Symptom::Behind };
     let advice = "wait until it has caught up, or read its log";
-    let meter = router.load.catch_up.lock();
+    let meter = router.gauges.catch_up().unwrap_or_default();
     let step = meter.describe().map_or(String::new(), |step| format!("; {step}"));
     let text = format!("it is behind the leader by {} s or more{step}: {advice}", lag.as_secs());
     let mut finding = HealthFinding::new(symptom, Some(router.me), text);
@@ -145,7 +144,7 @@ fn wrong_date(router: &Router) -> Option<(Symptom, String)> {
 
 fn no_leader(router: &Router) -> Option<(Symptom, String)> {
     let text = "it knows no leader: wait for an election, or read `leader history`";
-    router.load.lacks_leader_for(UNREADY_AFTER).then(|| (Symptom::NoLeader, text.to_owned()))
+    router.gauges.lacks_leader_for(UNREADY_AFTER).then(|| (Symptom::NoLeader, text.to_owned()))
 }
 
 fn rejoin(router: &Router) -> Option<(Symptom, String)> {

@@ -9,7 +9,7 @@ use paxos_core::{Slot, Time};
 const MISSED_SLOTS_MAX: u64 = 100;
 
 /// Follows one chosen slot at a time, until the replica has applied it.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Lag {
     /// The leader's first slot that was not chosen, and when it reported that.
     awaited: Option<(Slot, Time)>,

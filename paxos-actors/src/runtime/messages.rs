@@ -201,6 +201,16 @@ pub enum SnapshotInput {
     Shutdown,
 }
 
+/// To the snapshot store.
+#[derive(Debug, ActixMessage)]
+#[rtype(result = "()")]
+pub(crate) enum SnapshotRequest {
+    /// An operator wants a file with the present state.
+    Take,
+    /// A peer has read the log on disk, and may ask for a snapshot next.
+    UpdateOffer,
+}
+
 /// To the gateway.
 #[derive(Debug, ActixMessage)]
 #[rtype(result = "()")]

@@ -1,25 +1,24 @@
 //! What the actors of a node share: their inputs, the router that delivers them, the clock, and
 //! the service.
 
+pub(crate) mod backpressure;
 pub(crate) mod backups;
 pub(crate) mod catch_up;
 pub(crate) mod chosen_log;
 pub mod clock;
-pub(crate) mod database_folder;
 pub(crate) mod environment;
-pub(crate) mod exports;
 pub(crate) mod failure;
 pub(crate) mod forks;
+pub(crate) mod gauges;
 pub(crate) mod health;
 pub(crate) mod lag;
 pub(crate) mod leadership;
-pub(crate) mod load;
 pub mod messages;
 pub(crate) mod peers;
 pub(crate) mod rejoins;
 pub(crate) mod router;
 pub(crate) mod service;
-mod snapshot_damage;
+pub(crate) mod snapshot_status;
 pub(crate) mod system;
 pub(crate) mod throughput;
 pub(crate) mod upkeep;

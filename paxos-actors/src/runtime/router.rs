@@ -1,51 +1,36 @@
-//! Routes messages between a node's actors and to other nodes, and limits the queues of the log and
-//! the state machine.
+//! Routes messages between a node's actors and to other nodes.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use actix::Recipient;
-use parking_lot::Mutex;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
-    AcceptorMessage, Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage,
-    Membership, MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
+    Configurations, Envelope, ExtendedInput, LearnerMessage, LocalMessage, Membership,
+    MembershipStatus, Message, NodeId, RoleKind, Time, receivers,
 };
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
-use crate::log::DiskSpace;
+use crate::runtime::backpressure::{Backpressure, LogCapacity};
 use crate::runtime::backups::KnownBackups;
 use crate::runtime::chosen_log::ChosenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
-use crate::runtime::exports::{Exports, ViewGate};
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
-use crate::runtime::load::Load;
+use crate::runtime::gauges::Gauges;
 use crate::runtime::messages::{
-    ApplyInput, GatewayInput, LogInput, QueryGroup, RoleInput, SnapshotInput,
+    ApplyInput, GatewayInput, LogInput, QueryGroup, RoleInput, SnapshotInput, SnapshotRequest,
 };
 use crate::runtime::peers::Peers;
+use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
 use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease, UpkeepHandle};
-
-/// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
-/// that would add records, including its own, and its gateway holds back commands.
-pub const WRITE_QUEUE_MAX: usize = 32 << 20;
-
-/// Maximum number of bytes that may wait for the state machine. Beyond this limit, the node drops
-/// messages to its learner, and fetches the values when the state machine has caught up. Beyond
-/// half of it, queries and watchers are answered "busy". The leader's own commands are limited by
-/// its batches in flight.
-pub const APPLY_QUEUE_MAX: usize = 32 << 20;
-
-/// Maximum number of bytes of applied values that a node with a full disk keeps without a snapshot.
-/// Beyond this limit, it learns no more values until there is space.
-pub const UNSAVED_MAX: u64 = 256 << 20;
 
 /// Decoders are recursive. This is the stack of the main thread, which restores the state.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
@@ -61,48 +46,66 @@ pub struct Router {
     pub clock: Clock,
     /// Receives every step of the node, for tests and tools.
     pub observer: Option<Observer>,
-    /// The roles that this process hosts.
-    pub roles: BTreeMap<RoleKind, Recipient<RoleInput>>,
-    /// The same roles, for extended inputs.
-    pub(crate) extended_roles: BTreeMap<RoleKind, Recipient<ExtendedRoleInput>>,
-    /// The log.
-    pub log: Recipient<LogInput>,
-    /// The log, for the length of leases.
-    pub(crate) lease_store: Recipient<StoreLease>,
+    pub(crate) actors: ActorAddresses,
     /// The chosen values, for peers that catch up and for clients.
     pub(crate) chosen_log: ChosenLog,
-    /// The apply actor and the snapshot store, if this process stores it.
-    pub state: Option<StateActors>,
-    /// The gateway.
-    pub gateway: Recipient<GatewayInput>,
     /// The membership, and the links to the other nodes. Set as soon as the endpoint exists.
     pub peers: OnceLock<Peers>,
     /// The upkeep actor.
     pub(crate) upkeep: UpkeepHandle,
-    /// Receives the reason if the node has to stop.
-    pub failures: UnboundedSender<Failure>,
-    /// The current load of the node.
-    pub load: Load,
-    /// The commits and exports of its database, if it has one.
-    pub(crate) exports: Option<Mutex<Exports>>,
-    pub(crate) view_gate: ViewGate,
+    pub(crate) stop: StopSignal,
+    pub(crate) backpressure: Backpressure,
+    pub(crate) gauges: Gauges,
+    pub(crate) snapshots: SnapshotStatus,
+    /// Without a database, it keeps its default.
+    pub(crate) exports: watch::Receiver<ExportStatus>,
     /// The nodes that have stopped serving, because their histories have forked.
     pub(crate) forks: Forks,
     pub(crate) backups: KnownBackups,
     /// See [`Acceptor::silent_until`](paxos_core::Acceptor::silent_until).
     pub(crate) silent_until: Time,
-    /// The URL of its HTTP server, once it listens.
-    pub http: OnceLock<String>,
+}
+
+/// The mailboxes of a node. A recipient takes one type of message, so some actors have several.
+pub(crate) struct ActorAddresses {
+    /// The roles that this process hosts.
+    pub(crate) roles: BTreeMap<RoleKind, Recipient<RoleInput>>,
+    pub(crate) extended_roles: BTreeMap<RoleKind, Recipient<ExtendedRoleInput>>,
+    pub(crate) log: Recipient<LogInput>,
+    pub(crate) lease_store: Recipient<StoreLease>,
+    /// `None` on a witness.
+    pub(crate) state: Option<StateActors>,
+    pub(crate) gateway: Recipient<GatewayInput>,
 }
 
 /// The apply actor and the snapshot store.
-pub struct StateActors {
-    /// The actor of the state machine.
-    pub apply: Recipient<ApplyInput>,
-    /// The same actor.
-    pub queries: Recipient<QueryGroup>,
-    /// The snapshot store.
-    pub snapshot_store: Recipient<SnapshotInput>,
+pub(crate) struct StateActors {
+    pub(crate) apply: Recipient<ApplyInput>,
+    pub(crate) queries: Recipient<QueryGroup>,
+    pub(crate) snapshot_store: Recipient<SnapshotInput>,
+    pub(crate) snapshot_requests: Recipient<SnapshotRequest>,
+}
+
+/// Connects the actors to the task that runs their node.
+pub(crate) struct StopSignal {
+    /// Receives the reason if the node has to stop.
+    failures: UnboundedSender<Failure>,
+    is_stopping: AtomicBool,
+}
+
+impl StopSignal {
+    pub(crate) fn new(failures: UnboundedSender<Failure>) -> Self {
+        StopSignal { failures, is_stopping: AtomicBool::new(false) }
+    }
+
+    /// From now on, the end of an actor is no failure.
+    pub(crate) fn begin(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
 }
 
 /// The router, shared by all actors of a node.
@@ -111,114 +114,11 @@ pub type SharedRouter = Arc<Router>;
 /// Messages with their senders, by the role of this node that receives them.
 type ByRole = BTreeMap<RoleKind, Vec<(NodeId, Message)>>;
 
-/// What the log accepts at the moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogCapacity {
-    /// Everything.
-    Open,
-    /// Nothing: too many bytes wait for the disk.
-    Stalled,
-    /// The disk is almost full: no new values should be proposed, but those in flight still fit.
-    Short,
-    /// The disk is full: only records without values.
-    Full,
-}
-
 impl Router {
-    pub(crate) fn exports(&self) -> &Mutex<Exports> {
-        self.exports.as_ref().expect("only a node with a database calls this")
-    }
-
-    /// Tells the roles which exports a peer can fetch, if that has changed.
-    ///
-    /// Invariant: a peer is offered an export only while the log after it is kept. Otherwise the
-    /// peer would need the next export as soon as it has imported this one.
-    pub(crate) fn update_exports(&self) {
-        let Some(mut exports) = self.exports.as_ref().map(Mutex::lock) else { return };
-        let offered = exports.retention.files_from(self.chosen_log.retained.first());
-        if offered != exports.offered {
-            exports.offered.clone_from(&offered);
-            self.send_to_roles(ExtendedInput::Exports(offered));
-        }
-    }
-
-    /// Whether a fetch should wait. The link of the peer would not repeat a dropped answer before
-    /// the state machine has run out of work.
-    fn delays_fetches(&self, log_capacity: LogCapacity) -> bool {
-        log_capacity == LogCapacity::Stalled
-            || self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 4 * 3
-    }
-
-    /// What the log accepts at the moment.
-    pub fn log_capacity(&self) -> LogCapacity {
-        if self.load.writing.load(Ordering::Relaxed) > WRITE_QUEUE_MAX {
-            return LogCapacity::Stalled;
-        }
-        match self.load.space.load(Ordering::Relaxed) {
-            0 if self.load.is_database(DiskSpace::Full) => LogCapacity::Short,
-            0 => LogCapacity::Open,
-            1 => LogCapacity::Short,
-            _ => LogCapacity::Full,
-        }
-    }
-
-    /// What the logs of the cluster accept. If too few acceptors have space, new values are held
-    /// back as if the disk of this node were almost full.
-    pub(crate) fn cluster_capacity(&self) -> LogCapacity {
-        match self.log_capacity() {
-            LogCapacity::Open if self.load.no_space.load(Ordering::Relaxed) => LogCapacity::Short,
-            log_capacity => log_capacity,
-        }
-    }
-
-    pub(crate) fn accepts_proposals(&self) -> bool {
-        self.cluster_capacity() == LogCapacity::Open
-    }
-
-    /// Sets how much disk space the log has.
-    pub fn set_space(&self, space: DiskSpace) {
-        self.load.space.store(space as u8, Ordering::Relaxed);
-    }
-
-    /// Whether a message to a role has to be dropped because of its consequences: a record for a
-    /// log that cannot accept it, or more values in memory than a node with a full disk may hold. A
-    /// timer of the sender repeats the message, as if it had been lost on the network.
-    fn must_drop(
-        &self,
-        log_capacity: LogCapacity,
-        role: RoleKind,
-        from: NodeId,
-        message: &Message,
-    ) -> bool {
-        let stalled = log_capacity == LogCapacity::Stalled;
-        let unsaved = || self.load.unsaved.load(Ordering::Relaxed) > UNSAVED_MAX;
-        match (role, message) {
-            _ if matches!(log_capacity, LogCapacity::Open | LogCapacity::Short) => false,
-            (RoleKind::Acceptor, Message::Acceptor(message)) => match message {
-                // A new leader must get a no-op chosen before it can answer reads.
-                AcceptorMessage::Accept { value, .. } => stalled || value.size() > 0,
-                // The acceptor answers it without writing to disk.
-                AcceptorMessage::Confirm { .. } => false,
-                _ => stalled,
-            },
-            // The node's own proposals are limited, and have to be chosen before another node can
-            // lead.
-            (RoleKind::Learner, Message::Acceptor(_)) if from == self.me => false,
-            (
-                RoleKind::Learner,
-                Message::Acceptor(_)
-                | Message::Learner(
-                    LearnerMessage::Fill { .. } | LearnerMessage::Chosen { value: Some(_), .. },
-                ),
-            ) => stalled || unsaved(),
-            _ => false,
-        }
-    }
-
     /// Sends envelopes: to other nodes through links, to this node's roles directly.
     pub fn dispatch(&self, envelopes: impl IntoIterator<Item = Envelope>) {
         let mut local = ByRole::new();
-        let log_capacity = self.log_capacity();
+        let log_capacity = self.backpressure.log_capacity();
         for envelope in envelopes {
             if !self.forks.admit_messages(envelope.to)
                 && !matches!(envelope.message, Message::Local(_))
@@ -229,7 +129,7 @@ impl Router {
             let Envelope { from, to, message } = envelope;
             if to == self.me {
                 self.sort_by_role(&mut local, log_capacity, from, message);
-            } else if is_fetch(&message) && self.delays_fetches(log_capacity) {
+            } else if is_fetch(&message) && self.backpressure.delays_fetches(log_capacity) {
                 // The answer could be dropped, so the request is not sent.
             } else if let Some(peers) = self.peers.get() {
                 if is_fetch(&message) {
@@ -240,7 +140,7 @@ impl Router {
             }
         }
         for (role, batch) in local {
-            if let Some(address) = self.roles.get(&role) {
+            if let Some(address) = self.actors.roles.get(&role) {
                 address.do_send(RoleInput::Deliver(batch));
             }
         }
@@ -254,7 +154,7 @@ impl Router {
     /// Sends an input to every role.
     pub(crate) fn send_to_roles(&self, input: ExtendedInput) {
         let input = Arc::new(input);
-        for role in self.extended_roles.values() {
+        for role in self.actors.extended_roles.values() {
             role.do_send(ExtendedRoleInput(input.clone()));
         }
     }
@@ -266,18 +166,18 @@ impl Router {
             return;
         }
         let mut local = ByRole::new();
-        let log_capacity = self.log_capacity();
+        let log_capacity = self.backpressure.log_capacity();
         for message in messages {
             self.observe(&NodeStep::Received { from, message: &message });
             self.sort_by_role(&mut local, log_capacity, from, message);
         }
-        let behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX;
+        let behind = !self.backpressure.accepts_chosen();
         for (role, batch) in local {
-            let Some(address) = self.roles.get(&role) else { continue };
+            let Some(address) = self.actors.roles.get(&role) else { continue };
             let count = batch.len() as u64;
             let overloaded = behind && role == RoleKind::Learner;
             if overloaded || address.try_send(RoleInput::Deliver(batch)).is_err() {
-                self.load.dropped.fetch_add(count, Ordering::Relaxed);
+                self.gauges.count_dropped(count);
             }
         }
     }
@@ -290,8 +190,10 @@ impl Router {
         message: Message,
     ) {
         let accepts = |role: RoleKind, message: &Message| {
-            let drops = self.must_drop(log_capacity, role, from, message);
-            self.load.dropped.fetch_add(u64::from(drops), Ordering::Relaxed);
+            let drops = self.backpressure.must_drop(log_capacity, role, from == self.me, message);
+            if drops {
+                self.gauges.count_dropped(1);
+            }
             !drops
         };
         if let [others @ .., last] = receivers(&message) {
@@ -307,8 +209,8 @@ impl Router {
     /// Sends an input to the actor of the state machine. A witness has no such actor, and hosts no
     /// role that sends such inputs.
     pub fn send_to_state_machine(&self, input: ApplyInput) {
-        if let Some(state) = &self.state {
-            self.load.applying.fetch_add(input.size(), Ordering::Relaxed);
+        if let Some(state) = &self.actors.state {
+            self.backpressure.apply_queue().add(input.size());
             state.apply.do_send(input);
         }
     }
@@ -326,21 +228,26 @@ impl Router {
     /// Like [`Router::try_send_to_state_machine`]. Returns whether the queries were sent.
     pub fn try_send_queries(&self, queries: QueryGroup) -> bool {
         let Some(state) = self.state_with_room() else { return false };
-        self.load.applying.fetch_add(queries.size(), Ordering::Relaxed);
+        self.backpressure.apply_queue().add(queries.size());
         state.queries.do_send(queries);
         true
     }
 
     fn state_with_room(&self) -> Option<&StateActors> {
-        let is_behind = self.load.applying.load(Ordering::Relaxed) > APPLY_QUEUE_MAX / 2;
-        let state = self.state.as_ref()?;
-        (!is_behind && !self.upkeep.status().is_blocked).then_some(state)
+        let state = self.actors.state.as_ref()?;
+        (self.backpressure.accepts_reads() && !self.upkeep.status().is_blocked).then_some(state)
     }
 
     /// Sends an input to the snapshot store.
     pub fn send_to_snapshot_store(&self, input: SnapshotInput) {
-        if let Some(state) = &self.state {
+        if let Some(state) = &self.actors.state {
             state.snapshot_store.do_send(input);
+        }
+    }
+
+    pub(crate) fn ask_snapshot_store(&self, request: SnapshotRequest) {
+        if let Some(state) = &self.actors.state {
+            state.snapshot_requests.do_send(request);
         }
     }
 
@@ -365,7 +272,7 @@ impl Router {
         match peers.on_report(from, &status, |node| self.forks.admit_messages(node)) {
             Err(failure) => self.fail(failure),
             // Without a learner, the roles and the upkeep have no other source.
-            Ok(true) if self.state.is_none() => {
+            Ok(true) if self.actors.state.is_none() => {
                 let newest = Configurations::genesis(status.configurations.newest().1.clone());
                 self.send_to_roles(ExtendedInput::Members(newest.clone()));
                 let members = MembershipStatus { configurations: newest, settled: true };
@@ -378,40 +285,40 @@ impl Router {
     /// The time in which the cluster should choose and apply a slot, by recent measurements.
     pub(crate) fn slot_time(&self) -> Duration {
         // A record first waits for the write in progress.
-        let least = 2 * self.load.steady_write_time() + self.upkeep.slowest_link().timeout();
-        self.load.throughput.lock().commit_time().max(least)
+        let least = 2 * self.gauges.steady_write_time() + self.upkeep.slowest_link().timeout();
+        self.gauges.commit_time().max(least)
     }
 
     /// Stops all actors. Each one completes its queue, and the log comes last, so that it writes
     /// what the others have sent.
     pub async fn stop_actors(&self) {
-        self.load.stopping.store(true, Ordering::Relaxed);
+        self.stop.begin();
         // Sending fails if the actor has already stopped.
-        self.gateway.send(GatewayInput::Shutdown).await.ok();
+        self.actors.gateway.send(GatewayInput::Shutdown).await.ok();
         self.upkeep.mailbox.send(ForUpkeep::Shutdown).await.ok();
-        for role in self.roles.values() {
+        for role in self.actors.roles.values() {
             role.send(RoleInput::Shutdown).await.ok();
         }
-        if let Some(StateActors { apply, snapshot_store, .. }) = &self.state {
+        if let Some(StateActors { apply, snapshot_store, .. }) = &self.actors.state {
             snapshot_store.send(SnapshotInput::Shutdown).await.ok();
             apply.send(ApplyInput::Shutdown).await.ok();
         }
-        self.log.send(LogInput::Shutdown).await.ok();
+        self.actors.log.send(LogInput::Shutdown).await.ok();
     }
 
     /// Stops all actors as soon as possible, without waiting for them.
     pub fn abort_actors(&self) {
-        self.load.stopping.store(true, Ordering::Relaxed);
-        self.gateway.do_send(GatewayInput::Shutdown);
+        self.stop.begin();
+        self.actors.gateway.do_send(GatewayInput::Shutdown);
         self.upkeep.mailbox.do_send(ForUpkeep::Shutdown);
-        for role in self.roles.values() {
+        for role in self.actors.roles.values() {
             role.do_send(RoleInput::Shutdown);
         }
-        if let Some(StateActors { apply, snapshot_store, .. }) = &self.state {
+        if let Some(StateActors { apply, snapshot_store, .. }) = &self.actors.state {
             snapshot_store.do_send(SnapshotInput::Shutdown);
             apply.do_send(ApplyInput::Shutdown);
         }
-        self.log.do_send(LogInput::Shutdown);
+        self.actors.log.do_send(LogInput::Shutdown);
     }
 
     /// For how long the node still takes no part in an election, after its start. A campaign waits
@@ -443,9 +350,9 @@ impl Router {
 
     /// Reports that the node cannot continue.
     pub fn fail(&self, failure: Failure) {
-        if !self.load.stopping.load(Ordering::Relaxed) {
+        if !self.stop.has_begun() {
             // Sending fails only if the node has already been dropped.
-            self.failures.send(failure).ok();
+            self.stop.failures.send(failure).ok();
         }
     }
 }
@@ -464,57 +371,8 @@ mod tests {
 
     use super::*;
     use crate::actors::log::tests::{Nobody, router};
+    use crate::runtime::backpressure::APPLY_QUEUE_MAX;
     use crate::runtime::messages::QueryRequest;
-
-    #[test]
-    fn values_are_dropped_while_the_log_cannot_accept_them() {
-        actix_rt::System::new().block_on(async {
-            let router = router();
-            let me = router.me;
-            let peer = NodeId(2);
-            let ballot = Ballot::ZERO;
-            let slot = Slot(1);
-            let accept = |value| Message::Acceptor(AcceptorMessage::Accept { ballot, slot, value });
-            let batch = Batch { stamp: Time(1), by: Ballot::ZERO, bytes: vec![7; 9].into() };
-            let noop = accept(Value::Noop);
-            let accept = accept(Value::Commands(batch));
-            let confirm = Message::Acceptor(AcceptorMessage::Confirm { ballot, round: 1 });
-            let prepare =
-                Message::Acceptor(AcceptorMessage::Prepare { ballot, first: slot, given_up: None });
-            let dropped_by = |from, message: &Message| {
-                let dropped_by = |role: &&RoleKind| {
-                    router.must_drop(router.log_capacity(), **role, from, message)
-                };
-                receivers(message).iter().filter(dropped_by).copied().collect::<Vec<_>>()
-            };
-            let acceptor = vec![RoleKind::Acceptor];
-            let both = vec![RoleKind::Acceptor, RoleKind::Learner];
-
-            for space in [DiskSpace::Enough, DiskSpace::Short] {
-                router.set_space(space);
-                assert_eq!(dropped_by(peer, &accept), []);
-            }
-            router.set_space(DiskSpace::Full);
-            assert_eq!(
-                (dropped_by(peer, &accept), dropped_by(peer, &prepare)),
-                (acceptor.clone(), vec![])
-            );
-            assert_eq!(dropped_by(peer, &noop), []);
-            router.load.unsaved.store(UNSAVED_MAX + 1, Ordering::Relaxed);
-            assert_eq!(dropped_by(peer, &accept), both);
-
-            router.set_space(DiskSpace::Enough);
-            router.load.writing.store(WRITE_QUEUE_MAX + 1, Ordering::Relaxed);
-            assert_eq!(
-                (dropped_by(peer, &accept), dropped_by(me, &accept)),
-                (both, acceptor.clone())
-            );
-            assert_eq!(
-                (dropped_by(peer, &prepare), dropped_by(peer, &confirm)),
-                (acceptor, vec![])
-            );
-        });
-    }
 
     /// Counts the messages of a learner.
     struct Learner(Arc<AtomicUsize>);
@@ -539,12 +397,12 @@ mod tests {
         let nobody = Nobody.start();
         let queries = nobody.clone().recipient();
         let apply = nobody.clone().recipient();
-        let snapshot_store = nobody.recipient();
-        let router = Router {
-            roles: [(RoleKind::Learner, learner.clone().recipient())].into(),
-            state: Some(StateActors { apply, queries, snapshot_store }),
-            ..Arc::into_inner(router()).unwrap()
-        };
+        let snapshot_store = nobody.clone().recipient();
+        let snapshot_requests = nobody.recipient();
+        let mut router = Arc::into_inner(router()).unwrap();
+        router.actors.roles.insert(RoleKind::Learner, learner.clone().recipient());
+        router.actors.state =
+            Some(StateActors { apply, queries, snapshot_store, snapshot_requests });
         let until = Time(0).after(Duration::from_secs(1));
         let query = || {
             let queries = vec![Bytes::new()];
@@ -569,6 +427,6 @@ mod tests {
         // The mailbox keeps the order, so this message is handled after all others.
         learner.send(RoleInput::Deliver(Vec::new())).await.unwrap();
         assert_eq!(received.load(Ordering::Relaxed), 1);
-        assert_eq!(router.load.dropped.load(Ordering::Relaxed), 1);
+        assert_eq!(router.gauges.dropped(), 1);
     }
 }

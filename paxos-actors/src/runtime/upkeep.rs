@@ -77,7 +77,7 @@ impl UpkeepHandle {
         measured.slowest(measured.links().keys().copied())
     }
 
-    /// The apply actor begins an input, a slot or a query. Its lock orders all writes.
+    /// The apply actor begins an input, a slot or a query.
     pub(crate) fn begin_step(&self) {
         self.advancing_since.store(0, Ordering::Relaxed);
         self.steps.store((self.steps.load(Ordering::Relaxed) | 1) + 2, Ordering::Relaxed);

@@ -24,7 +24,7 @@ use crate::service::default_restore;
 /// leader delays every client. `apply` and `query` should return within 1 ms and must not wait for
 /// anything outside: no I/O, no contended lock. The node logs a warning for each call that takes
 /// 100 ms or longer, with the name of the command or query. Split up long queries, or send them to
-/// a read replica. A service can give up that thread: see [`Self::HAS_SHORT_CALLS`].
+/// a read replica.
 ///
 /// A node applies a batch in this order:
 ///
@@ -125,17 +125,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// switches to it with a higher [`VERSION`](Self::VERSION). Default: [`Encoding::Compact`].
     const ENCODING: Encoding = Encoding::Compact;
 
-    /// Declares that every command and every [short query](Self::is_short_query) returns within
-    /// about 10 µs, whatever its input and the size of the state. So do [`allows`](Self::allows),
-    /// [`next_deadline`](Self::next_deadline) and [`on_session_end`](Self::on_session_end).
-    ///
-    /// A node may then run these calls on the thread of consensus and the network, which lowers
-    /// the latency. Snapshots and all other hooks stay on the thread of the state machine. Calls
-    /// never overlap, and the nodes of a cluster may differ in this constant.
-    ///
-    /// A slow call then delays heartbeats. After a delay of 50 ms, the node warns and uses only the
-    /// thread of the state machine for a while. During a call that does not return, the node is
-    /// unreachable. Default: false.
+    /// Has no effect. Every call runs on the thread of the state machine.
     const HAS_SHORT_CALLS: bool = false;
 
     /// Changes the state.
@@ -153,8 +143,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         1
     }
 
-    /// Whether [`HAS_SHORT_CALLS`](Self::HAS_SHORT_CALLS) covers this query. Return false for lists
-    /// and searches. A wrapper that forwards the constant must forward this too. Default: true.
+    /// Has no effect. A node never calls it.
     fn is_short_query(query: &Self::Query) -> bool {
         let _ = query;
         true

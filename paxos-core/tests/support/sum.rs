@@ -15,7 +15,6 @@ const ALARM: Duration = Duration::from_secs(2);
 
 impl StateMachine for Sum {
     const NAME: &'static str = "sum";
-    const HAS_SHORT_CALLS: bool = true;
     type Command = u64;
     type Reply = u64;
     type Query = ();

@@ -34,7 +34,6 @@ pub struct Cluster {
 
 pub async fn measure(
     program: &Path,
-    short_calls: bool,
     workload: Workload,
     duration: Duration,
 ) -> anyhow::Result<Measurement> {
@@ -51,7 +50,6 @@ pub async fn measure(
         .args(["--clients", &clients.to_string(), "--connections", &connections.to_string()])
         .args(["--nodes", &nodes.to_string()])
         .arg(format!("--warm-up={}ms", warm_up.as_millis()))
-        .args((!short_calls).then_some("--no-short-calls"))
         .args(rate.map(|rate| format!("--rate={rate}")))
         .args(["--duration", &format!("{}s", duration.as_secs()), option, &value]);
     // After failed calls, the exit code is an error, but the report is complete.

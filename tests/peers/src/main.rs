@@ -112,17 +112,11 @@ const COMMANDS_IN_MEMORY: usize = 1_000_000;
 enum System {
     Etcd,
     Counter,
-    /// The counter on a thread of its own
-    NoShortCalls,
     Limit,
 }
 
-const SYSTEMS: [(System, &str); 4] = [
-    (System::Etcd, "etcd"),
-    (System::Counter, "counter"),
-    (System::NoShortCalls, "no short calls"),
-    (System::Limit, "practical limit"),
-];
+const SYSTEMS: [(System, &str); 3] =
+    [(System::Etcd, "etcd"), (System::Counter, "counter"), (System::Limit, "practical limit")];
 
 fn main() -> anyhow::Result<()> {
     let line = Line::parse();
@@ -287,9 +281,7 @@ impl Line {
         let workload = Workload { warm_up: self.warm_up(), ..workload };
         match system {
             System::Etcd => etcd::measure(workload, duration).await,
-            System::Counter | System::NoShortCalls => {
-                counter::measure(&self.counter, system == System::Counter, workload, duration).await
-            }
+            System::Counter => counter::measure(&self.counter, workload, duration).await,
             System::Limit => limit::measure(workload, duration).await,
         }
     }
@@ -297,10 +289,8 @@ impl Line {
 
 /// Compares the counter with the other systems.
 fn print_ratios(systems: &[(System, &str)], results: &[Measurement]) {
-    let (counters, others): (Vec<_>, Vec<_>) = systems
-        .iter()
-        .zip(results)
-        .partition(|((system, _), _)| matches!(system, System::Counter | System::NoShortCalls));
+    let (counters, others): (Vec<_>, Vec<_>) =
+        systems.iter().zip(results).partition(|((system, _), _)| *system == System::Counter);
     for ((_, name), counter) in counters {
         for ((_, other_name), other) in &others {
             println!(

@@ -117,7 +117,7 @@ fn run_cargo(targets: &[&str]) -> Vec<Message> {
     let profile_dir = profile_dir();
     let target_dir = profile_dir.parent().expect("the program is in a target directory");
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
-        None | Some("debug") => "dev",
+        None | Some("debug") => "test",
         Some(name) => name,
     };
     let mut cargo = Command::new(env!("CARGO"));

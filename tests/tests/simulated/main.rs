@@ -22,7 +22,6 @@ mod rejoins;
 mod rights;
 mod scenarios;
 mod service_commands;
-mod short_calls;
 mod simulation;
 #[path = "../../../paxos-core/tests/support/values.rs"]
 mod values;

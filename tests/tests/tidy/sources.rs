@@ -76,6 +76,8 @@ fn code_that_runs_in_virtual_time_wakes_tasks_in_a_fixed_order() {
         ("node/handle.rs", 1),
         ("node/ordered_watch.rs", 2),
         ("runtime/upkeep.rs", 1),
+        // No task waits for it.
+        ("runtime/snapshot_status.rs", 1),
         // In virtual time, certificates are not replaced, and no node restarts in place.
         ("endpoint/state/certificate.rs", 1),
         ("client/local.rs", 1),
@@ -204,6 +206,37 @@ fn product_files() -> Vec<PathBuf> {
     folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 
+/// Whether a statement binds the values of a tuple that it builds itself.
+fn unpacks_own_tuple(statement: &str) -> bool {
+    let Some((pattern, value)) = statement.split_once(" =") else { return false };
+    let Some(value) = value.trim_start().strip_prefix('(') else { return false };
+    let mut depth = 1;
+    for (at, character) in value.char_indices() {
+        depth += i32::from(character == '(') - i32::from(character == ')');
+        if depth == 0 {
+            return pattern.contains(',') && value[at + 1..].starts_with(';');
+        }
+    }
+    false
+}
+
+#[test]
+fn each_let_binds_one_value() {
+    assert!(unpacks_own_tuple("a, b) =\n    (f(x), y);"));
+    assert!(!unpacks_own_tuple("a, b) = (self.split)(x, y);"));
+    assert!(!unpacks_own_tuple("Some(a), Some(b)) = (x, y) else {"));
+    let mut found = Vec::new();
+    for path in product_files() {
+        let mut folders = path.strip_prefix(root()).unwrap().iter();
+        if folders.any(|folder| folder == "src" || folder == "examples")
+            && fs::read_to_string(&path).unwrap().split("let (").skip(1).any(unpacks_own_tuple)
+        {
+            found.push(path.display().to_string());
+        }
+    }
+    assert_none("a tuple instead of one `let` for each value", &found);
+}
+
 #[test]
 fn only_programs_set_an_allocator() {
     let mut files = product_files();
@@ -216,7 +249,14 @@ fn only_the_system_modules_have_code_for_linux() {
     let mut files = product_files();
     files
         .retain(|path| !path.ends_with("system.rs") && !path.parent().unwrap().ends_with("system"));
-    let names = ["target_os = \"linux\"", "Boottime", "subreaper", "prctl", "death_signal"];
+    let names = [
+        "target_os = \"linux\"",
+        "Boottime",
+        "subreaper",
+        "prctl",
+        "death_signal",
+        "transparent_huge",
+    ];
     let found = violations(&files, |line| names.iter().any(|name| line.contains(name)));
     assert_none("code for Linux", &found);
 }

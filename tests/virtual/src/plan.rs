@@ -199,7 +199,7 @@ impl Setup {
             patience: ClientConfig::PATIENCE,
             service: CounterKind::Plain,
             snapshot_bytes: SNAPSHOT_BYTES,
-            settings: settings(random),
+            settings: NodeSettings::default(),
         };
         setup.with_separate_roles(random)
     }
@@ -344,13 +344,6 @@ impl Plan {
             aims_at_leader: between(0, 1) == 0,
         }
     }
-}
-
-/// Half of the plans run short calls beside the roles.
-fn settings(random: &Random) -> NodeSettings {
-    let mut settings = NodeSettings::default();
-    settings.short_calls = Some(separate_random(&separate_random(random)).below(2) == 0);
-    settings
 }
 
 /// Half of the plans use the policy `heartbeat`, and a quarter each `phi` and `fixed`. Uses a

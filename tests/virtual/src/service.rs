@@ -45,7 +45,6 @@ impl PaddedAdd {
 impl StateMachine for PaddedSum {
     const NAME: &'static str = Sum::NAME;
     const VERSION: u32 = Sum::VERSION;
-    const HAS_SHORT_CALLS: bool = true;
     type Command = PaddedAdd;
     type Reply = u64;
     type Query = ();

@@ -9,7 +9,7 @@ pub(crate) use portable::*;
 mod linux {
     /// A transparent huge page takes all of its memory at its first use.
     pub(crate) fn disable_huge_pages() {
-        nix::sys::prctl::set_thp_disable(true).ok();
+        rustix::thread::disable_transparent_huge_pages(true).ok();
     }
 
     /// The signals that this process ignores. Signal n is bit n - 1.

@@ -1,20 +1,14 @@
 //! The apply actor passes chosen values to the service's state machine. It has its own thread, so
 //! that a slow service does not delay the roles.
 
-pub(crate) mod commits;
-pub(crate) mod query_pool;
-pub(crate) mod short_calls;
+mod queries;
 mod topic_index;
 pub(crate) mod watches;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
-use bytes::Bytes;
 use paxos_core::encoding::marks;
 use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
 use paxos_core::{
@@ -22,25 +16,20 @@ use paxos_core::{
     Time, Value,
 };
 
-use crate::actors::apply::commits::Committer;
-use crate::actors::apply::query_pool::{QueryPool, ReadState};
 use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies};
-use crate::actors::snapshot_store::{self, FetchedStates};
-use crate::database::progress::ProgressScope;
-use crate::runtime::database_folder::database_of;
+use crate::actors::snapshot_store::FetchedState;
+use crate::actors::state::StateStore;
+use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
     AppliedBatch, ApplyInput, GatewayInput, QueryGroup, SnapshotInput, effect_size,
 };
-use crate::runtime::router::{LogCapacity, SharedRouter};
+use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{ApplyError, BoxedReplica};
 
 /// How often expired queries and watchers are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Answers are sent in batches. An answer waits at most this long while later queries are answered.
-const ANSWER_DELAY_MAX: Duration = Duration::from_millis(10);
 
 /// Gateway and upkeep learn of applied slots within this time, the gateway at once if one contains
 /// a batch of this node. Waking their thread for every slot would slow down followers.
@@ -52,42 +41,23 @@ const KEY_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// A snapshot that failed for lack of disk space is created or fetched again after this time.
 const SPACE_RETRY: Duration = Duration::from_secs(10);
 
-/// The actor around an [`Applier`], which it shares only with [`short_calls`].
-pub struct ApplyActor(Arc<Mutex<Applier>>);
-
-impl ApplyActor {
-    pub(crate) fn new(applier: Applier) -> Self {
-        ApplyActor(Arc::new(Mutex::new(applier)))
-    }
-
-    /// Does nothing after a panic in a step. The node then stops.
-    fn locked(&self, step: impl FnOnce(&mut Applier)) {
-        if let Ok(mut applier) = self.0.lock() {
-            step(&mut applier);
-        }
-    }
-}
-
 /// Applies chosen values in order, and answers queries about the state.
-pub struct Applier {
-    /// `None` if queries run between commands. It is dropped before the database that it reads.
-    pool: Option<QueryPool>,
+pub(crate) struct ApplyActor {
+    /// It is dropped before the replica, which its threads may read.
+    store: Box<dyn StateStore>,
     replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
-    /// `None` if the state is in memory.
-    committer: Option<Committer>,
-    fetched: FetchedStates,
+    /// The fetched states that the learner has not restored yet, by their first missing slot.
+    fetched: BTreeMap<Slot, BoxedReplica>,
     /// Effects that wait for disk space. They count towards the limit of the queue.
     held: VecDeque<Effect>,
     waiting: BTreeMap<Slot, Vec<QueryGroup>>,
-    /// Whether a timer will answer the queries that wait for a commit.
+    /// Whether a timer will answer the queries that the store has postponed.
     will_answer: bool,
     watches: Watches,
-    /// When [`Applier::send_delayed_reports`] is due.
+    /// When [`ApplyActor::send_delayed_reports`] is due.
     report_at: Option<Time>,
     has_failed: bool,
-    /// The number of messages that the actor has handled.
-    handled: u64,
     /// Replicated time, and the local time at which the replica reached it.
     advanced: (Time, Time),
     /// The slots that the upkeep does not know yet.
@@ -97,80 +67,61 @@ pub struct Applier {
     router: SharedRouter,
 }
 
-impl Applier {
+impl ApplyActor {
     /// Takes a replica that has applied the log. `snapshot_schedule` has the applied values
-    /// that no snapshot contains yet.
-    pub fn new(
+    /// that no snapshot contains yet, and `held` the slots for which the store had no room.
+    pub(crate) fn new(
         replica: BoxedReplica,
         snapshot_schedule: SnapshotSchedule,
-        committer: Option<Committer>,
+        store: Box<dyn StateStore>,
         watches: Watches,
-        fetched: FetchedStates,
+        held: Vec<Effect>,
         router: SharedRouter,
     ) -> Self {
         router.upkeep.send(UpkeepInput::Keys(Box::new(replica.key_usage())));
         router.forks.on_restored(replica.lineage(), replica.date());
-        Applier {
+        router.backpressure.apply_queue().add(held.iter().map(effect_size).sum());
+        ApplyActor {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
             replica,
             snapshot_schedule,
-            committer,
-            fetched,
-            pool: None,
-            held: VecDeque::new(),
+            store,
+            fetched: BTreeMap::new(),
+            held: held.into(),
             waiting: BTreeMap::new(),
             will_answer: false,
             watches,
             report_at: None,
             has_failed: false,
-            handled: 0,
             unreported: AppliedSlots::default(),
             router,
         }
-    }
-
-    /// Adds what only a node with a database has.
-    pub(crate) fn with_database(mut self, pool: Option<QueryPool>, held: Vec<Effect>) -> Self {
-        self.pool = pool;
-        self.hold(held);
-        if let Some(committer) = &self.committer {
-            committer.measure_space(&mut *self.replica, &self.router);
-        }
-        self
     }
 
     /// Runs a step. After an error no later slot is applied, and no query reads a slot that is half
     /// applied.
     fn guard(
         &mut self,
-        context: &mut Context<ApplyActor>,
-        step: impl FnOnce(&mut Self, &mut Context<ApplyActor>) -> Result<(), ApplyError>,
+        context: &mut Context<Self>,
+        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
     ) {
         if !self.has_failed
-            && let Err(error) = step(self, context).and_then(|()| self.check_database())
+            && let Err(error) = step(self, context).and_then(|()| self.check_store())
         {
-            self.fail(error);
+            self.has_failed = true;
+            self.router.fail(error.into());
             context.stop();
         }
     }
 
-    fn fail(&mut self, error: ApplyError) {
-        self.has_failed = true;
-        self.router.fail(error.into());
-    }
-
-    fn check_database(&mut self) -> Result<(), ApplyError> {
-        let Some(committer) = &self.committer else { return Ok(()) };
-        Ok(committer.folder.check(&mut *self.replica)?)
+    fn check_store(&mut self) -> Result<(), ApplyError> {
+        self.store.check(&mut *self.replica)
     }
 
     /// The upkeep notices if this step takes too long.
     fn monitored<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
-        let _progress = self.committer.is_some().then(|| {
-            let router = self.router.clone();
-            ProgressScope::enter(Rc::new(move || router.upkeep.advance_step(|| router.clock.now())))
-        });
+        let _progress = self.store.watch_progress();
         self.router.upkeep.begin_step();
         let result = step(self);
         self.router.upkeep.become_idle();
@@ -181,15 +132,12 @@ impl Applier {
     fn on_message(
         &mut self,
         size: usize,
-        context: &mut Context<ApplyActor>,
-        step: impl FnOnce(&mut Self, &mut Context<ApplyActor>) -> Result<(), ApplyError>,
+        context: &mut Context<Self>,
+        step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
     ) {
-        self.handled += 1;
-        self.router.load.applying.fetch_sub(size, Ordering::Relaxed);
-        if !self.router.load.stopping.load(Ordering::Relaxed) {
-            self.guard(context, |applier, context| {
-                applier.monitored(|applier| step(applier, context))
-            });
+        self.router.backpressure.apply_queue().remove(size);
+        if !self.router.stop.has_begun() {
+            self.guard(context, |actor, context| actor.monitored(|actor| step(actor, context)));
             // Timers run only when the mailbox is empty.
             if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
@@ -200,7 +148,7 @@ impl Applier {
     fn on_input(
         &mut self,
         input: ApplyInput,
-        context: &mut Context<ApplyActor>,
+        context: &mut Context<Self>,
     ) -> Result<(), ApplyError> {
         let mut batches = Vec::new();
         match input {
@@ -215,19 +163,17 @@ impl Applier {
                 return Ok(());
             }
             ApplyInput::Effects(effects) => batches = self.perform(effects)?,
-            ApplyInput::RequestSnapshot if self.router.load.snapshot_damage.needs_repair() => {
+            ApplyInput::RequestSnapshot if self.router.snapshots.needs_repair() => {
                 self.snapshot_schedule.request_again();
             }
             ApplyInput::RequestSnapshot => self.snapshot_schedule.request(),
             ApplyInput::SnapshotSaved(bytes) => self.snapshot_schedule.on_stored(bytes),
             ApplyInput::SnapshotPostponed(values) => {
                 self.snapshot_schedule.postpone(values);
-                context.run_later(SPACE_RETRY, |actor, _| actor.locked(Self::retry_snapshot));
+                context.run_later(SPACE_RETRY, |actor, _| actor.retry_snapshot());
             }
             ApplyInput::FetchLater(end) => {
-                context.run_later(SPACE_RETRY, move |actor, _| {
-                    actor.locked(|applier| applier.fetch_again(end))
-                });
+                context.run_later(SPACE_RETRY, move |actor, _| actor.fetch_again(end));
             }
             ApplyInput::Shutdown => {}
         }
@@ -238,7 +184,7 @@ impl Applier {
         }
         if self.report_at.is_none() {
             self.report_at = Some(self.router.clock.now().after(PROGRESS_DELAY));
-            context.run_later(PROGRESS_DELAY, |actor, _| actor.locked(Self::send_delayed_reports));
+            context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
         self.answer_ready(context)?;
         self.serve_watchers(Watches::ready)
@@ -252,8 +198,10 @@ impl Applier {
         let replica = &self.replica;
         let replies =
             step(&mut self.watches, &|identity, topics| replica.allows_watch(identity, topics));
-        // A failed database denies everything. Its watchers must move to another node instead.
-        self.check_database().map(|()| send_replies(replies))
+        // A failed store denies everything. Its watchers must move to another node instead.
+        self.check_store()?;
+        send_replies(replies);
+        Ok(())
     }
 
     /// Applies a slot. Returns the results of its batch if this run of this node proposed it.
@@ -263,7 +211,7 @@ impl Applier {
         }
         self.router.upkeep.begin_step();
         let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
-        self.check_database()?;
+        self.check_store()?;
         self.router.forks.on_applied(self.replica.lineage(), self.replica.date());
         self.unreported.add(slot, value, self.replica.log_digest());
         if self.unreported.is_full() {
@@ -273,7 +221,7 @@ impl Applier {
         self.watches.add(slot, &events);
         let commands =
             outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Replied(_))).count();
-        self.router.load.throughput.lock().commands += commands as u64;
+        self.router.gauges.count_commands(commands as u64);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
         self.mark_replayed(&mut outcomes);
@@ -297,44 +245,36 @@ impl Applier {
 
     /// Replaces the state by a fetched snapshot.
     fn restore(&mut self, next: Slot) -> Result<(), ApplyError> {
-        let Some(replica) = self.fetched.lock().remove(&next) else {
+        let Some(replica) = self.fetched.remove(&next) else {
             unreachable!("the learner restores only snapshots that have been fetched")
         };
         self.router.observe(&NodeStep::Restored { next });
         self.router.forks.on_restored(replica.lineage(), replica.date());
         self.unreported.restored(replica.log_digest());
-        if let Some(pool) = &mut self.pool {
-            pool.close();
-        }
-        match &mut self.committer {
-            Some(committer) => committer.replace(&mut self.replica, replica, &self.router)?,
-            None => self.replica = replica,
-        }
+        self.store.replace(&mut self.replica, replica)?;
         self.remove_fetched();
         self.report_keys();
         self.snapshot_schedule.restored();
         self.watches.restored(next);
         // The skipped slots must not count towards the rate at which the node catches up.
         self.report_to_upkeep();
-        *self.router.load.catch_up.lock() = Default::default();
-        self.router.gateway.do_send(GatewayInput::Restored(next));
+        self.router.gauges.count_restore();
+        self.router.actors.gateway.do_send(GatewayInput::Restored(next));
         Ok(())
     }
 
     /// Removes the fetched states that are not newer than the applied one.
-    fn remove_fetched(&self) {
-        let passed = snapshot_store::take_applied(&self.fetched, self.replica.next());
-        if let Some(committer) = &self.committer {
-            for end in passed.into_keys() {
-                committer.folder.discard(end);
-            }
+    fn remove_fetched(&mut self) {
+        let newer = self.fetched.split_off(&self.replica.next().next());
+        for end in std::mem::replace(&mut self.fetched, newer).into_keys() {
+            self.store.discard(end);
         }
     }
 
     /// Tells the gateway which slots are applied, with the results of this node's batches.
     fn report_progress(&self, batches: Vec<AppliedBatch>) {
-        self.router.load.sessions.store(self.replica.sessions(), Ordering::Relaxed);
-        self.router.gateway.do_send(GatewayInput::Applied(batches, self.replica.next()));
+        self.router.gauges.set_sessions(self.replica.sessions());
+        self.router.actors.gateway.do_send(GatewayInput::Applied(batches, self.replica.next()));
     }
 
     fn send_delayed_reports(&mut self) {
@@ -363,7 +303,7 @@ impl Applier {
 
     fn report_deadline(&mut self) {
         // On a full disk, ticks would use up the space that is reserved for promises.
-        let due = match self.router.log_capacity() {
+        let due = match self.router.backpressure.log_capacity() {
             LogCapacity::Open | LogCapacity::Stalled => self.replica.report_deadline_or_tick(),
             LogCapacity::Short | LogCapacity::Full => self.replica.report_deadline(),
         };
@@ -371,39 +311,9 @@ impl Applier {
     }
 
     fn save_if_due(&mut self) -> Result<(), ApplyError> {
-        if let Some(committer) = &mut self.committer {
-            committer.commit_if_due(
-                &mut *self.replica,
-                &mut self.snapshot_schedule,
-                &self.router,
-            )?;
-        } else if let Some(values) = self.snapshot_schedule.due() {
-            let is_current =
-                values.last().is_none_or(|(last, _)| last.next() == self.replica.next());
-            let turn = self.router.upkeep.status().turn;
-            let encodes = is_current
-                && (self.snapshot_schedule.encodes_live_state(turn)
-                    || self.router.load.snapshot_damage.needs_repair());
-            let state = encodes.then(|| self.encode_state()).flatten();
-            self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
-        }
-        self.router.load.unsaved.store(self.snapshot_schedule.unsaved(), Ordering::Relaxed);
+        self.store.save_if_due(&mut *self.replica, &mut self.snapshot_schedule)?;
+        self.router.backpressure.set_unsaved(self.snapshot_schedule.unsaved());
         Ok(())
-    }
-
-    /// `None` if the state has no complete encoding. The store raises the alarm for that.
-    fn encode_state(&self) -> Option<(Slot, Bytes)> {
-        // A large state can take longer than a call that counts as blocked.
-        let is_excused =
-            !self.snapshot_schedule.has_small_state() && self.router.upkeep.step().is_some();
-        if is_excused {
-            self.router.upkeep.become_idle();
-        }
-        let state = self.replica.verify_encoding().ok().map(|()| self.replica.snapshot());
-        if is_excused {
-            self.router.upkeep.begin_step();
-        }
-        Some((self.replica.next(), state?))
     }
 
     /// Retries a snapshot that failed for lack of disk space.
@@ -421,23 +331,20 @@ impl Applier {
 
     /// Handles effects of the learner. Returns the results of this node's batches.
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
-        if self.committer.is_none() {
-            // Short calls stop at the slot of a snapshot.
-            self.save_if_due()?;
-        }
         let key_limits = self.replica.key_limits();
         let mut batches = Vec::new();
-        while !self.lacks_space()
+        while self.store.has_room(&*self.replica)
             && let Some(effect) = self.held.pop_front()
         {
-            self.router.load.applying.fetch_sub(effect_size(&effect), Ordering::Relaxed);
+            self.router.backpressure.apply_queue().remove(effect_size(&effect));
             batches.extend(self.perform_one(effect)?);
         }
         for effect in effects {
-            if self.held.is_empty() && !self.lacks_space() {
+            if self.held.is_empty() && self.store.has_room(&*self.replica) {
                 batches.extend(self.perform_one(effect)?);
             } else {
-                self.hold([effect]);
+                self.router.backpressure.apply_queue().add(effect_size(&effect));
+                self.held.push_back(effect);
             }
         }
         if self.replica.key_limits() != key_limits {
@@ -464,136 +371,14 @@ impl Applier {
         }
     }
 
-    fn lacks_space(&self) -> bool {
-        self.committer.as_ref().is_some_and(|committer| {
-            committer.lacks_room(&self.router) && committer.is_at_limit(&*self.replica)
-        })
-    }
-
-    fn hold(&mut self, effects: impl IntoIterator<Item = Effect>) {
-        for effect in effects {
-            self.router.load.applying.fetch_add(effect_size(&effect), Ordering::Relaxed);
-            self.held.push_back(effect);
-        }
-    }
-
-    /// Continues what has waited for disk space, and lets the database commit while it is idle.
-    fn watch_database(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
-        let Some(committer) = &mut self.committer else { return Ok(()) };
-        committer.watch_space(&mut *self.replica, &self.router)?;
+    /// Continues what has waited for disk space, and lets the store save while the node is idle.
+    fn maintain_store(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
+        self.store.maintain(&mut *self.replica)?;
         if self.held.is_empty() {
             self.save_if_due()
         } else {
-            self.monitored(|applier| applier.on_input(ApplyInput::Effects(Vec::new()), context))
+            self.monitored(|actor| actor.on_input(ApplyInput::Effects(Vec::new()), context))
         }
-    }
-
-    fn query(
-        &mut self,
-        request: QueryGroup,
-        context: &mut Context<ApplyActor>,
-    ) -> Result<(), ApplyError> {
-        if request.next <= self.replica.next() {
-            return self.answer_all(vec![request], context);
-        }
-        self.waiting.entry(request.next).or_default().push(request);
-        Ok(())
-    }
-
-    /// Answers queries about the present state, or passes them to the pool.
-    fn answer_all(
-        &mut self,
-        requests: Vec<QueryGroup>,
-        context: &mut Context<ApplyActor>,
-    ) -> Result<(), ApplyError> {
-        let (Some(pool), Some(committer)) = (&mut self.pool, &mut self.committer) else {
-            return requests.into_iter().try_for_each(|request| self.answer(&request));
-        };
-        let replica = &mut *self.replica;
-        let router = &self.router;
-        if database_of(replica).usable().is_ok_and(|database| database.hides_changes()) {
-            if committer.lacks_room(router) {
-                return requests.into_iter().try_for_each(|request| self.answer(&request));
-            }
-            if let Some(later) = committer.commit_for_queries(replica, router)? {
-                self.answer_later(requests, later, context);
-                return Ok(());
-            }
-        }
-        let Some(reader) = database_of(replica).reader() else {
-            return requests.into_iter().try_for_each(|request| self.answer(&request));
-        };
-        let (time, reached) = self.advanced;
-        let now = time.after(router.clock.now().since(reached));
-        let next = replica.next();
-        let encodings = replica.summary().encodings;
-        let version = replica.configurations().at(next).service_version;
-        let state = Arc::new(ReadState { reader, next, now, version, encodings });
-        for request in requests {
-            let mut denied = Vec::new();
-            if !state.reader.has_rule {
-                denied.extend(
-                    request.queries.iter().map(|(by, query)| replica.denies_query(by, query)),
-                );
-                committer.folder.check(replica)?;
-            }
-            pool.submit(&state, request, &denied);
-        }
-        Ok(())
-    }
-
-    fn answer_later(
-        &mut self,
-        requests: Vec<QueryGroup>,
-        at: Time,
-        context: &mut Context<ApplyActor>,
-    ) {
-        self.waiting.entry(self.replica.next()).or_default().extend(requests);
-        if !std::mem::replace(&mut self.will_answer, true) {
-            context.run_later(at.since(self.router.clock.now()), |actor, context| {
-                actor.locked(|applier| {
-                    applier.will_answer = false;
-                    applier.guard(context, Self::answer_ready);
-                });
-            });
-        }
-    }
-
-    fn answer(&mut self, request: &QueryGroup) -> Result<(), ApplyError> {
-        let ticket = request.ticket;
-        let next = self.replica.next();
-        let mut since = self.router.clock.now();
-        if request.until <= since {
-            // The gateway has already refused these requests.
-            return Ok(());
-        }
-        self.router.load.answering.store(ticket, Ordering::Relaxed);
-        let mut answers = Vec::new();
-        let last = request.queries.len() - 1;
-        for (index, (identity, query)) in request.queries.iter().enumerate() {
-            self.router.upkeep.begin_step();
-            let (time, reached) = self.advanced;
-            answers.push(self.replica.query_for(identity, time.after(since.since(reached)), query));
-            self.check_database()?;
-            let now = self.router.clock.now();
-            if index == last || now.since(since) >= ANSWER_DELAY_MAX {
-                let answers = std::mem::take(&mut answers);
-                self.router.gateway.do_send(GatewayInput::Answered { ticket, next, answers });
-                since = now;
-            }
-        }
-        Ok(())
-    }
-
-    fn answer_ready(&mut self, context: &mut Context<ApplyActor>) -> Result<(), ApplyError> {
-        let ready = self.take_ready();
-        if ready.is_empty() { Ok(()) } else { self.answer_all(ready, context) }
-    }
-
-    /// Takes the waiting queries whose slots are applied.
-    fn take_ready(&mut self) -> Vec<QueryGroup> {
-        let later = self.waiting.split_off(&self.replica.next().next());
-        std::mem::replace(&mut self.waiting, later).into_values().flatten().collect()
     }
 
     fn remove_expired(&mut self) {
@@ -607,23 +392,15 @@ impl Applier {
         });
     }
 
-    fn start(&mut self, context: &mut Context<ApplyActor>) {
-        self.guard(context, |applier, _| applier.save_if_due().map(|()| applier.report_deadline()));
-        self.router.load.throughput.lock().sample(self.router.clock.now());
-        context.run_interval(CLEANUP_INTERVAL, |actor, context| {
-            actor.locked(|applier| applier.clean_up(context));
-        });
-    }
-
-    fn clean_up(&mut self, context: &mut Context<ApplyActor>) {
+    fn clean_up(&mut self, context: &mut Context<Self>) {
         self.remove_expired();
         self.report_keys();
-        self.router.load.throughput.lock().sample(self.router.clock.now());
+        self.router.gauges.sample_rate(self.router.clock.now());
         // Ticks continue when a full disk has space again.
-        self.guard(context, |applier, context| {
-            applier.report_deadline();
-            applier.monitored(|applier| applier.serve_watchers(Watches::revoked))?;
-            applier.watch_database(context)
+        self.guard(context, |actor, context| {
+            actor.report_deadline();
+            actor.monitored(|actor| actor.serve_watchers(Watches::revoked))?;
+            actor.maintain_store(context)
         });
     }
 }
@@ -632,17 +409,19 @@ impl Actor for ApplyActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.locked(|applier| applier.start(context));
+        self.guard(context, |actor, _| {
+            actor.save_if_due()?;
+            actor.report_deadline();
+            Ok(())
+        });
+        self.router.gauges.sample_rate(self.router.clock.now());
+        context.run_interval(CLEANUP_INTERVAL, Self::clean_up);
     }
 }
 
-impl Drop for Applier {
+impl Drop for ApplyActor {
     fn drop(&mut self) {
         self.router.fail(Failure::Actor("state machine"));
-        // A view keeps its database open, and the router can outlive the node.
-        if let Some(exports) = &self.router.exports {
-            exports.lock().view = None;
-        }
     }
 }
 
@@ -653,11 +432,7 @@ impl Handler<ApplyInput> for ApplyActor {
         if matches!(input, ApplyInput::Shutdown) {
             return context.stop();
         }
-        self.locked(|applier| {
-            applier.on_message(input.size(), context, |applier, context| {
-                applier.on_input(input, context)
-            });
-        });
+        self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
     }
 }
 
@@ -665,10 +440,14 @@ impl Handler<QueryGroup> for ApplyActor {
     type Result = ();
 
     fn handle(&mut self, queries: QueryGroup, context: &mut Context<Self>) {
-        self.locked(|applier| {
-            applier.on_message(queries.size(), context, |applier, context| {
-                applier.query(queries, context)
-            });
-        });
+        self.on_message(queries.size(), context, |actor, context| actor.query(queries, context));
+    }
+}
+
+impl Handler<FetchedState> for ApplyActor {
+    type Result = ();
+
+    fn handle(&mut self, FetchedState(replica): FetchedState, _: &mut Context<Self>) {
+        self.fetched.insert(replica.next(), replica);
     }
 }

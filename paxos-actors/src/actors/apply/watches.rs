@@ -84,11 +84,6 @@ impl Watches {
         }
     }
 
-    /// The number of waiting requests.
-    pub(super) fn waiting(&self) -> usize {
-        self.waiting.len()
-    }
-
     /// Adds the events of the next applied slot.
     pub fn add(&mut self, slot: Slot, events: &[Event]) {
         for event in events {

@@ -69,7 +69,7 @@ impl GatewayActor {
 
     fn send_to_all(&self, peers: &Peers, round: SurveyRound) {
         let message =
-            ExtendedMessage::Survey { round, write_time: self.router.load.steady_write_time() };
+            ExtendedMessage::Survey { round, write_time: self.router.gauges.steady_write_time() };
         for peer in peers.links.peers() {
             peers.links.send_extended(peer, &message);
         }
@@ -84,7 +84,7 @@ impl GatewayActor {
     }
 
     fn own_answer(&self, links: &OwnLinks) -> Option<SurveyAnswer> {
-        self.survey.answer(links, self.router.load.is_log_stalled())
+        self.survey.answer(links, self.router.gauges.is_log_stalled())
     }
 
     fn own_links(&self, peers: &Peers) -> OwnLinks {
@@ -114,7 +114,7 @@ impl Handler<SurveyMessage> for GatewayActor {
                 self.on_round(from, round);
                 let now = self.router.clock.now();
                 self.survey.on_write_time(now, from, write_time);
-                let own = self.router.load.steady_write_time();
+                let own = self.router.gauges.steady_write_time();
                 self.survey.on_write_time(now, self.router.me, own);
                 self.update_write_time(now);
             }

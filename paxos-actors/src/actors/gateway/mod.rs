@@ -44,10 +44,12 @@ use request_table::{CommandCheck, GatewayAction};
 use schedule::Schedule;
 
 use crate::actors::apply::watches::{refuse, send_replies};
+use crate::actors::state::StoreRules;
 use crate::log::DiskSpace;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
-    ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, WatchRequest,
+    ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, SnapshotRequest,
+    WatchRequest,
 };
 use crate::runtime::peers::Peers;
 use crate::runtime::router::SharedRouter;
@@ -92,8 +94,8 @@ pub struct GatewayActor {
     reached: BTreeSet<NodeId>,
     /// The latest leader changes, oldest first. They are lost on a restart.
     leader_changes: VecDeque<ChangeRecord>,
-    /// Whether a command adds data to the database; `None` without a database.
-    adds_data: Option<fn(&[u8]) -> bool>,
+    /// See [`StoreRules::adds_data`].
+    adds_data: fn(&[u8]) -> bool,
 }
 
 impl GatewayActor {
@@ -111,7 +113,7 @@ impl GatewayActor {
             .with_command_check(check_command)
             .with_batch_delay()
             .with_guarded_transfers();
-        if router.state.is_none() {
+        if router.actors.state.is_none() {
             request_table = request_table.without_state(genesis.replicas().collect());
         }
         GatewayActor {
@@ -130,7 +132,7 @@ impl GatewayActor {
             quorum_log: QuorumLog::default(),
             reached: BTreeSet::new(),
             leader_changes: VecDeque::new(),
-            adds_data: None,
+            adds_data: |_| false,
         }
     }
 
@@ -140,10 +142,10 @@ impl GatewayActor {
         self
     }
 
-    /// Adapts the gateway to the database of its node.
-    pub(crate) fn with_database(mut self, adds_data: fn(&[u8]) -> bool, is_pooled: bool) -> Self {
-        self.adds_data = Some(adds_data);
-        if is_pooled {
+    /// Adapts the gateway to the place where its node keeps the state.
+    pub(crate) fn with_store_rules(mut self, rules: StoreRules) -> Self {
+        self.adds_data = rules.adds_data;
+        if rules.has_query_pool {
             self.request_table.set_pooled();
         }
         self
@@ -182,9 +184,9 @@ impl GatewayActor {
     }
 
     fn update_request_table(&mut self, now: Time) {
-        self.request_table.set_log_capacity(now, self.router.cluster_capacity());
-        let is_short = self.router.load.is_database(DiskSpace::Short);
-        self.request_table.refuse_additions(if is_short { self.adds_data } else { None });
+        self.request_table.set_log_capacity(now, self.router.backpressure.cluster_capacity());
+        let is_short = self.router.backpressure.database_space() >= DiskSpace::Short;
+        self.request_table.refuse_additions(is_short.then_some(self.adds_data));
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
         }
@@ -220,7 +222,7 @@ impl GatewayActor {
         let mut peers: Vec<(NodeId, Vec<ClientResponse>)> = Vec::new();
         let commit_times = self.request_table.commit_times();
         for took in commit_times {
-            self.router.load.add_commit(took);
+            self.router.gauges.add_commit(took);
         }
         let mut actions = self.request_table.actions().into_iter();
         self.end_turn_later(context);
@@ -257,7 +259,7 @@ impl GatewayActor {
                 },
             }
         }
-        self.router.load.waiting.store(self.request_table.waiting(), Ordering::Relaxed);
+        self.router.gauges.set_waiting_requests(self.request_table.waiting());
         for (caller, responses) in clients {
             caller.replies.send(responses);
         }
@@ -287,10 +289,9 @@ impl GatewayActor {
             Call::Members => self.members(),
             Call::Changes => Response::Changes(self.leader_changes.iter().cloned().collect()),
             _ => {
-                if let Some(exports) = &self.router.exports {
-                    exports.lock().is_wanted = true;
-                }
-                self.router.send_to_state_machine(ApplyInput::RequestSnapshot);
+                // Invariant: the next status shows the request. The request passes two actors of
+                // this thread, and a status passes all roles before it reads the exports.
+                self.router.ask_snapshot_store(SnapshotRequest::Take);
                 Response::TakingSnapshot { end: self.next }
             }
         };
@@ -317,7 +318,7 @@ impl GatewayActor {
             }
             let relay = Relay::Responses(vec![response]);
             if !peers.is_some_and(|peers| peers.links.relay(peer, &relay)) {
-                self.router.load.dropped.fetch_add(1, Ordering::Relaxed);
+                self.router.gauges.count_dropped(1);
             }
         }
     }
@@ -346,12 +347,11 @@ impl GatewayActor {
         context.spawn(
             async move {
                 let mut status = describe(&router, None).await;
-                let mut creating_snapshot = router.load.creating_snapshot.load(Ordering::Relaxed);
+                let mut creating_snapshot = router.snapshots.is_creating();
                 // A client that has asked for a snapshot waits for its file, not for a commit.
-                if let Some(exports) = router.exports.as_ref().map(|exports| exports.lock())
-                    && (exports.is_pending() || exports.failed_at.is_some())
-                {
-                    status.snapshot_end = exports.retention.exported_end();
+                let exports = *router.exports.borrow();
+                if exports.is_pending() || exports.failed_at.is_some() {
+                    status.snapshot_end = exports.end;
                     creating_snapshot = exports.is_pending();
                 }
                 let peers = router.peers.get();
@@ -362,7 +362,7 @@ impl GatewayActor {
                     node: router.me,
                     address,
                     role: member.map(|member| member.role),
-                    hosts: router.roles.keys().copied().collect(),
+                    hosts: router.actors.roles.keys().copied().collect(),
                     status,
                     next,
                     links: peers.map(|peers| peers.links.report()).unwrap_or_default(),
@@ -371,9 +371,9 @@ impl GatewayActor {
                         .unwrap_or_default(),
                     service_version: peers.map_or(0, Peers::service_version),
                     clock_ms: clock_ms(),
-                    write_us: router.load.write_time().as_micros() as u64,
+                    write_us: router.gauges.write_time().as_micros() as u64,
                     creating_snapshot,
-                    http: router.http.get().cloned(),
+                    http: router.gauges.http_url(),
                 };
                 let response = Response::Status(Box::new(report));
                 caller.replies.send(vec![ClientResponse { id, leader, response }]);
@@ -389,7 +389,7 @@ impl GatewayActor {
         let id = leader.map_or(0, |leader| leader.0);
         self.leader.store(id, Ordering::Relaxed);
         self.ballot = change.leader;
-        self.router.load.count_leader_change(change);
+        self.router.gauges.count_leader_change(change);
         let record = ChangeRecord { at_ms: clock_ms(), change: change.clone() };
         remember(&mut self.leader_changes, record);
         !matches!(change.took, Some(ElectionPhase::Ready(_)))
@@ -398,7 +398,7 @@ impl GatewayActor {
     fn update_from_membership(&mut self) {
         if let Some(peers) = self.router.peers.get() {
             let known = peers.known().configurations;
-            if self.router.state.is_none() {
+            if self.router.actors.state.is_none() {
                 self.request_table.set_remote_replicas(known.newest().1.replicas().collect());
             }
             let version = known.at(self.next).service_version;
@@ -412,7 +412,7 @@ impl GatewayActor {
         let router = self.router.clone();
         let describe = async move { describe(&router, Some(RoleKind::Election)).await };
         Box::pin(describe.into_actor(self).map(|status, actor, _| {
-            actor.router.load.no_space.store(status.no_space, Ordering::Relaxed);
+            actor.router.backpressure.set_quorum_full(status.no_space);
             let reach = Unavailable::of(&status);
             let links =
                 || actor.router.peers.get().map(|peers| peers.links.report()).unwrap_or_default();
@@ -439,7 +439,7 @@ fn remember(changes: &mut VecDeque<ChangeRecord>, change: ChangeRecord) {
 async fn describe(router: &SharedRouter, only: Option<RoleKind>) -> Status {
     let alarms = router.alarms().len() as u64;
     let mut status = Status { alarms, ..Status::default() };
-    for (kind, role) in &router.roles {
+    for (kind, role) in &router.actors.roles {
         if only.is_none_or(|only| only == *kind) {
             let (answer, described) = oneshot::channel();
             role.do_send(RoleInput::Describe(status.clone(), answer));

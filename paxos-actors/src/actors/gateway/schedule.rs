@@ -1,7 +1,6 @@
 //! When the gateway does its periodic work. Only waiting requests need a timer: an idle gateway
 //! works at the measurements of the links, when its thread is awake anyway.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
@@ -41,7 +40,7 @@ impl GatewayActor {
             return;
         }
         self.schedule.tick = now.after(TICK);
-        self.request_table.answering(self.router.load.answering.load(Ordering::Relaxed));
+        self.request_table.answering(self.router.backpressure.answering());
         self.update_from_membership();
         self.update_request_table(now);
         if self.router.upkeep.status().is_blocked {
@@ -77,7 +76,7 @@ impl Handler<LinksMeasured> for GatewayActor {
             self.request_table.drop_disconnected();
             self.update_write_time(now);
         }
-        let asks = self.router.state.is_some()
+        let asks = self.router.actors.state.is_some()
             && is_due(&mut self.schedule.progress, now, IDLE_PROGRESS_INTERVAL);
         if asks {
             self.request_table.ask_progress(now);

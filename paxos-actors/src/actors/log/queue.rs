@@ -91,7 +91,11 @@ impl Queue {
             self.log.look_for_space();
         }
         self.retry = space == DiskSpace::Enough;
-        self.router.set_space(if self.held.is_some() { DiskSpace::Full } else { space });
+        self.router.backpressure.set_log_space(if self.held.is_some() {
+            DiskSpace::Full
+        } else {
+            space
+        });
     }
 
     /// The next group, if one can be written.
@@ -111,7 +115,7 @@ impl Queue {
         let written = self.log.append_group(&group.records, group.records.iter().any(is_probe));
         // Groups without a sync take microseconds, and would hide a slow disk.
         if group.records.iter().any(Record::needs_sync) {
-            self.router.load.add_write(group.delay + begun.elapsed());
+            self.router.gauges.add_write(group.delay + begun.elapsed());
         }
         match written {
             Err(LogError::NoSpace { path }) => {
@@ -120,13 +124,13 @@ impl Queue {
                     path = %path.display(), "no space left for the log"
                 );
                 self.held = Some(group);
-                self.router.set_space(DiskSpace::Full);
+                self.router.backpressure.set_log_space(DiskSpace::Full);
                 return Ok(());
             }
             written => written?,
         }
         self.done.fetch_add(group.jobs, Ordering::Relaxed);
-        self.router.load.writing.fetch_sub(group.bytes, Ordering::Relaxed);
+        self.router.backpressure.log_queue().remove(group.bytes);
         self.router.observe(&NodeStep::Written(&group.records));
         self.router.dispatch(group.then);
         for waiting in group.done {
@@ -147,7 +151,7 @@ impl Queue {
         if segments > 0 {
             tracing::info!(target: LOG_TARGET, segments, "removed trimmed segments from the log");
         }
-        self.router.set_space(self.log.space());
+        self.router.backpressure.set_log_space(self.log.space());
         Ok(())
     }
 

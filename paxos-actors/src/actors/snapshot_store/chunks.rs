@@ -1,6 +1,7 @@
 //! Sends chunks of stored snapshots to peers and clients. This has a thread of its own, because an
 //! export can keep the store busy for minutes.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use paxos_core::{Effect, Envelope, Manifest, Message, NodeId, Slot, SnapshotMess
 use paxos_net::Caller;
 use paxos_net::protocol::{ClientResponse, Refused, Response};
 
-use super::repair::request_repair;
+use super::{LOG_TARGET, SnapshotKind};
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::SnapshotInput;
@@ -26,6 +27,7 @@ const CHUNK_BYTES: u64 = 512 << 10;
 /// Answers requests for chunks, on whatever thread it runs.
 pub(super) struct ChunkSender {
     pub(super) snapshots: Arc<Mutex<Snapshots>>,
+    pub(super) kind: Arc<dyn SnapshotKind>,
     pub(super) router: SharedRouter,
 }
 
@@ -59,9 +61,20 @@ impl ChunkSender {
         }
     }
 
+    /// The newest snapshot, which is this file, is damaged.
+    pub(super) fn request_repair(&self, file: &Path) {
+        if self.router.snapshots.on_damage(file) {
+            tracing::error!(
+                target: LOG_TARGET,
+                file = %file.display(), "a snapshot is damaged, saving a new one: check the disk"
+            );
+            self.kind.on_damage();
+        }
+    }
+
     fn repair_if_damaged(&self, snapshots: &mut Snapshots) {
         if let Some(file) = snapshots.take_damaged() {
-            request_repair(&self.router, &file);
+            self.request_repair(&file);
         }
     }
 
@@ -97,7 +110,7 @@ impl ChunkSender {
             None => stored.last(),
         };
         let mut response = Response::Refused(Refused::NoSnapshot);
-        if end.is_none() && self.router.load.snapshot_damage.needs_repair() {
+        if end.is_none() && self.router.snapshots.needs_repair() {
             response = Response::Refused(Refused::Busy);
         } else if let Some(snapshot) = found.cloned() {
             let read =

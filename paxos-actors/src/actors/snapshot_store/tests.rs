@@ -1,3 +1,6 @@
+use std::sync::mpsc;
+
+use actix::{Actor, Context, Handler};
 use paxos_core::{
     Ballot, Batch, ClusterId, ExtendedEntry, FrameworkVersion, Membership, NodeId, Replica,
     StateMachine, Time,
@@ -6,7 +9,23 @@ use paxos_core::{
 use super::*;
 use crate::actors::gateway::tests::sum::Sum;
 use crate::actors::log::tests::router;
+use crate::actors::state::memory::MemoryStore;
 use crate::log::MemoryDisk;
+
+/// Passes on the states that the apply actor would get.
+struct Apply(mpsc::Sender<FetchedState>);
+
+impl Actor for Apply {
+    type Context = Context<Self>;
+}
+
+impl Handler<FetchedState> for Apply {
+    type Result = ();
+
+    fn handle(&mut self, state: FetchedState, _: &mut Context<Self>) {
+        self.0.send(state).unwrap();
+    }
+}
 
 fn genesis() -> Configurations {
     let members = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
@@ -40,22 +59,24 @@ async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
         let bytes = sent.read_chunk(&snapshot, 0, snapshot.bytes).unwrap().unwrap().into();
 
         let router = router();
-        let fetched = FetchedStates::default();
+        let (sender, fetched) = mpsc::channel();
+        let apply = Apply(sender).start();
         router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
         let service = AnyService::newest_of::<Sum>();
         let mut store = SnapshotStore::new(
             service,
             snapshots(),
-            None,
+            Arc::new(MemoryStore::new(router.clone(), 0)),
             genesis(),
-            fetched.clone(),
+            apply.recipient(),
             router.clone(),
         );
         store
             .run(SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset: 0, bytes }))
             .unwrap();
         assert_eq!(store.snapshots.lock().stored().len(), usize::from(continues));
-        assert_eq!(fetched.lock().len(), usize::from(continues));
+        tokio::task::yield_now().await;
+        assert_eq!(fetched.try_iter().count(), usize::from(continues));
         assert_eq!(router.alarms().len(), usize::from(!continues));
     }
 }

@@ -35,7 +35,6 @@ pub(crate) struct AnyService {
     pub(crate) version: u32,
     /// The version to which the node lets its cluster rise.
     pub(crate) offered: u32,
-    pub(crate) has_short_calls: bool,
     pub(crate) types: fn() -> ServiceTypes,
     pub(crate) family: fn() -> u64,
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
@@ -51,7 +50,6 @@ impl AnyService {
             name: S::NAME,
             version: S::VERSION,
             offered: S::VERSION,
-            has_short_calls: S::HAS_SHORT_CALLS,
             types: Replica::<Timed<S>>::types,
             family: Replica::<Timed<S>>::family,
             check_command: |command, version| {
@@ -78,9 +76,7 @@ impl AnyService {
                 AnyService::of::<S>()
             }
         }
-        let newest = S::with_newest(Erase);
-        let has_short_calls = S::HAS_SHORT_CALLS && newest.has_short_calls;
-        AnyService { offered: S::VERSION, has_short_calls, ..newest }
+        AnyService { offered: S::VERSION, ..S::with_newest(Erase) }
     }
 
     /// The replica with which a node starts. If another program has written the snapshot, the error
@@ -107,11 +103,6 @@ impl AnyService {
         }
         Ok(())
     }
-}
-
-/// The number of commands and other operations in a value.
-pub(crate) fn count_operations(value: &Value) -> usize {
-    logged_command::operations(value).map_or(0, |operations| operations.entries.len())
 }
 
 /// Why a replica has stopped before the end of a slot. It must not be used again.
@@ -170,9 +161,6 @@ pub(crate) trait AnyReplica: Send {
     fn replayed(&self) -> &[usize];
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
     fn report_deadline(&mut self) -> Option<LocalMessage>;
-    fn runs_only_commands(&self, value: &Value) -> bool;
-    /// True for bytes that are no query: their error takes no time.
-    fn is_short_query(&self, query: &[u8]) -> bool;
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError>;
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError>;
     fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
@@ -256,15 +244,6 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn report_deadline(&mut self) -> Option<LocalMessage> {
         Replica::report_deadline(self)
-    }
-
-    fn runs_only_commands(&self, value: &Value) -> bool {
-        Replica::runs_only_commands(self, value)
-    }
-
-    fn is_short_query(&self, query: &[u8]) -> bool {
-        let is_short = || decode_request::<S, _>(query).ok().as_ref().is_none_or(S::is_short_query);
-        panics::catch(is_short).unwrap_or(false)
     }
 
     fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError> {

@@ -32,7 +32,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
-    const HAS_SHORT_CALLS: bool = S::HAS_SHORT_CALLS;
     type Command = S::Command;
     type Reply = S::Reply;
     type Query = S::Query;
@@ -40,10 +39,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn introduced_in(command: &S::Command) -> u32 {
         S::introduced_in(command)
-    }
-
-    fn is_short_query(query: &S::Query) -> bool {
-        S::is_short_query(query)
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: S::Command) -> S::Reply {

@@ -96,7 +96,7 @@ pub(super) fn explain(
         ),
         Host::OnlyUdpSilent | Host::PortClosed => format!(
             "the host of {target} is up, but UDP packets get no answer: a firewall blocks UDP, or \
-             the process of the node is stopped or hangs, for example in a short call"
+             the process of the node is stopped or hangs"
         ),
         Host::Silent => format!(
             "the host of {target} does not answer at all: it is down, has another address, or is \

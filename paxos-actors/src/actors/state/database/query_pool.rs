@@ -14,8 +14,8 @@ use paxos_core::encoding::marks;
 use paxos_core::{AcceptedEncodings, Slot, Time};
 use paxos_net::protocol::Refused;
 
+use super::folder::DatabaseFolder;
 use crate::database::{AnyReader, DeniedQuery, QueryContext, ServiceRefusal};
-use crate::runtime::database_folder::DatabaseFolder;
 use crate::runtime::messages::{PooledAnswer, PooledAnswers, QueryGroup};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::panics;
@@ -79,9 +79,15 @@ impl QueryPool {
         gateway: Recipient<PooledAnswers>,
         router: SharedRouter,
     ) -> Self {
-        let (queue, has_jobs, is_closing, answers) = Default::default();
-        let shared =
-            SharedQueries { queue, has_jobs, is_closing, answers, gateway, folder, router };
+        let shared = SharedQueries {
+            queue: Mutex::default(),
+            has_jobs: Condvar::new(),
+            is_closing: Arc::default(),
+            answers: PooledAnswers::default(),
+            gateway,
+            folder,
+            router,
+        };
         QueryPool { shared: Arc::new(shared), threads: Vec::new(), has_threads }
     }
 

@@ -1,24 +1,20 @@
-//! Decides when a replica commits to its database, and when it gives a view to the snapshot store.
+//! Decides when a replica commits to its database.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::{Slot, SnapshotSchedule, Time};
-use tokio::time::Instant;
 
+use super::exports::ExportInput;
+use super::folder::{DatabaseFolder, database_of};
+use super::transfer::ViewUse;
+use super::views::ViewLender;
 use crate::database::DatabaseError;
 use crate::log::DiskSpace;
-use crate::runtime::database_folder::{DatabaseFolder, database_of};
-use crate::runtime::exports::ViewUse;
-use crate::runtime::messages::SnapshotInput;
 use crate::runtime::router::{Router, SharedRouter};
 use crate::runtime::service::{AnyReplica, BoxedReplica};
-
-/// A transfer has ended after this time without a request. A comparison would hold it up.
-const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// While the disk is full, a node applies this many bytes of log after its last commit. The
 /// database holds their changes in memory.
@@ -65,16 +61,14 @@ impl Committer {
         log_bytes: u64,
     ) -> Self {
         let comparison_bytes = comparison_bytes(&folder, every_bytes);
-        let committed = log_bytes;
-        let seen = log_bytes;
         Committer {
             folder,
             commit_bytes,
             every_bytes,
             head_bytes: 0,
             comparison_bytes,
-            committed,
-            seen,
+            committed: log_bytes,
+            seen: log_bytes,
             committed_next: Slot(0),
             query_commit_at: Time(0),
             retry_at: None,
@@ -89,7 +83,7 @@ impl Committer {
 
     /// Whether changes have to stay in memory for now.
     pub(super) fn lacks_room(&self, router: &Router) -> bool {
-        self.retry_at.is_some() || router.load.is_database(DiskSpace::Full)
+        self.retry_at.is_some() || router.backpressure.database_space() == DiskSpace::Full
     }
 
     /// Call it after each slot of the replay at a start. Returns false if the disk has no room.
@@ -107,10 +101,7 @@ impl Committer {
         &mut self,
         live: &mut BoxedReplica,
         imported: BoxedReplica,
-        router: &Router,
     ) -> Result<(), DatabaseError> {
-        let _closed = router.view_gate.close();
-        router.exports().lock().cancel_view();
         self.folder.replace(live, imported)?;
         let folder = self.folder.clone();
         let log_bytes = live.log_bytes().unwrap_or(0);
@@ -124,19 +115,20 @@ impl Committer {
         &mut self,
         replica: &mut dyn AnyReplica,
         schedule: &mut SnapshotSchedule,
+        views: &mut ViewLender,
         router: &SharedRouter,
     ) -> Result<(), DatabaseError> {
         if self.lacks_room(router) {
-            let mut exports = router.exports().lock();
-            if std::mem::take(&mut exports.is_wanted) {
-                exports.failed_at = Some(router.clock.now());
-            }
+            views.refuse_requests();
             return Ok(());
         }
         let next = replica.next();
         let log_bytes = replica.log_bytes().unwrap_or(0);
-        let view_use = self.begin_view(router, next, log_bytes);
-        let allows_trim = schedule.due().is_some() || view_use == Some(ViewUse::Export);
+        let before = std::mem::replace(&mut self.seen, log_bytes);
+        let is_comparison_due = log_bytes / self.comparison_bytes > before / self.comparison_bytes;
+        let view_use = views.due(next, is_comparison_due);
+        let allows_trim =
+            schedule.due().is_some() || matches!(view_use, Some(ViewUse::Export { .. }));
         let is_full = log_bytes - self.committed >= self.commit_bytes.max(self.head_bytes).max(1)
             || wants_commit(replica);
         if !allows_trim && !is_full && view_use.is_none() {
@@ -147,32 +139,27 @@ impl Committer {
                 // The next interval makes up for this trim.
                 schedule.on_stored(self.head_bytes);
             }
-            if view_use.is_some() {
-                let mut exports = router.exports().lock();
-                exports.running = None;
-                exports.failed_at = Some(router.clock.now());
-            }
+            views.refuse_requests();
             return Ok(());
         };
-        if view_use.is_some() {
-            let view = self.folder.view(replica)?;
-            router.exports().lock().view = Some((next, head, view));
-        }
+        let send_view = match view_use {
+            Some(purpose) => Some(views.lend(self.folder.view(replica)?, purpose, next, head)),
+            None => None,
+        };
         if allows_trim {
             schedule.on_stored(self.head_bytes);
             if self.has_threads {
                 self.comparison_bytes = comparison_bytes(&self.folder, self.every_bytes);
             }
-            self.sync(replica, router, move |router| {
-                *router.load.snapshot_stored.lock() = Some(Instant::now());
-                let mut exports = router.exports().lock();
-                exports.retention.add(next);
-                router.send_local(exports.stored());
-                drop(exports);
-                view_use.inspect(|_| use_view(router));
+            let exports = views.export_actor();
+            self.sync(replica, router, move || {
+                exports.do_send(ExportInput::Committed(next));
+                if let Some(send_view) = send_view {
+                    send_view();
+                }
             })?;
-        } else if view_use.is_some() {
-            use_view(router);
+        } else if let Some(send_view) = send_view {
+            send_view();
         }
         self.measure_space(replica, router);
         Ok(())
@@ -222,7 +209,7 @@ impl Committer {
             database.map_or((0, None), |database| (database.spare_copies(), database.bytes()));
         let needed = (copies > 0).then(|| {
             let files = self.folder.bytes();
-            let stored = router.exports().lock().retention.exported_bytes();
+            let stored = router.exports.borrow().bytes;
             let bytes = bytes.unwrap_or(files);
             // The exports and the temporary files of the database are among the copies.
             let written = self.folder.export_bytes().saturating_sub(stored);
@@ -237,7 +224,8 @@ impl Committer {
             // Deletions may make the commit fit.
             Some(_) => DiskSpace::Short,
         });
-        if router.load.database_space.swap(space as u8, Ordering::Relaxed) != space as u8 {
+        if router.backpressure.database_space() != space {
+            router.backpressure.set_database_space(space);
             match space {
                 DiskSpace::Enough => tracing::info!("the database has enough disk space again"),
                 DiskSpace::Short => tracing::warn!(
@@ -280,7 +268,7 @@ impl Committer {
         &mut self,
         replica: &mut dyn AnyReplica,
         router: &SharedRouter,
-        then: impl FnOnce(&Router) + Send + 'static,
+        then: impl FnOnce() + Send + 'static,
     ) -> Result<(), DatabaseError> {
         let folder = self.folder.clone();
         let router = router.clone();
@@ -289,7 +277,7 @@ impl Committer {
         let done = move |synced: io::Result<()>| match synced {
             Ok(()) => {
                 drop(pending);
-                then(&router);
+                then();
             }
             Err(error) => {
                 let place = format!("the sync before slot {}", next.0);
@@ -306,30 +294,6 @@ impl Committer {
         }
         Ok(())
     }
-
-    /// The purpose of a view, if one is due. The snapshot store has one at a time.
-    fn begin_view(&mut self, router: &Router, next: Slot, log_bytes: u64) -> Option<ViewUse> {
-        let before = std::mem::replace(&mut self.seen, log_bytes);
-        let mut exports = router.exports().lock();
-        if exports.running.is_some() {
-            return None;
-        }
-        let is_new = next > exports.retention.exported_end().max(Slot::FIRST);
-        let is_due = log_bytes / self.comparison_bytes > before / self.comparison_bytes
-            && exports.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now());
-        let is_wanted = std::mem::take(&mut exports.is_wanted);
-        if is_wanted && is_new {
-            exports.running = Some(ViewUse::Export);
-        } else if is_wanted || is_due {
-            // A database can be damaged after its export, without any command.
-            exports.running = Some(ViewUse::Comparison);
-        }
-        exports.running
-    }
-}
-
-fn use_view(router: &Router) {
-    router.send_to_snapshot_store(SnapshotInput::Create { values: Vec::new(), state: None });
 }
 
 fn comparison_bytes(folder: &DatabaseFolder, every_bytes: u64) -> u64 {

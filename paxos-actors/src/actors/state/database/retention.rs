@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use paxos_core::{Manifest, Slot};
+use paxos_core::{LocalMessage, Manifest, Slot};
 
 /// The commits from which the log is kept, and the stored exports.
 #[derive(Debug)]
@@ -48,8 +48,13 @@ impl Retention {
         self.files.last().map_or(0, |newest| newest.bytes)
     }
 
+    /// The message that tells the roles what is durable.
+    pub(crate) fn stored(&self) -> LocalMessage {
+        LocalMessage::SnapshotsStored { snapshots: self.snapshots() }
+    }
+
     /// What the roles regard as the snapshots of this node, oldest first.
-    pub(crate) fn snapshots(&self) -> Vec<Manifest> {
+    fn snapshots(&self) -> Vec<Manifest> {
         let manifest = |end: &Slot| {
             let file = self.files.iter().find(|file| file.end == *end);
             file.cloned().unwrap_or(Manifest::unexported(*end))

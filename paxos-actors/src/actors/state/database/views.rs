@@ -1,0 +1,104 @@
+//! Decides when the apply actor lends a view of its database to the snapshot store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Recipient;
+use bytes::Bytes;
+use paxos_core::Slot;
+
+use super::exports::ExportInput;
+use super::transfer::{DatabaseTransfer, LentView, ViewUse};
+use crate::actors::snapshot_store::StoreJob;
+use crate::database::View;
+
+/// A transfer has ended after this time without a request. A comparison would hold it up.
+const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The snapshot store has one view at a time.
+pub(crate) struct ViewLender {
+    transfer: DatabaseTransfer,
+    snapshot_store: Recipient<StoreJob>,
+    lent: Option<Arc<LentView>>,
+    /// The number of views so far.
+    count: u64,
+    /// The requests that were answered without an export. The status shows that only later.
+    answered: u64,
+}
+
+impl ViewLender {
+    pub(crate) fn new(transfer: DatabaseTransfer, snapshot_store: Recipient<StoreJob>) -> Self {
+        ViewLender { transfer, snapshot_store, lent: None, count: 0, answered: 0 }
+    }
+
+    /// The purpose of a view of every slot below `next`, if one is due.
+    pub(super) fn due(&mut self, next: Slot, is_comparison_due: bool) -> Option<ViewUse> {
+        let router = &self.transfer.router;
+        let status = *router.exports.borrow();
+        self.lent.take_if(|lent| lent.number <= status.ended_view);
+        if self.lent.is_some() {
+            return None;
+        }
+        if status.is_pending() && self.answered < status.requested {
+            if next > status.end.max(Slot::FIRST) {
+                return Some(ViewUse::Export { requests: status.requested });
+            }
+            self.answer(status.requested, true);
+            // A database can be damaged after its export, without any command.
+            return Some(ViewUse::Comparison);
+        }
+        let compares = is_comparison_due
+            && status.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now());
+        compares.then_some(ViewUse::Comparison)
+    }
+
+    /// The disk has no room for the commit that a further export needs. A running export ends first.
+    pub(super) fn refuse_requests(&mut self) {
+        let status = *self.transfer.router.exports.borrow();
+        self.lent.take_if(|lent| lent.number <= status.ended_view);
+        let is_exporting =
+            self.lent.as_ref().is_some_and(|lent| lent.purpose != ViewUse::Comparison);
+        if !is_exporting && status.is_pending() && self.answered < status.requested {
+            self.answer(status.requested, false);
+        }
+    }
+
+    /// Returns the call that passes the view to the snapshot store. Any thread can make it.
+    pub(super) fn lend(
+        &mut self,
+        view: View,
+        purpose: ViewUse,
+        end: Slot,
+        head: Bytes,
+    ) -> impl FnOnce() + Send + use<> {
+        self.count += 1;
+        let lent = Arc::new(LentView::new(self.count, view, purpose, end, head));
+        self.lent = Some(lent.clone());
+        let transfer = self.transfer.clone();
+        let job = StoreJob(Box::new(move |store| transfer.use_view(store, &lent)));
+        let snapshot_store = self.snapshot_store.clone();
+        move || snapshot_store.do_send(job)
+    }
+
+    /// Call it before the database is closed. The next view makes up for an interrupted export.
+    pub(super) fn recall(&mut self) {
+        if let Some(lent) = self.lent.take() {
+            lent.recall();
+        }
+    }
+
+    pub(super) fn export_actor(&self) -> Recipient<ExportInput> {
+        self.transfer.exports.clone()
+    }
+
+    fn answer(&mut self, requests: u64, has_space: bool) {
+        self.answered = requests;
+        self.transfer.exports.do_send(ExportInput::Answered { requests, has_space });
+    }
+}
+
+impl Drop for ViewLender {
+    fn drop(&mut self) {
+        self.recall();
+    }
+}
