@@ -16,6 +16,7 @@ use counter::Counters;
 use leadership_traces::Trace;
 use lock::LockService;
 use parking_lot::Mutex;
+use paxos_actors::internal::{reprint_event_id, tokens_in};
 use paxos_actors::log::{
     DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
 };
@@ -50,11 +51,12 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 15] = [
+pub const TARGETS: [(&str, Target); 17] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
+    ("event_id", event_id),
     ("exports", exports),
     ("heartbeat_trace", heartbeat_trace),
     ("hellos", hellos),
@@ -66,6 +68,7 @@ pub const TARGETS: [(&str, Target); 15] = [
     ("snapshot_file", snapshot_file),
     ("sql_text", sql_text),
     ("state", state),
+    ("token_file", token_file),
 ];
 
 /// A frame in the log of a continuous backup. Its commands can be listed, and a cursor has the date
@@ -279,6 +282,23 @@ pub fn cluster_file(input: &[u8]) -> bool {
 pub fn public_url(input: &[u8]) -> bool {
     let Ok(url) = String::from_utf8_lossy(input).parse::<PublicUrl>() else { return false };
     assert_eq!(url.to_string().parse(), Ok(url));
+    true
+}
+
+/// The id with which a stream is resumed. If it is printed and read again, it must be the same.
+pub fn event_id(input: &[u8]) -> bool {
+    let Some(printed) = reprint_event_id(&String::from_utf8_lossy(input)) else { return false };
+    assert_eq!(reprint_event_id(&printed), Some(printed));
+    true
+}
+
+/// A file with a token. No short token is valid. Without a warning, a header can carry the token.
+pub fn token_file(input: &[u8]) -> bool {
+    let Some((tokens, warning)) = tokens_in(&String::from_utf8_lossy(input)) else { return false };
+    for token in tokens {
+        assert!(token.len() >= 16);
+        assert!(warning.is_some() || token.bytes().all(|byte| byte.is_ascii_graphic()));
+    }
     true
 }
 

@@ -58,6 +58,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "client_frames" => client_frames(),
         "cluster_file" => vec![cluster_file()],
         "commands" => [select_services(batches()), extended_entries()].concat(),
+        "event_id" => vec!["7.0".into(), format!("7.2.{CLUSTER}").into()],
         "exports" => {
             let row = b"\x05\0\0\x11\x03\x02\0\0\0\0\0\0\xf8\x3f\x13\x04ab\x14\x02\xff\0\0";
             vec![b"\x01\0\0\0k\x02\0\0\0va".into(), row.into()]
@@ -84,6 +85,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             states.push([vec![0], state::<Counters>(&switch)].concat());
             states
         }
+        "token_file" => vec!["# of May\n0123456789\r\nabcdef==\n".into()],
         "old_state" => select_services(old_states()),
         unknown => panic!("there is no target {unknown}"),
     }
