@@ -9,11 +9,12 @@ use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
 };
+use paxos_core::internal::RoleAssembly;
 use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Ballot, ClusterId, Configurations, DivergenceCheck, Effect,
-    Election, Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork,
-    ForkCheck, FrameworkVersion, HostedRoles, Input, Learner, Life, LocalMessage, MemberRole,
+    Acceptor, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election, Envelope,
+    EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck,
+    FrameworkVersion, HostedRoles, Input, Learner, Life, LocalMessage, MemberRole,
     MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind,
     ServiceTypes, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Upkeep, Value,
 };
@@ -23,7 +24,7 @@ use super::old_disks::point_of;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
 use super::service_timers::ServiceTimers;
-use super::services::{Service, Services};
+use super::services::Services;
 use super::snapshots::{DueSnapshot, EncodedState};
 use super::state_machine::{AppliedSlot, StateMachineTask};
 use super::upkeep::UpkeepDriver;
@@ -273,32 +274,22 @@ impl Running {
         let configurations =
             membership_status.as_ref().map_or_else(initial, |status| status.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
-        let learner = learner.map(|learner| learner.beside_acceptor(hosted.accepts));
+        let roles = RoleAssembly { me, incarnation, hosted, genesis };
         let retains = hosted.learns && host.release > FrameworkVersion::V1;
         let chosen_reader = plan.retains_for_state.filter(|_| retains).and_then(|bytes| {
             log.retained().set_state(bytes, 0);
             log.chosen_reader()
         });
-        let learner = learner.map(|learner| learner.with_log_on_disk(chosen_reader.is_some()));
-        let election = Election::new(me, incarnation, settings.election, initial(), seed, now)
-            .with_service_version(host.service_version);
+        let learner = learner.map(|learner| roles.learner(learner, chosen_reader.is_some()));
+        let election = roles.election(settings.election, host.service_version, seed, now);
         let snapshot_schedule = SnapshotSchedule::new(settings.snapshots.every_bytes, 0)
             .with_small_state(plan.direct_snapshots.then_some(u64::MAX));
         let event_options =
             EventBufferOptions { events_max: EVENTS_MAX, ..EventBufferOptions::default() };
         let recent_events = EventBuffer::new(event_options, replica.next());
-        let beside_replica = hosted.learns;
-        let acceptor = || {
-            let lease = genesis.lease;
-            let options = AcceptorOptions { beside_replica, lease, ..settings.acceptor.clone() };
-            let stored = host.stored_lease.filter(|_| bug.uses_stored_lease()).unwrap_or(lease);
-            Acceptor::recover(me, options, recovered, now).with_stored_lease(stored, now)
-        };
-        let proposer = || {
-            let proposer = Proposer::new(me, incarnation, settings.proposer.clone(), initial());
-            // Only the locks need early batches. The other services cover the default.
-            if plan.service == Service::Lock { proposer.with_early_batches() } else { proposer }
-        };
+        let stored_lease = if bug.uses_stored_lease() { host.stored_lease } else { None };
+        let acceptor = || roles.acceptor(settings.acceptor.clone(), recovered, stored_lease, now);
+        let proposer = || roles.proposer(settings.proposer.clone());
         let snapshot_sync = || SnapshotSync::new(me, settings.snapshot_sync.clone());
         let stored_snapshots = snapshots.start_messages();
         let advanced = learner.as_ref().map(Learner::advanced);

@@ -130,6 +130,7 @@ impl World<'_> {
                 let write = Event::WriteLease(node, running.incarnation());
                 self.schedule_store_step(write);
             }
+            Some(ExtendedEffect::Beat { .. }) => self.on_beat(node),
             Some(ExtendedEffect::ReadLog(fetch)) => self.read_log(node, fetch)?,
             Some(ExtendedEffect::Stamps { stamp, at }) => {
                 self.upkeep_input(node, UpkeepInput::Stamps { stamp, at })?;

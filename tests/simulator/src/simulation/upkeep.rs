@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use paxos_core::upkeep::{Readings, ReplicaSummary, UpkeepEffect, UpkeepInput};
 use paxos_core::{
-    ElectionMessage, Envelope, ExtendedMessage, FrameworkVersion, Measurements, Message, NodeId,
-    Time,
+    ElectionMessage, Envelope, ExtendedInput, ExtendedMessage, FrameworkVersion, Measurements,
+    Message, NodeId, Time,
 };
 
 use super::events::Event;
@@ -34,6 +34,8 @@ pub(super) enum UpkeepEvent {
     /// An extended message arrives. Its connection ends with the process of the receiver.
     Message(NodeId, ExtendedMessage),
     Timer,
+    /// The leader has sent its heartbeats.
+    Beat,
     Measure,
     ReportApplied,
     /// The data directory names this version now.
@@ -76,6 +78,14 @@ impl World<'_> {
         self.schedule_upkeep(Duration::ZERO, node, UpkeepEvent::Input(input));
     }
 
+    /// The election role of a node has sent its heartbeats. A leader confirms its ballot with them.
+    pub(super) fn on_beat(&mut self, node: NodeId) {
+        let leader = self.running.get(&node).and_then(|running| running.upkeep.status().leader);
+        if leader.is_some_and(|ballot| ballot.node == node) {
+            self.schedule_upkeep(Duration::ZERO, node, UpkeepEvent::Beat);
+        }
+    }
+
     /// The replica of a node has advanced.
     pub(super) fn report_applied_soon(&mut self, node: NodeId) {
         let running = self.running.get_mut(&node).filter(|running| running.hosted.learns);
@@ -100,6 +110,7 @@ impl World<'_> {
                 Some(_) => self.upkeep_input(node, UpkeepInput::Timeout),
                 None => Ok(()),
             },
+            UpkeepEvent::Beat => self.extended_input(node, &ExtendedInput::Beat),
             UpkeepEvent::Measure => self.measure_links(node),
             UpkeepEvent::ReportApplied => {
                 running.upkeep_driver.will_report = false;
