@@ -327,7 +327,7 @@ impl RunningNode {
             }
             http.stop().await;
         }
-        actors.router.stop.begin();
+        actors.router.begin_orderly_stop().await;
         if let Some(client) = client {
             client.close().await;
         }

@@ -122,6 +122,22 @@ fn a_lagging_node_and_a_new_one_import_an_export() {
 }
 
 #[test]
+fn a_new_voter_imports_once_although_its_snapshot_makes_it_restart() {
+    let mut cluster = started();
+    let new = cluster.add_member(&["members", "add", "ADDRESS", "--role", "voter"]);
+    incr_often(&cluster, 0..60);
+    (1..=3).for_each(|node| await_hits(&cluster, node, 60));
+    cluster.start(new);
+    until("the node restarts", || cluster.node(new).stderr().contains("restarting").then_some(()));
+    let via = new.to_string();
+    let query = ["query", r#"{"Get":{"name":"hits"}}"#, "--via", &via, "--read", "stale"];
+    until("the node has the value", || cluster.run(&query).stdout.contains(":60}").then_some(()));
+    let log = cluster.node(new).stderr();
+    assert!(log.contains("importing a snapshot"), "{log}");
+    assert!(!log.contains("importing this node's export"), "{log}");
+}
+
+#[test]
 fn a_backup_restores_the_database_and_calls_the_hook() {
     let old = started();
     incr_often(&old, 0..30);
