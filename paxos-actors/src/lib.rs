@@ -41,6 +41,7 @@
 //! | log | appends records, syncs them, then sends what depends on them | `log.rs` |
 //! | apply | runs sessions and the state machine in log order | `apply` |
 //! | snapshot store | creates, sends and receives snapshots | `snapshot_store.rs` |
+//! | exports | with a database: knows its durable commits and exports | `state/database` |
 //! | upkeep | runs the duties beside Paxos, such as dates and upgrades | `upkeep.rs` |
 //!
 //! The roles are acceptor, proposer, learner, election and snapshot sync. Links and endpoint belong

@@ -206,6 +206,21 @@ fn product_files() -> Vec<PathBuf> {
     folders.iter().flat_map(|folder| rust_files(&root().join(folder))).collect()
 }
 
+/// Actors reach shared state through the router, so a new field needs a row with its writer.
+#[test]
+fn the_architecture_page_lists_the_state_in_the_router() {
+    let read = |path| fs::read_to_string(root().join(path)).unwrap();
+    let page = read("docs/internals/architecture.md");
+    let listed = page.split("\n## ").find(|section| section.starts_with("Shared state")).unwrap();
+    let router = read("paxos-actors/src/runtime/router.rs");
+    let fields = router.split("pub struct Router {").nth(1).unwrap().split('}').next().unwrap();
+    let constant = ["NodeId", "u64", "Observer", "ActorAddresses", "Time"];
+    for (_, field_type) in fields.lines().filter_map(|line| code(line).split_once(": ")) {
+        let name = field_type.trim_end_matches([',', '>']).rsplit('<').next().unwrap();
+        assert!(constant.contains(&name) || listed.contains(&format!("`{name}`")), "{name}");
+    }
+}
+
 /// Whether a statement binds the values of a tuple that it builds itself.
 fn unpacks_own_tuple(statement: &str) -> bool {
     let Some((pattern, value)) = statement.split_once(" =") else { return false };
