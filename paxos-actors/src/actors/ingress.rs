@@ -54,12 +54,18 @@ pub struct Ingress {
     ancestry: RunAncestry,
     /// The newest run of each peer, and its last record in the log.
     runs: Mutex<BTreeMap<NodeId, (PeerRun, Written)>>,
-    heartbeats: Mutex<HeartbeatLog>,
-    votes: Mutex<VoteLimit>,
-    /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
-    refusals: Mutex<BTreeMap<NodeId, String>>,
+    arrivals: Mutex<PeerArrivals>,
     /// The settings that the node reports.
     settings: NetworkDetails,
+}
+
+/// What the ingress remembers of the messages and hellos of its peers.
+#[derive(Default)]
+struct PeerArrivals {
+    heartbeats: HeartbeatLog,
+    votes: VoteLimit,
+    /// Why this node has refused peers that have sent no heartbeat since. At most [`MEMBERS_MAX`].
+    refusals: BTreeMap<NodeId, String>,
 }
 
 struct Written {
@@ -90,9 +96,7 @@ impl Ingress {
             survey,
             ancestry,
             runs: Mutex::new(runs),
-            heartbeats: Mutex::default(),
-            votes: Default::default(),
-            refusals: Default::default(),
+            arrivals: Mutex::default(),
             settings,
         }
     }
@@ -166,7 +170,7 @@ impl Ingress {
         details.versions.cluster_framework = status.required;
         details.holds_upgrade = status.holds_upgrade;
         details.refused_by = peers.links.refusals();
-        details.refuses = self.refusals.lock().clone();
+        details.refuses = self.arrivals.lock().refusals.clone();
         details.life = Some(Life::of(self.router.incarnation));
         details.lives = peers.lives();
         details.pace = Some(self.router.slot_time() + network.election.heartbeat_interval);
@@ -190,7 +194,7 @@ impl Ingress {
 
     /// A refused peer may exit, so only this node can tell an operator the reason.
     fn note_refusal(&self, node: NodeId, refusal: &PeerRefusal) {
-        let mut refusals = self.refusals.lock();
+        let refusals = &mut self.arrivals.lock().refusals;
         refusals.insert(node, refusal.to_string());
         if refusals.len() > MEMBERS_MAX {
             refusals.pop_first();
@@ -198,7 +202,7 @@ impl Ingress {
     }
 
     fn limit_votes(&self, messages: &mut Vec<Message>) {
-        let mut votes = self.votes.lock();
+        let votes = &mut self.arrivals.lock().votes;
         let count = messages.len();
         let applied = || Some(self.router.upkeep.status().replica?.next);
         messages.retain(|message| votes.admits(message, applied));
@@ -296,13 +300,13 @@ impl Service for Ingress {
             if let Message::Election(ElectionMessage::Heartbeat(heartbeat)) = message {
                 self.note_synced(from, heartbeat);
                 if let Some(peers) = self.router.peers.get() {
-                    peers.heartbeats.lock().insert(from, heartbeat.clone());
+                    peers.on_heartbeat(from, heartbeat);
                 }
                 self.note_lag(from, heartbeat);
                 self.router.chosen_log.retained.on_heartbeat(from, heartbeat.next);
-                self.refusals.lock().remove(&from);
+                self.arrivals.lock().refusals.remove(&from);
                 let link = || self.router.upkeep.status().links.link(from);
-                self.heartbeats.lock().add(self.router.clock.now(), from, heartbeat, link);
+                self.arrivals.lock().heartbeats.add(self.router.clock.now(), from, heartbeat, link);
             }
         }
         self.limit_votes(&mut messages);
@@ -347,7 +351,7 @@ impl Service for Ingress {
             ExtendedCall::CompareHistory(log) => backup_calls::compare(&self.router, caller, &log),
             ExtendedCall::ForgetBackups => backup_calls::forget(&self.router, caller),
             ExtendedCall::Heartbeats(first) => {
-                let page = self.heartbeats.lock().page(self.router.clock.now(), first);
+                let page = self.arrivals.lock().heartbeats.page(self.router.clock.now(), first);
                 ExtendedResponse::Heartbeats(page)
             }
             ExtendedCall::Life(node) => self.life_of(node, peers),

@@ -46,7 +46,7 @@ pub(crate) trait SnapshotKind: Send + Sync {
     /// be fetched again.
     fn store_received(
         &self,
-        snapshots: &Mutex<Snapshots>,
+        snapshots: &mut Snapshots,
         replica: &mut dyn AnyReplica,
         export_offset: u64,
     ) -> Result<bool, Failure>;
@@ -298,7 +298,8 @@ impl SnapshotStore {
         if !self.router.forks.admit_snapshot(replica.lineage()) {
             return Ok(self.snapshots.lock().discard()?);
         }
-        if !self.kind.store_received(&self.snapshots, &mut *replica, export_offset.unwrap_or(0))? {
+        let export_offset = export_offset.unwrap_or(0);
+        if !self.kind.store_received(&mut self.snapshots.lock(), &mut *replica, export_offset)? {
             return Ok(());
         }
         self.unsaved.retain(|(slot, _)| *slot >= end);

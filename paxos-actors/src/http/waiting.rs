@@ -38,9 +38,19 @@ pub(crate) struct WaitingServer {
 struct WaitingState {
     access: HttpAccess,
     https: Option<Arc<HttpsCertificate>>,
-    reason: Mutex<String>,
+    wait: Mutex<StartWait>,
+}
+
+struct StartWait {
+    reason: String,
     /// When the node counts as blocked, as a [`coarse_time`].
-    blocked_at: Mutex<Duration>,
+    blocked_at: Duration,
+}
+
+impl StartWait {
+    fn without_limit(reason: String) -> Self {
+        StartWait { reason, blocked_at: Duration::MAX }
+    }
 }
 
 impl WaitingServer {
@@ -51,8 +61,7 @@ impl WaitingServer {
         let state = Arc::new(WaitingState {
             access,
             https,
-            reason: Mutex::new(reason),
-            blocked_at: Mutex::new(Duration::MAX),
+            wait: Mutex::new(StartWait::without_limit(reason)),
         });
         let (stop, stopped) = oneshot::channel();
         let shared = state.clone();
@@ -67,13 +76,12 @@ impl WaitingServer {
 
     /// `/livez` fails after this time, unless another call or an update comes first.
     pub(crate) fn expect_progress_within(&self, time: Duration) {
-        *self.state.blocked_at.lock() = coarse_time().saturating_add(time);
+        self.state.wait.lock().blocked_at = coarse_time().saturating_add(time);
     }
 
     /// Also follows the token and the certificates, because a wait has no time limit.
     pub(crate) fn update(&self, credentials: &Credentials, reason: String) {
-        *self.state.reason.lock() = reason;
-        *self.state.blocked_at.lock() = Duration::MAX;
+        *self.state.wait.lock() = StartWait::without_limit(reason);
         self.state.access.token.reload();
         if let Some(Err(error)) = self.state.https.as_ref().map(|https| https.replace(credentials))
         {
@@ -124,7 +132,7 @@ async fn respond(
         request.head_mut().method = Method::GET;
     }
     let is_probe = access::is_probe(&request);
-    if is_probe && request.path() == "/livez" && coarse_time() < *state.blocked_at.lock() {
+    if is_probe && request.path() == "/livez" && coarse_time() < state.wait.lock().blocked_at {
         let unread = request.take_payload();
         return Ok(body::close_after(request.into_response(answer(Health::OK)), unread));
     }
@@ -133,7 +141,7 @@ async fn respond(
         Ok(()) if request.extensions().contains::<HttpUser>() => {
             HttpError::unavailable("this node has not started yet: try another one")
         }
-        Ok(()) => HttpError::unavailable(state.reason.lock().clone()),
+        Ok(()) => HttpError::unavailable(state.wait.lock().reason.clone()),
         Err(_) if is_probe => HttpError::unavailable(PROBE_FAILED),
         Err(error) => error,
     };
@@ -156,8 +164,7 @@ mod tests {
         let state = WaitingState {
             access,
             https: None,
-            reason: Mutex::new("secret".to_owned()),
-            blocked_at: Mutex::new(Duration::MAX),
+            wait: Mutex::new(StartWait::without_limit("secret".to_owned())),
         };
         let app = App::new().app_data(web::Data::new(state)).wrap(from_fn(respond));
         let app = init_service(app).await;

@@ -27,7 +27,7 @@ pub struct Peers {
     /// The links to the other nodes.
     pub links: Links,
     /// The heartbeat of each peer that has arrived last.
-    pub(crate) heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
+    heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
     memberships: Mutex<Memberships>,
 }
 
@@ -86,6 +86,15 @@ impl Peers {
             heartbeats: Mutex::default(),
             memberships: Mutex::new(Memberships { learned: membership_status, reported: None }),
         }
+    }
+
+    /// The ingress has received a heartbeat.
+    pub(crate) fn on_heartbeat(&self, from: NodeId, heartbeat: &Heartbeat) {
+        self.heartbeats.lock().insert(from, heartbeat.clone());
+    }
+
+    pub(crate) fn last_heartbeats(&self) -> BTreeMap<NodeId, Heartbeat> {
+        self.heartbeats.lock().clone()
     }
 
     /// The highest version of the service that this program supports.

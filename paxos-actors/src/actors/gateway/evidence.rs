@@ -32,7 +32,7 @@ impl GatewayActor {
             configurations: known.configurations,
             next: self.next,
             reached: self.reached.clone(),
-            heartbeats: peers.heartbeats.lock().clone(),
+            heartbeats: peers.last_heartbeats(),
             answers,
             old: links.old,
             report_time: farthest.unwrap_or_default() + self.heartbeat_interval,

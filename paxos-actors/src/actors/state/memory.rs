@@ -1,7 +1,6 @@
 //! A state in memory. Each snapshot is a file with the whole state.
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Time};
 
 use super::{OfferedQueries, StateStore};
@@ -123,11 +122,11 @@ impl SnapshotKind for MemoryStore {
 
     fn store_received(
         &self,
-        snapshots: &Mutex<Snapshots>,
+        snapshots: &mut Snapshots,
         _: &mut dyn AnyReplica,
         _: u64,
     ) -> Result<bool, Failure> {
-        snapshots.lock().store()?;
+        snapshots.store()?;
         Ok(true)
     }
 

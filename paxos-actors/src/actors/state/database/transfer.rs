@@ -143,14 +143,13 @@ impl SnapshotKind for DatabaseTransfer {
     /// Creates the database of the replica. After a failed import the live database still works.
     fn store_received(
         &self,
-        snapshots: &Mutex<Snapshots>,
+        snapshots: &mut Snapshots,
         replica: &mut dyn AnyReplica,
         offset: u64,
     ) -> Result<bool, Failure> {
         let DatabaseTransfer { folder, router, .. } = self;
         let end = replica.next();
         tracing::info!(target: LOG_TARGET, %end, "importing a snapshot");
-        let mut snapshots = snapshots.lock();
         let total = snapshots.partial().map_or(0, |(snapshot, _)| snapshot.bytes);
         let file =
             ImportedFile { stream: snapshots.read_received(offset), router, folder, offset, total };
