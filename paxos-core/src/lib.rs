@@ -57,7 +57,8 @@
 //! use paxos_core::roles::acceptor::AcceptorReply;
 //! use paxos_core::{Acceptor, AcceptorMessage, Ballot, NodeId, Slot, Time, Value};
 //!
-//! let (n1, n2) = (NodeId(1), NodeId(2));
+//! let n1 = NodeId(1);
+//! let n2 = NodeId(2);
 //! let mut acceptor = Acceptor::new(n1);
 //! let ballot = |round, node| Ballot { round, node, incarnation: 1 };
 //!

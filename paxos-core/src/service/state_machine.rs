@@ -97,7 +97,8 @@ use crate::service::default_restore;
 /// }
 ///
 /// use paxos_core::{SessionId, Slot};
-/// let (mut tally, mut events) = (Tally::default(), Vec::new());
+/// let mut tally = Tally::default();
+/// let mut events = Vec::new();
 /// let mut context = Context::new(Slot(1), Time(0), SessionId(1), "client/ada", &mut events);
 /// assert_eq!(tally.apply(&mut context, 3), 3);
 /// assert_eq!(tally.next_deadline(), Some(Time(60_000_000)));

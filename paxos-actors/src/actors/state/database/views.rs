@@ -52,7 +52,7 @@ impl ViewLender {
         compares.then_some(ViewUse::Comparison)
     }
 
-    /// The disk has no room for the commit that a further export needs. A running export ends first.
+    /// The disk has no room for the commit of a further export. A running export ends first.
     pub(super) fn refuse_requests(&mut self) {
         let status = *self.transfer.router.exports.borrow();
         self.lent.take_if(|lent| lent.number <= status.ended_view);
