@@ -372,7 +372,7 @@ fn the_clock_of_an_older_leader_expires_no_lock_session() {
 /// those of its successor, at which clients have renewed their sessions.
 fn choose_a_long_series_of_late_batches(framework: FrameworkVersion) {
     let mut passed_deadlines = 0;
-    for seed in 0..10 {
+    for seed in 0..12 {
         let mut cluster = Cluster::planned(3, seed, |mut plan| {
             plan.settings.proposer.quorum_timeout = Duration::from_secs(8);
             plan.settings.election.heartbeat_interval = Duration::from_millis(250);
