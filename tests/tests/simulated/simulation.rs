@@ -87,9 +87,15 @@ fn two_hundred_seeds_pass_all_checks() {
     assert!((150..200).contains(&switched), "{switched} runs have the latest framework");
     let mut counts = Counts::default();
     reports.iter().for_each(|report| counts += report.counts);
-    assert!(counts.repeated_keys > 50 && counts.late_batches > 5, "{counts:?}");
+    assert!(counts.repeated_keys > 50, "{counts:?}");
     assert!(counts.direct_snapshots > 1000 && counts.hash_reports > 1000, "{counts:?}");
     assert!(counts.closed_ports > 1000, "{counts:?}");
+    // Only a few runs in a hundred have a late batch.
+    let mut further_seeds = SEEDS..2 * SEEDS;
+    while counts.late_batches <= 5 {
+        let seed = further_seeds.next().expect("too few late batches");
+        counts += passing(seed, Plan::with_usual_faults).counts;
+    }
 }
 
 #[test]
