@@ -1,4 +1,4 @@
-//! One answer to a request for the metrics. It is built anew, so former peers leave no figures.
+//! One answer to a request for the metrics. It starts empty, so it omits former peers.
 
 use std::collections::BTreeMap;
 

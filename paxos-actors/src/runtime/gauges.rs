@@ -278,7 +278,7 @@ impl Gauges {
         update(&mut ingress.meter);
     }
 
-    /// After an import or a restore the meter begins anew, so that skipped slots add to no rate.
+    /// After an import or a restore the meter restarts, so that skipped slots add to no rate.
     fn ended_steps(&self) -> u64 {
         let imports = self.import.lock().ended;
         imports + self.apply.lock().restores

@@ -45,7 +45,7 @@ const ANSWER_MARGIN: Duration = Duration::from_millis(250);
 /// round trips.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// The leader may watch the members this long before it proposes a change, besides its round trips.
-/// It begins anew with each attempt.
+/// That wait restarts with each attempt.
 const GUARD_TIME: Duration = Duration::from_secs(2);
 /// The longest time that one node has for an attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);

@@ -73,7 +73,7 @@ fn a_working_voter_of_two_is_not_replaced_by_one_that_has_yet_to_start() {
     }
 }
 
-/// The guard waits for the disk of the learner, and begins anew with each attempt of the client.
+/// The guard waits for the disk of the learner, and restarts with each attempt of the client.
 #[test]
 fn a_distant_learner_that_the_quorum_needs_is_promoted_within_the_usual_timeout() {
     in_virtual_time(async {

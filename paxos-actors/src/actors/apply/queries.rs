@@ -26,7 +26,7 @@ impl ApplyActor {
         Ok(())
     }
 
-    /// Answers the waiting queries whose slots are applied.
+    /// Answers the waiting queries that need no further slot.
     pub(super) fn answer_ready(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
         let later = self.waiting.split_off(&self.replica.next().next());
         let ready = std::mem::replace(&mut self.waiting, later);

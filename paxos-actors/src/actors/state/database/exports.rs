@@ -1,4 +1,4 @@
-//! The export actor knows which commits and exports of a database are durable, and who waits for an
+//! The export actor records the durable commits and exports of a database, and the requests for an
 //! export. It runs beside the roles, because the apply actor and the threads of the snapshot store
 //! can be busy for minutes.
 
