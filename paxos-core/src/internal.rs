@@ -2,13 +2,23 @@
 
 pub use crate::ancestry::lineage::Descent;
 pub use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
+pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
+pub use crate::drops::output::{DropOutput, DropStatus, SlotWait};
+pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};
+pub use crate::drops::verdicts::LoggedVerdicts;
+pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
 pub use crate::roles::assembly::RoleAssembly;
+pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::LogClocks;
+pub use crate::service::replica::dropping::{
+    CommandWatch, apply_watched, drop_history, plan_drops,
+};
 pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::old_readers::{
     ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
 };
 pub use crate::upkeep::condition::BLOCKED_AFTER;
 pub use crate::upkeep::status::DateError;
+pub use crate::upkeep::status::drop_status;

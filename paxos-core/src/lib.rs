@@ -83,6 +83,7 @@ pub mod ancestry;
 pub mod base;
 pub mod cluster;
 mod compat;
+mod drops;
 pub mod encoding;
 pub mod extension;
 #[doc(hidden)]

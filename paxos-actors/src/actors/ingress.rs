@@ -32,7 +32,7 @@ use super::heartbeat_log::HeartbeatLog;
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::health;
-use crate::runtime::messages::{GatewayInput, LogInput, SurveyMessage};
+use crate::runtime::messages::{DropInput, GatewayInput, LogInput, SurveyMessage};
 use crate::runtime::peers::Peers;
 use crate::runtime::rejoins;
 use crate::runtime::router::SharedRouter;
@@ -325,6 +325,13 @@ impl Service for Ingress {
             }
             ExtendedMessage::Surveyed(answer) => {
                 self.survey.try_send(SurveyMessage::Answer(from, answer)).ok();
+            }
+            ExtendedMessage::Drops(_) | ExtendedMessage::ProposeDrop(_)
+                if !self.router.forks.admit_messages(from) => {}
+            ExtendedMessage::Drops(message) => {
+                if let Some(state) = &self.router.actors.state {
+                    state.drops.try_send(DropInput::Message(from, message)).ok();
+                }
             }
             other => match UpkeepInput::of_message(from, other) {
                 Ok(input) => drop(self.router.upkeep.mailbox.try_send(ForUpkeep::Input(input))),

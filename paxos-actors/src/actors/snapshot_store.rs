@@ -12,6 +12,7 @@ use std::sync::Arc;
 use actix::{Message, Recipient};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use paxos_core::internal::CommandPlace;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
     Configurations, Effect, LocalMessage, Manifest, RestoreError, Restored, Slot, Value,
@@ -80,6 +81,8 @@ pub(crate) struct SnapshotStore {
     fetching: Option<Slot>,
     /// The values of snapshots that could not be decoded. The next snapshot needs them.
     unsaved: Vec<(Slot, Value)>,
+    /// The commands that the live replica has left out.
+    drops: Vec<CommandPlace>,
 }
 
 impl SnapshotStore {
@@ -101,6 +104,7 @@ impl SnapshotStore {
             router,
             fetching: None,
             unsaved: Vec::new(),
+            drops: Vec::new(),
         }
     }
 
@@ -181,6 +185,7 @@ impl SnapshotStore {
                 let mut replica =
                     (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
                 drop(previous);
+                replica.plan_drops(&self.drops);
                 replica.apply_missing(&values)?;
                 encoding = replica.verify_encoding();
                 (replica.next(), replica.into_snapshot())

@@ -42,6 +42,9 @@ pub struct NodeSettings {
     /// leadership, raises an alarm and fails its probes. At least 100 ms. Default: 5 s.
     #[serde(deserialize_with = "blocked_after")]
     pub blocked_after: Option<Duration>,
+    /// The node agrees to no drop. A command at which every replica fails then stops the cluster
+    /// until the program is corrected. Default: false.
+    pub never_drop: bool,
     /// Has no effect. Every call into a service runs on the thread of the state machine.
     pub short_calls: Option<bool>,
     /// Among the nodes that work, one with the highest number leads. Default: 0.

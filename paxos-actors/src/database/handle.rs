@@ -206,6 +206,11 @@ impl Database {
         self.error.take()
     }
 
+    /// The error that [`Database::take_error`] will return.
+    pub(crate) fn error(&self) -> Option<&io::Error> {
+        self.error.as_ref()
+    }
+
     /// Whether [`Database::take_error`] has an error.
     pub(crate) fn has_error(&self) -> bool {
         self.error.is_some()

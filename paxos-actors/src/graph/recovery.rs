@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use paxos_core::internal::GateOptions;
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, Effect, EventBufferOptions, ForkCheck,
     FrameworkVersion, HostedRoles, Learner, LearnerOptions, LocalMessage, Membership,
@@ -15,7 +16,8 @@ use crate::actors::state::database::retention::Retention;
 use crate::config::start_error::StartError;
 use crate::database::progress::report_progress;
 use crate::log::{Disk, DiskSpace, Log, Snapshots};
-use crate::runtime::service::BoxedReplica;
+use crate::runtime::service::{ApplyError, BoxedReplica};
+use crate::runtime::slot_runner::SlotRunner;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::start";
@@ -59,6 +61,7 @@ pub(super) fn recover(
 ) -> Result<(Run, Log, Option<State>), StartError> {
     let GraphConfig { service, cluster, me, settings, .. } = config;
     service.check_runs(&cluster.service, cluster.service_version)?;
+    let for_replica = log.for_replica();
     let (log, recovered, identity) = Log::open(log, cluster.cluster, *me, cluster.log.clone())?;
     if !identity.role.learns() || log.chosen_reader().is_none() {
         log.retained().fix_size(0);
@@ -71,9 +74,11 @@ pub(super) fn recover(
     let mut divergence = DivergenceCheck::new(*me, log.incarnation(), (service.family)());
     let forks = ForkCheck::new(*me, &log.ancestry().forks);
     let recover = || {
+        let mut options = GateOptions::new(*me, log.incarnation());
+        options.consents = !settings.never_drop;
         State::recover(
             config,
-            snapshots,
+            StateFiles { snapshots, runner: SlotRunner::open(for_replica, options)? },
             &recovered,
             configurations.clone(),
             &forks,
@@ -103,6 +108,12 @@ pub(super) fn recover(
     Ok((run, log, state))
 }
 
+/// The files of a replica, besides the log and a database.
+struct StateFiles {
+    snapshots: Box<dyn Disk + Send>,
+    runner: SlotRunner,
+}
+
 /// The recovered state, with which the learner, the state machine and the snapshot store start.
 pub(super) struct State {
     /// The learner, which knows the log.
@@ -119,7 +130,8 @@ pub(super) struct State {
     pub(super) snapshots: Snapshots,
     /// `None` if the state is in memory.
     pub(super) database: Option<(Committer, Retention)>,
-    /// The chosen values that the database cannot take, because its disk is full.
+    pub(super) runner: SlotRunner,
+    /// The chosen values that wait for a verdict, or for space for the database.
     pub(super) held: Vec<Effect>,
     /// What the roles must learn first: how far the log is chosen, and which states are durable.
     pub(super) first_messages: Vec<LocalMessage>,
@@ -130,7 +142,7 @@ impl State {
     /// the log that follow it.
     fn recover(
         config: &GraphConfig,
-        disk: Box<dyn Disk + Send>,
+        StateFiles { snapshots, mut runner }: StateFiles,
         recovered: &Recovered,
         genesis: Configurations,
         forks: &ForkCheck,
@@ -142,7 +154,7 @@ impl State {
         let options = &cluster.snapshots;
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
-        let mut snapshots = Snapshots::open(disk, cluster.cluster, keep)?;
+        let mut snapshots = Snapshots::open(snapshots, cluster.cluster, keep)?;
         let mut replica = match folder {
             Some(folder) => {
                 folder.recover(service, &mut snapshots, genesis, recovered.trimmed, has_switched)?
@@ -171,18 +183,25 @@ impl State {
             .as_ref()
             .is_some_and(|committer| committer.folder.space(0) == DiskSpace::Full);
         let mut held = Vec::new();
-        for (slot, value) in learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot)) {
-            if is_full
-                && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica))
-            {
+        let chosen = || learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot));
+        runner.on_state(&*replica)?;
+        for (slot, value) in chosen() {
+            runner.stored().update(|gate| gate.on_chosen(slot, value)).map_err(ApplyError::Disk)?;
+        }
+        for (slot, value) in chosen() {
+            let lacks_room = is_full
+                && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica));
+            if lacks_room || !held.is_empty() || !runner.admit(&mut *replica, value)? {
                 held.push(Effect::Apply { slot, value: value.clone() });
                 continue;
             }
-            let Applied { outcomes, events, .. } = replica.apply(slot, value)?;
+            let Applied { outcomes, events, .. } =
+                runner.run(&mut *replica, slot, value, || false)?;
             if let Some(folder) = folder {
                 folder.check(&mut *replica)?;
                 report_progress();
             }
+            runner.complete(slot)?;
             commands += outcomes.len();
             watches.add(slot, &events);
             snapshot_schedule.add(slot, value, replica.configurations());
@@ -212,6 +231,7 @@ impl State {
             snapshot_sync,
             snapshots,
             database: committer.zip(retention),
+            runner,
             held,
             first_messages,
         })

@@ -160,9 +160,11 @@ impl Graph {
                 state.snapshot_schedule,
                 chosen.for_apply,
                 state.watches,
+                state.runner,
                 state.held,
                 router.clone(),
-            );
+            )
+            .with_own_thread(has_threads);
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());
@@ -285,9 +287,11 @@ impl Mailboxes {
             lease_store: self.log.address().recipient(),
             state: run.hosted.learns.then(|| StateActors {
                 apply: apply.clone().recipient(),
+                drops: apply.clone().recipient(),
                 queries: apply.recipient(),
                 snapshot_store: self.snapshot_store.address().recipient(),
                 snapshot_requests: self.snapshot_store.address().recipient(),
+                snapshot_drops: self.snapshot_store.address().recipient(),
             }),
             gateway: self.gateway.address().recipient(),
         };

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
+use twox_hash::XxHash3_64;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
 use super::own_files::{IDENTITY, OwnFiles};
@@ -366,6 +367,17 @@ impl Disk for Directory {
 
     fn for_reading(&self) -> Option<Box<dyn Disk + Send>> {
         Some(Box::new(Directory::new(&self.path)))
+    }
+
+    fn for_replica(&self) -> Option<Box<dyn Disk + Send>> {
+        self.for_reading()
+    }
+
+    /// A copy of the directory can lack writes too, and has another inode.
+    fn cache_id(&self) -> Option<u64> {
+        let inode = fs::metadata(&self.path).ok()?.ino();
+        let boot = system::boot_id().filter(|id| !id.is_empty())?;
+        Some(XxHash3_64::oneshot_with_seed(inode, &boot))
     }
 
     fn free_bytes(&self) -> Option<u64> {

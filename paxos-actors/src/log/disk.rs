@@ -121,6 +121,18 @@ pub trait Disk: fmt::Debug {
         None
     }
 
+    /// The same directory, for the small files of the replica. Default: `None`, so the node agrees
+    /// to no drop of a command.
+    fn for_replica(&self) -> Option<Box<dyn Disk + Send>> {
+        None
+    }
+
+    /// A number that changes whenever writes without a sync may have been lost, as at a reboot.
+    /// Default: `None`, so they count as lost at each start.
+    fn cache_id(&self) -> Option<u64> {
+        None
+    }
+
     /// The free space of the disk in bytes. Default: `None`, it is unknown.
     fn free_bytes(&self) -> Option<u64> {
         None

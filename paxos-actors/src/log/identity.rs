@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::checksum::{Checksum, ChecksumSecret, FrameKey};
 use super::disk::{Disk, DiskError};
+use super::drop_files;
 use super::error::{FormatError, OpenError};
 use super::frame::{self, Header};
 use super::lock::LOCK;
@@ -128,9 +129,12 @@ pub fn format_for_rejoin(
     write_first_files(disk, identity, life, FrameworkVersion::V3)
 }
 
-/// Whether this name in a data directory is that of the identity, a segment or the snapshots.
+/// Whether this name in a data directory is that of the identity, a segment, the snapshots, or a
+/// file about drops.
 pub(crate) fn belongs_to_log(name: &str) -> bool {
-    [IDENTITY, TEMPORARY, SNAPSHOTS].contains(&name) || segment::is_log_file(name)
+    [IDENTITY, TEMPORARY, SNAPSHOTS].contains(&name)
+        || segment::is_log_file(name)
+        || drop_files::is_about_drops(name)
 }
 
 fn write_first_files(

@@ -50,6 +50,7 @@ pub struct MemoryDisk {
     directory_error: Option<io::ErrorKind>,
     next: u64,
     changes: u64,
+    power_losses: u64,
 }
 
 /// A file. For each sector that is not durable, `dirty` lists its earlier contents since the last
@@ -86,6 +87,7 @@ impl MemoryDisk {
     /// last sync ends in any of the states that it has had since, and each change of a name
     /// survives or not. `rng(n)` returns a number below `n`. The faults stay active.
     pub fn crash(&mut self, mut rng: impl FnMut(u64) -> u64) {
+        self.power_losses += 1;
         for content in self.files.values_mut() {
             content.crash(&mut rng);
         }
@@ -386,6 +388,14 @@ impl Disk for Arc<Mutex<MemoryDisk>> {
 
     fn for_reading(&self) -> Option<Box<dyn Disk + Send>> {
         Some(Box::new(self.clone()))
+    }
+
+    fn for_replica(&self) -> Option<Box<dyn Disk + Send>> {
+        self.for_reading()
+    }
+
+    fn cache_id(&self) -> Option<u64> {
+        Some(self.lock().power_losses)
     }
 
     fn free_bytes(&self) -> Option<u64> {

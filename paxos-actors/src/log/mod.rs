@@ -18,6 +18,7 @@ mod checksum;
 mod chosen_reader;
 mod directory;
 mod disk;
+pub(crate) mod drop_files;
 pub(crate) mod error;
 mod frame;
 mod identity;
@@ -39,6 +40,7 @@ mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
 mod staging;
+pub(crate) mod stored_gate;
 mod system;
 mod writer;
 

@@ -25,3 +25,18 @@ pub(super) fn mark_as_zeros(file: &File, bytes: u64) -> bool {
 pub(super) fn mark_as_zeros(_: &File, _: u64) -> bool {
     false
 }
+
+/// Bytes that change with each boot of the machine.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+pub(super) fn boot_id() -> Option<Vec<u8>> {
+    std::fs::read("/proc/sys/kernel/random/boot_id").ok()
+}
+
+/// macOS has them too. Without them, a node agrees to no drop of a command.
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+pub(super) fn boot_id() -> Option<Vec<u8>> {
+    let name =
+        if cfg!(target_os = "linux") { "kernel.random.boot_id" } else { "kern.bootsessionuuid" };
+    let output = std::process::Command::new("/usr/sbin/sysctl").args(["-n", name]).output().ok()?;
+    output.status.success().then_some(output.stdout)
+}

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use paxos_core::internal::{original_snapshot, original_value};
+use paxos_core::internal::{LoggedVerdicts, original_snapshot, original_value};
 use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -26,6 +26,7 @@ pub struct LogReplay {
     cluster: ClusterId,
     /// The bytes of values until the next commit.
     commit_in: usize,
+    verdicts: LoggedVerdicts,
     /// The folder of the database. It is dropped after the replica.
     folder: TempDir,
 }
@@ -53,13 +54,22 @@ impl LogReplay {
         self.replica.next()
     }
 
+    /// Looks for a verdict that drops a command of an earlier slot. Pass all known values from the
+    /// next slot on, in order, before the first [`apply`](Self::apply). That includes the values
+    /// after the last one to apply.
+    pub fn look_ahead(&mut self, value: &Value) {
+        self.verdicts.add(&original_value(value));
+    }
+
     /// Applies the value of the next slot.
     ///
     /// # Errors
     /// If the service or its database fails. The replay must not be used again.
     pub fn apply(&mut self, value: &Value) -> Result<(), LogReplayError> {
         let value = &*original_value(value);
-        self.replica.apply(self.next_slot(), value).map_err(StartError::from).map_err(failed)?;
+        let slot = self.next_slot();
+        self.replica.plan_drops(&Vec::from_iter(self.verdicts.drops_in(slot)));
+        self.replica.apply(slot, value, None).map_err(StartError::from).map_err(failed)?;
         let Some(database) = self.replica.database() else { return Ok(()) };
         database.take_error().map_or(Ok(()), Err).map_err(failed)?;
         self.commit_in = self.commit_in.saturating_sub(value.size().max(1));
@@ -100,7 +110,7 @@ impl LogReplay {
         let state = original_snapshot(content.state);
         let replica = (service.restore_verified)(&state).map_err(failed)?;
         let folder = tempfile::tempdir_in(scratch).map_err(failed)?;
-        let mut replay = LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder };
+        let mut replay = LogReplay::new(replica, cluster, folder);
         match ((service.opener)(), content.export_offset) {
             (None, None) => {}
             (Some(opener), Some(offset)) => {
@@ -125,7 +135,7 @@ impl LogReplay {
         let folder = tempfile::tempdir_in(scratch)?;
         let database = replica.database().ok_or(io::ErrorKind::Unsupported)?;
         database.attach(database.opener().open(folder.path(), false)?.0);
-        Ok(LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder })
+        Ok(LogReplay::new(replica, cluster, folder))
     }
 
     /// Begins with the last commit of a database, or else with an empty state. It uses a copy,
@@ -155,7 +165,17 @@ impl LogReplay {
         if let Some(opened) = opened {
             database_of(&mut *replica).attach(opened);
         }
-        Ok(LogReplay { replica, cluster, commit_in: COMMIT_BYTES, folder })
+        Ok(LogReplay::new(replica, cluster, folder))
+    }
+
+    fn new(replica: BoxedReplica, cluster: ClusterId, folder: TempDir) -> Self {
+        LogReplay {
+            replica,
+            cluster,
+            commit_in: COMMIT_BYTES,
+            verdicts: LoggedVerdicts::default(),
+            folder,
+        }
     }
 
     fn version(&self) -> u32 {

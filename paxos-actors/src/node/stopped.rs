@@ -3,12 +3,14 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use paxos_core::internal::{DropGate, GateDecision, GateOptions};
 use paxos_core::{ClusterId, Configurations, ForkCheck, NodeId, Recovered, Slot, StateMachine};
 
 use super::replay::{LogReplay, LogReplayError, failed};
 use crate::actors::state::database::folder::{CONVERTED, LIVE};
 use crate::config::folders::DATA;
 use crate::config::start_error::StartError;
+use crate::log::stored_gate::StoredGate;
 use crate::log::{
     DataIdentity, Directory, DirectoryLock, Disk, FrameKey, IDENTITY, OpenError, SNAPSHOTS,
     SnapshotContent, read_identity, salvage, snapshot_end, snapshot_name,
@@ -22,6 +24,8 @@ pub struct StoppedNode {
     identity: DataIdentity,
     key: Option<FrameKey>,
     forks: ForkCheck,
+    /// The error if the list of drops is lost.
+    gate: Result<DropGate, String>,
     _lock: Option<DirectoryLock>,
 }
 
@@ -67,7 +71,20 @@ impl StoppedNode {
         let service = AnyService::newest_of::<S>();
         service.check_runs(&identity.genesis.service, identity.genesis.service_version)?;
         let forks = ForkCheck::new(node, &state.ancestry.forks);
-        Ok(StoppedNode { service, data: data.to_owned(), identity, key: state.key, forks, _lock })
+        let mut options = GateOptions::new(node, state.ancestry.runs.life().initial_incarnation());
+        // A failure that has not become a hold yet has promised nothing.
+        options.consents = false;
+        let stored = StoredGate::read(&mut Directory::new(data), options);
+        let gate = stored.map(|stored| stored.gate().clone()).map_err(|error| error.to_string());
+        Ok(StoppedNode {
+            service,
+            data: data.to_owned(),
+            identity,
+            key: state.key,
+            forks,
+            gate,
+            _lock,
+        })
     }
 
     /// The cluster and the node.
@@ -90,6 +107,7 @@ impl StoppedNode {
         }
         let end = Slot(last.map_or(u64::MAX, |last| last.0.saturating_add(1)));
         let mut damage = Vec::new();
+        damage.extend(self.gate.as_ref().err().cloned());
         let log = salvage(
             &mut Directory::new(&self.data),
             &self.identity,
@@ -173,6 +191,11 @@ impl StoppedNode {
         end: Slot,
     ) -> Result<(), LogReplayError> {
         let mut chosen = log.chosen(replay.next_slot());
+        // Without the list of drops, any slot could run a dropped command.
+        let Ok(mut gate) = self.gate.clone() else { return Ok(()) };
+        for (slot, (_, value)) in &chosen {
+            gate.on_chosen(*slot, value);
+        }
         loop {
             let slot = replay.next_slot();
             if chosen.is_empty() {
@@ -184,7 +207,14 @@ impl StoppedNode {
             let vote = || if is_alone { log.accepted.get(&slot).cloned() } else { None };
             match chosen.remove(&slot).or_else(vote) {
                 Some((_, value)) if slot < end && self.forks.replays(slot) => {
-                    replay.apply(&value)?
+                    let replica = &mut replay.replica;
+                    if gate.admit(slot, replica.framework_version(), replica.configurations())
+                        == GateDecision::Wait
+                    {
+                        return Ok(());
+                    }
+                    replica.plan_drops(&Vec::from_iter(gate.ledger().drops_in(slot, slot.next())));
+                    replay.apply(&value)?;
                 }
                 _ => return Ok(()),
             }

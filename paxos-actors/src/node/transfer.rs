@@ -103,7 +103,10 @@ pub fn read_plain_file<S: StateMachine>(
     let membership = membership.map_err(io::Error::other)?.with_service(S::NAME, S::VERSION);
     let replica = AnyService::newest_of::<S>().recover(None, Configurations::genesis(membership));
     let mut replica = replica.map_err(io::Error::other)?;
-    replica.apply(Slot::FIRST, &Value::Noop).map_err(StartError::from).map_err(io::Error::other)?;
+    replica
+        .apply(Slot::FIRST, &Value::Noop, None)
+        .map_err(StartError::from)
+        .map_err(io::Error::other)?;
     let mut replay = LogReplay::with_new_database(replica, cluster, scratch)?;
     database_of(&mut *replay.replica).usable()?.read_plain_file(file, version)?;
     replay.save(scratch).map_err(io::Error::other)

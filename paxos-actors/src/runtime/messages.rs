@@ -7,13 +7,13 @@ use std::time::Duration;
 use actix::Message as ActixMessage;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use paxos_core::internal::{SurveyAnswer, SurveyRound};
+use paxos_core::internal::{CommandPlace, DropMessage, SurveyAnswer, SurveyRound};
 use paxos_core::{
     Effect, Message, NodeId, Origin, Outcome, PeerRun, Persist, Position, Rejection, Slot, Status,
     Time, TopicFilter, Value,
 };
-use paxos_net::Caller;
 use paxos_net::protocol::{ClientRequest, Refused, Relay, Unavailable};
+use paxos_net::{Caller, FailedCommand};
 use tokio::sync::oneshot;
 
 /// To a role.
@@ -96,6 +96,15 @@ pub(crate) fn effect_size(effect: &Effect) -> usize {
 
 fn query_size(query: &Bytes) -> usize {
     query.len() + 32
+}
+
+/// To the actor of the state machine, about commands that fail.
+#[derive(ActixMessage)]
+#[rtype(result = "()")]
+pub(crate) enum DropInput {
+    Message(NodeId, DropMessage),
+    /// Answer with this command, if the node has failed in it.
+    Read(CommandPlace, Box<dyn FnOnce(Option<FailedCommand>) + Send>),
 }
 
 /// Queries to answer once the state is new enough.
@@ -210,6 +219,11 @@ pub(crate) enum SnapshotRequest {
     /// A peer has read the log on disk, and may ask for a snapshot next.
     UpdateOffer,
 }
+
+/// To the snapshot store: all dropped commands in the applied slots.
+#[derive(Debug, ActixMessage)]
+#[rtype(result = "()")]
+pub(crate) struct AppliedDrops(pub(crate) Vec<CommandPlace>);
 
 /// To the gateway.
 #[derive(Debug, ActixMessage)]

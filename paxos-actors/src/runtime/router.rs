@@ -27,7 +27,8 @@ use crate::runtime::failure::Failure;
 use crate::runtime::forks::Forks;
 use crate::runtime::gauges::Gauges;
 use crate::runtime::messages::{
-    ApplyInput, GatewayInput, LogInput, QueryGroup, RoleInput, SnapshotInput, SnapshotRequest,
+    AppliedDrops, ApplyInput, DropInput, GatewayInput, LogInput, QueryGroup, RoleInput,
+    SnapshotInput, SnapshotRequest,
 };
 use crate::runtime::peers::Peers;
 use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
@@ -86,8 +87,10 @@ pub(crate) struct ActorAddresses {
 pub(crate) struct StateActors {
     pub(crate) apply: Recipient<ApplyInput>,
     pub(crate) queries: Recipient<QueryGroup>,
+    pub(crate) drops: Recipient<DropInput>,
     pub(crate) snapshot_store: Recipient<SnapshotInput>,
     pub(crate) snapshot_requests: Recipient<SnapshotRequest>,
+    pub(crate) snapshot_drops: Recipient<AppliedDrops>,
 }
 
 /// Connects the actors to the task that runs their node.
@@ -95,16 +98,26 @@ pub(crate) struct StopSignal {
     /// Receives the reason if the node has to stop.
     failures: UnboundedSender<Failure>,
     is_stopping: AtomicBool,
+    is_aborted: AtomicBool,
 }
 
 impl StopSignal {
     pub(crate) fn new(failures: UnboundedSender<Failure>) -> Self {
-        StopSignal { failures, is_stopping: AtomicBool::new(false) }
+        StopSignal {
+            failures,
+            is_stopping: AtomicBool::new(false),
+            is_aborted: AtomicBool::new(false),
+        }
     }
 
     /// From now on, the end of an actor is no failure.
     pub(crate) fn begin(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the node ends without waiting for its actors.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -239,7 +252,7 @@ impl Router {
 
     fn state_with_room(&self) -> Option<&StateActors> {
         let state = self.actors.state.as_ref()?;
-        (self.backpressure.accepts_reads() && !self.upkeep.status().is_blocked).then_some(state)
+        (self.backpressure.accepts_reads() && !self.upkeep.is_replica_stuck()).then_some(state)
     }
 
     /// Sends an input to the snapshot store.
@@ -324,6 +337,7 @@ impl Router {
     /// Stops all actors as soon as possible, without waiting for them.
     pub fn abort_actors(&self) {
         self.stop.begin();
+        self.stop.is_aborted.store(true, Ordering::Relaxed);
         self.actors.gateway.do_send(GatewayInput::Shutdown);
         self.upkeep.mailbox.do_send(ForUpkeep::Shutdown);
         for role in self.actors.roles.values() {
@@ -412,12 +426,20 @@ mod tests {
         let nobody = Nobody.start();
         let queries = nobody.clone().recipient();
         let apply = nobody.clone().recipient();
+        let snapshot_drops = nobody.clone().recipient();
+        let drops = nobody.clone().recipient();
         let snapshot_store = nobody.clone().recipient();
         let snapshot_requests = nobody.recipient();
         let mut router = Arc::into_inner(router()).unwrap();
         router.actors.roles.insert(RoleKind::Learner, learner.clone().recipient());
-        router.actors.state =
-            Some(StateActors { apply, queries, snapshot_store, snapshot_requests });
+        router.actors.state = Some(StateActors {
+            apply,
+            queries,
+            drops,
+            snapshot_store,
+            snapshot_requests,
+            snapshot_drops,
+        });
         let until = Time(0).after(Duration::from_secs(1));
         let query = || {
             let queries = vec![Bytes::new()];

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use actix::{Message, Recipient};
+use paxos_core::internal::drop_status;
 use paxos_core::upkeep::{Paths, UpkeepInput, UpkeepStatus};
 use paxos_core::{ExtendedInput, FrameworkVersion, LinkMeasurement, NodeId, Time};
 use tokio::sync::watch;
@@ -69,6 +70,17 @@ impl UpkeepHandle {
     /// The status. The actor cannot replace it until the result is dropped.
     pub(crate) fn status(&self) -> watch::Ref<'_, UpkeepStatus> {
         self.status.borrow()
+    }
+
+    /// Whether the replica may not run its next slot, because a command may be dropped.
+    pub(crate) fn awaits_slot(&self) -> bool {
+        drop_status(&self.status()).wait.is_some()
+    }
+
+    /// Whether the replica awaits a slot, or is in a call that does not return.
+    pub(crate) fn is_replica_stuck(&self) -> bool {
+        let status = self.status();
+        status.is_blocked || drop_status(&status).wait.is_some()
     }
 
     /// The link with the longest timeout.

@@ -17,6 +17,10 @@ const REFUSED: &str = "refused: ";
 /// The reason of a denial. Invariant: it never changes, because replicas store and compare it.
 const DENIED: &str = "access was denied, and nothing has changed";
 
+/// The reason of the refusal for a dropped command. Invariant: it never changes either.
+const DROPPED: &str =
+    "the command has failed on every replica, so the cluster has dropped it. It had no effect";
+
 /// The maximum length of a text that may contain input of a client, in characters.
 const TEXT_MAX: usize = 1000;
 
@@ -49,6 +53,16 @@ pub fn denial() -> Vec<u8> {
 /// Whether the bytes are a [`denial`].
 pub fn is_denial(bytes: &[u8]) -> bool {
     failure_in(bytes) == Some(DENIED)
+}
+
+/// Bytes that stand for a command that the cluster has dropped. They are a [`refusal`].
+pub fn dropped() -> Vec<u8> {
+    refusal(DROPPED)
+}
+
+/// Whether the bytes are [`dropped`].
+pub fn is_dropped(bytes: &[u8]) -> bool {
+    refusal_in(bytes) == Some(DROPPED)
 }
 
 /// Adds a prefix to the stored reply to a repeated idempotency key.

@@ -5,6 +5,7 @@
 
 pub(crate) mod announcement;
 pub(crate) mod digests;
+pub(crate) mod drops;
 pub(crate) mod key_limits;
 pub(crate) mod link_survey;
 pub mod migrated;
@@ -22,6 +23,7 @@ use crate::ancestry::HistoryReport;
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::cluster::lease_setting::LeaseChange;
 use crate::cluster::membership::Configurations;
+use crate::extension::drops::{DropEntry, DropMessage};
 use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
 use crate::extension::migrated::MigratedBatch;
 
@@ -74,6 +76,10 @@ pub enum ExtendedMessage {
     },
     /// To the leader: from which peers the rounds have arrived.
     Surveyed(SurveyAnswer),
+    /// To a replica, about a slot in which a command may be dropped.
+    Drops(DropMessage),
+    /// To the leader: propose this entry. The sender repeats it until the entry is chosen.
+    ProposeDrop(DropEntry),
 }
 
 impl ExtendedMessage {
@@ -86,7 +92,11 @@ impl ExtendedMessage {
             | Self::Digests(_)
             | Self::Priority { .. } => FrameworkVersion::V2,
             Self::History(_) => FrameworkVersion::V3,
-            Self::Members { .. } | Self::Survey { .. } | Self::Surveyed(_) => FrameworkVersion::V4,
+            Self::Members { .. }
+            | Self::Survey { .. }
+            | Self::Surveyed(_)
+            | Self::Drops(_)
+            | Self::ProposeDrop(_) => FrameworkVersion::V4,
         }
     }
 }
@@ -108,6 +118,8 @@ pub enum ExtendedEntry {
     Lease(LeaseChange),
     /// A change of the limits on idempotency keys. It switches the log like `Announce`.
     KeyLimits(KeyLimitsChange),
+    /// About commands that fail on every replica. Replicas read it ahead of its slot.
+    Drops(DropEntry),
 }
 
 impl ExtendedEntry {
@@ -115,6 +127,7 @@ impl ExtendedEntry {
     pub fn since(&self) -> FrameworkVersion {
         match self {
             Self::Upgrade(version) => *version,
+            Self::Drops(_) => FrameworkVersion::V4,
             Self::Migrated(_) | Self::Announce(_) | Self::Lease(_) | Self::KeyLimits(_) => {
                 FrameworkVersion::V2
             }

@@ -5,6 +5,7 @@ pub mod access;
 pub mod batch;
 pub(crate) mod context;
 mod default_restore;
+pub(crate) mod drop_history;
 pub mod event_buffer;
 mod event_index;
 pub mod events;

@@ -3,6 +3,7 @@
 mod clock;
 pub(crate) mod conversion;
 pub(crate) mod cursor;
+pub(crate) mod dropping;
 pub(crate) mod history_mark;
 mod keys;
 mod migrated;
@@ -19,12 +20,14 @@ pub use snapshot::{service_of_snapshot, snapshot_for_new_cluster};
 pub use types::AcceptedEncodings;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use self::dropping::CommandWatch;
 use self::old_readers::convert_value;
 use self::recent_batches::RecentBatches;
 use self::snapshot::ReplicaExtension;
@@ -40,10 +43,12 @@ use crate::encoding::{Encoding, marks};
 use crate::extension::ExtendedEntry;
 use crate::extension::announcement::Announcement;
 use crate::extension::digests::LogDigest;
+use crate::extension::drops::{CommandPlace, DropEntry};
 use crate::protocol::local::{LocalMessage, Restored};
 use crate::protocol::value::{Batch, Value};
 use crate::service::access::{Access, AccessContext};
 use crate::service::batch::{Commands, Decoded, Undecodable, encode};
+use crate::service::drop_history::DropHistory;
 use crate::service::events::{Event, TopicFilter};
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
@@ -74,6 +79,9 @@ pub struct Replica<S> {
     extension: ReplicaExtension,
     lineage: Lineage,
     recent: RecentBatches,
+    drops: DropHistory,
+    /// The dropped commands in the next slots. The driver learns them ahead of the log.
+    planned_drops: BTreeSet<CommandPlace>,
     /// The deadline that was reported last; the outer `None`: none was reported yet.
     reported_deadline: Option<Option<Time>>,
     compact: CompactData,
@@ -137,6 +145,8 @@ impl<S: StateMachine> Replica<S> {
             extension: ReplicaExtension::default(),
             lineage: Lineage::before_switch(Slot::FIRST),
             recent: RecentBatches::default(),
+            drops: DropHistory::default(),
+            planned_drops: BTreeSet::new(),
             reported_deadline: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
@@ -298,6 +308,15 @@ impl<S: StateMachine> Replica<S> {
     /// # Panics
     /// If the slot is not the next one: the driver has broken its contract.
     pub fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, Undecodable> {
+        self.apply_with(slot, value, None)
+    }
+
+    fn apply_with(
+        &mut self,
+        slot: Slot,
+        value: &Value,
+        watch: Option<CommandWatch<'_, S>>,
+    ) -> Result<Applied, Undecodable> {
         assert_eq!(slot, self.next, "slots are applied in order and without gaps");
         if !self.can_apply(slot, value) {
             return Err(Undecodable { slot });
@@ -310,7 +329,7 @@ impl<S: StateMachine> Replica<S> {
             Value::Reconfigure(change) => self.reconfigure(slot, change),
             Value::Commands(batch) => match ExtendedEntry::decode(&batch.bytes) {
                 Some(entry) => self.run_entry(slot, batch, entry)?,
-                None => self.run_batch(slot, batch)?,
+                None => self.run_batch(slot, batch, watch)?,
             },
         };
         self.upgrade_service(slot, version, &mut applied.events);
@@ -382,6 +401,14 @@ impl<S: StateMachine> Replica<S> {
                 self.keys.change_limits(change);
                 self.run_entry(slot, batch, ExtendedEntry::Upgrade(FrameworkVersion::V2))
             }
+            ExtendedEntry::Drops(entry) => {
+                let mut events = Vec::new();
+                self.advance_time(self.context(slot, "", &mut events), batch);
+                if let DropEntry::Verdict { slot, drops: Some(index), .. } = entry {
+                    self.drops.on_verdict(CommandPlace { slot, index }, self.time());
+                }
+                Ok(Applied { events, ..Applied::default() })
+            }
             ExtendedEntry::Upgrade(version) => {
                 let mut events = Vec::new();
                 self.advance_time(self.context(slot, "", &mut events), batch);
@@ -391,7 +418,12 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn run_batch(&mut self, slot: Slot, batch: &Batch) -> Result<Applied, Undecodable> {
+    fn run_batch(
+        &mut self,
+        slot: Slot,
+        batch: &Batch,
+        mut watch: Option<CommandWatch<'_, S>>,
+    ) -> Result<Applied, Undecodable> {
         let mut events = Vec::new();
         if batch.bytes.is_empty() {
             // The leader proposed this batch only to advance replicated time.
@@ -412,7 +444,15 @@ impl<S: StateMachine> Replica<S> {
             let identity = &identities[identity as usize];
             let mut context = self.context(slot, identity, &mut events);
             context.index = index as u32;
+            if let Some(watch) = &mut watch
+                && matches!(operation, Decoded::Run { .. } | Decoded::RunOnce { .. })
+            {
+                watch(&mut self.machine, Some(context.index));
+            }
             outcomes.push(self.run_operation(&mut context, operation));
+            if let Some(watch) = &mut watch {
+                watch(&mut self.machine, None);
+            }
             self.add_digest(&context);
         }
         Ok(Applied { origin: Some(origin), outcomes, events })
@@ -536,7 +576,9 @@ impl<S: StateMachine> Replica<S> {
         match self.sessions.admit(context.time, session, context.identity, sequence, bytes)? {
             Admission::Repeat(reply) => Ok(reply),
             Admission::Run { key } => {
-                let reply = self.execute(context, Encoding::of(bytes), command);
+                let reply = self
+                    .reply_if_dropped(context, bytes)
+                    .unwrap_or_else(|| self.execute(context, Encoding::of(bytes), command));
                 self.sessions.keep(key, sequence, bytes, &reply);
                 Ok(reply.into())
             }

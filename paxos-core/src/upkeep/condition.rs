@@ -17,6 +17,8 @@ const READING_GAP_MAX: Duration = Duration::from_millis(250);
 pub(super) struct Condition {
     blocked_after: Duration,
     pub(super) disk: DiskCondition,
+    /// Whether the replica may not run its next slot.
+    pub(super) awaits_slot: bool,
     /// The call at the last reading, and for how long it has lasted.
     call: Option<(u64, Duration)>,
     read_at: Time,
@@ -26,7 +28,14 @@ pub(super) struct Condition {
 impl Condition {
     pub(super) fn new(blocked_after: Duration) -> Self {
         let healthy = DiskCondition::Healthy;
-        Condition { blocked_after, disk: healthy, call: None, read_at: Time(0), reported: healthy }
+        Condition {
+            blocked_after,
+            disk: healthy,
+            awaits_slot: false,
+            call: None,
+            read_at: Time(0),
+            reported: healthy,
+        }
     }
 
     pub(super) fn is_blocked(&self) -> bool {
@@ -54,7 +63,9 @@ impl Condition {
         // In these cases too, the node completes no commands and another one should lead.
         let condition = match self.disk {
             _ if readings.has_stopped => DiskCondition::Stalled,
-            DiskCondition::Healthy if self.is_blocked() => DiskCondition::Stalled,
+            DiskCondition::Healthy if self.is_blocked() || self.awaits_slot => {
+                DiskCondition::Stalled
+            }
             disk => disk,
         };
         if std::mem::replace(&mut self.reported, condition) != condition || repeats {

@@ -9,12 +9,14 @@
 //! | framework version | offers of peers, applied version | question; switch; format of the log |
 //! | blocked service | current call, condition of the disk | condition to the election; alarm |
 //! | first batch | leader, applied batches | a batch without commands |
+//! | drops | messages, entries and status of the replica | messages to peers; proposal |
 //! | settings of operators | [`UpkeepStatus::propose_setting`] | proposal or refusal |
 
 mod allowance;
 mod announcer;
 pub(crate) mod condition;
 mod divergence;
+mod drop_relay;
 mod lease_tuner;
 mod links;
 mod replica_report;
@@ -30,6 +32,7 @@ pub use routing::{Paths, Readings, UpkeepEffect, UpkeepInput};
 pub use status::{SettingRefusal, UpkeepStatus};
 pub use upgrader::Upgrader;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +43,7 @@ use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::extension::ExtendedMessage;
 use crate::extension::announcement::ServiceTypes;
+use crate::extension::drops::DropEntry;
 use crate::protocol::effect::{ExtendedInput, LeaderChange, MembershipStatus};
 use crate::protocol::local::{DiskCondition, LocalMessage};
 use crate::service::snapshot_schedule::Turn;
@@ -126,6 +130,8 @@ pub struct Upkeep {
     dates_until: Time,
     /// The changes of the leader that wait for the announcement.
     for_gateway: Vec<LeaderChange>,
+    /// The entries about drops that this node has just proposed.
+    drop_entries: BTreeMap<DropEntry, Time>,
 }
 
 impl Upkeep {
@@ -162,6 +168,7 @@ impl Upkeep {
             retry_at: None,
             dates_until: Time(0),
             for_gateway: Vec::new(),
+            drop_entries: BTreeMap::new(),
             options,
         }
     }
@@ -177,6 +184,7 @@ impl Upkeep {
         if reports {
             self.report(readings, out);
         }
+        self.condition.awaits_slot = self.status.drops.wait.is_some();
         self.condition.update(readings, reports, out);
         if std::mem::replace(&mut self.status.is_blocked, self.condition.is_blocked())
             != self.status.is_blocked
@@ -238,6 +246,7 @@ impl Upkeep {
                 let is_stalled = condition == DiskCondition::Stalled;
                 out.push(UpkeepEffect::Roles(ExtendedInput::LogStalled(is_stalled)));
             }
+            UpkeepInput::Drops(output) => self.relay(readings, output, out),
             UpkeepInput::FormatStored(version) => self.status.stored = version,
         }
     }
@@ -266,7 +275,9 @@ impl Upkeep {
                 let answer = self.upgrader.on_message(from, &message);
                 out.extend(answer.map(|answer| UpkeepEffect::Send(from, answer)));
             }
+            ExtendedMessage::ProposeDrop(entry) => self.propose_drop(readings, entry, out),
             ExtendedMessage::History(_)
+            | ExtendedMessage::Drops(_)
             | ExtendedMessage::Members { .. }
             | ExtendedMessage::Survey { .. }
             | ExtendedMessage::Surveyed(_) => {}
@@ -372,7 +383,7 @@ impl Upkeep {
         let is_due = self.first_batch_at.take_if(|at| *at <= readings.now).is_some();
         if is_due && self.leads_under().is_some() && self.status.first_batch.is_none() {
             self.first_batch_at = Some(readings.now.after(FIRST_BATCH_TIMEOUT));
-            if !readings.is_log_full {
+            if !readings.is_log_full && self.status.drops.wait.is_none() {
                 out.push(UpkeepEffect::Local(Duty::FirstBatch.propose(Bytes::new())));
             }
         }

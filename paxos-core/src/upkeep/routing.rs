@@ -9,6 +9,7 @@
 //! | a peer | [`ExtendedMessage::History`] | the fork check, at once |
 //! | a peer | [`ExtendedMessage::Members`] | the links; on a witness also election and upkeep |
 //! | a peer | [`ExtendedMessage::Survey`] and its answer | the gateway |
+//! | a peer | [`ExtendedMessage::Drops`] | the replica |
 //! | replica, snapshot store, log, links | the other inputs | upkeep |
 //! | upkeep | each [`UpkeepEffect`] | the part that its variant names |
 
@@ -21,6 +22,7 @@ use crate::ancestry::HistoryReport;
 use crate::base::ids::{NodeId, Slot, Time};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::measurements::{LinkMeasurement, Measurements};
+use crate::drops::output::DropOutput;
 use crate::extension::ExtendedMessage;
 use crate::extension::digests::StateDigest;
 use crate::extension::key_limits::KeyUsage;
@@ -91,6 +93,8 @@ pub enum UpkeepInput {
         /// The time by the clock of the roles.
         at: Time,
     },
+    /// From the replica, about commands that fail.
+    Drops(DropOutput),
 }
 
 impl UpkeepInput {
@@ -170,6 +174,7 @@ pub struct Paths {
 /// The duties that propose. Their tickets are the highest ones, which no gateway reaches.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Duty {
+    Drops,
     Date,
     Framework,
     Setting,

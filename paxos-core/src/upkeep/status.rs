@@ -1,5 +1,6 @@
 //! What [`Upkeep`](super::Upkeep) knows, for the other parts of a node and for its operators.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -10,6 +11,7 @@ use crate::base::ids::{Ballot, NodeId, Slot};
 use crate::base::version::FrameworkVersion;
 use crate::cluster::lease_setting::{LeaseChange, LeaseSetting};
 use crate::cluster::measurements::Measurements;
+use crate::drops::output::DropStatus;
 use crate::extension::ExtendedEntry;
 use crate::extension::key_limits::KeyUsage;
 use crate::protocol::local::LocalMessage;
@@ -45,6 +47,12 @@ pub struct UpkeepStatus {
     /// The alarms about the replica, as text.
     pub alarms: Vec<String>,
     pub(super) date_error: Option<DateError>,
+    pub(super) drops: Arc<DropStatus>,
+}
+
+/// What the replica has reported about drops.
+pub fn drop_status(status: &UpkeepStatus) -> &DropStatus {
+    &status.drops
 }
 
 /// How far the replicated date is from the median of the clocks of the nodes.
@@ -100,6 +108,7 @@ impl UpkeepStatus {
             is_blocked: false,
             alarms: Vec::new(),
             date_error: None,
+            drops: Arc::default(),
         }
     }
 

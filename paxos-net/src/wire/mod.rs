@@ -4,6 +4,7 @@
 pub(crate) mod backup;
 pub(crate) mod close;
 pub mod codec;
+pub(crate) mod drops;
 pub(crate) mod extension;
 pub(crate) mod finding;
 pub mod frame;
@@ -12,6 +13,7 @@ pub mod protocol;
 pub(crate) mod receipts;
 
 pub use backup::{BackupCondition, BackupProgress, LogPage, LogPageRequest};
+pub use drops::FailedCommand;
 pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,

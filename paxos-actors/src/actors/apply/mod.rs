@@ -1,32 +1,38 @@
 //! The apply actor passes chosen values to the service's state machine. It has its own thread, so
 //! that a slow service does not delay the roles.
 
+mod drops;
+mod gathering;
+mod held;
 mod queries;
 mod topic_index;
 pub(crate) mod watches;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use paxos_core::encoding::marks;
+use paxos_core::internal::DropStatus;
 use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
 use paxos_core::{
     Applied, Effect, Envelope, FrameworkVersion, LocalMessage, Outcome, Slot, SnapshotSchedule,
     Time, Value,
 };
 
+use crate::actors::apply::held::HeldEffects;
 use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies};
 use crate::actors::snapshot_store::FetchedState;
 use crate::actors::state::StateStore;
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{
-    AppliedBatch, ApplyInput, GatewayInput, QueryGroup, SnapshotInput, effect_size,
-};
+use crate::runtime::failure_reports::LOG_TARGET;
+use crate::runtime::messages::{AppliedBatch, ApplyInput, GatewayInput, QueryGroup, SnapshotInput};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{ApplyError, BoxedReplica};
+use crate::runtime::slot_runner::SlotRunner;
 
 /// How often expired queries and watchers are removed.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,15 +55,21 @@ pub(crate) struct ApplyActor {
     snapshot_schedule: SnapshotSchedule,
     /// The fetched states that the learner has not restored yet, by their first missing slot.
     fetched: BTreeMap<Slot, BoxedReplica>,
-    /// Effects that wait for disk space. They count towards the limit of the queue.
-    held: VecDeque<Effect>,
+    runner: SlotRunner,
+    held: HeldEffects,
+    /// What the upkeep knows about drops.
+    drops: Arc<DropStatus>,
+    /// Whether a timer will poll the gate.
+    will_poll: bool,
+    /// From when on a follower lets slots gather; `None`: never.
+    gathers_from: Option<Time>,
     waiting: BTreeMap<Slot, Vec<QueryGroup>>,
     /// Whether a timer will answer the queries that the store has postponed.
     will_answer: bool,
     watches: Watches,
     /// When [`ApplyActor::send_delayed_reports`] is due.
     report_at: Option<Time>,
-    has_failed: bool,
+    has_ended: bool,
     /// Replicated time, and the local time at which the replica reached it.
     advanced: (Time, Time),
     /// The slots that the upkeep does not know yet.
@@ -69,18 +81,23 @@ pub(crate) struct ApplyActor {
 
 impl ApplyActor {
     /// Takes a replica that has applied the log. `snapshot_schedule` has the applied values
-    /// that no snapshot contains yet, and `held` the slots for which the store had no room.
+    /// that no snapshot contains yet, and `unapplied` the slots that had to wait.
     pub(crate) fn new(
         replica: BoxedReplica,
         snapshot_schedule: SnapshotSchedule,
         store: Box<dyn StateStore>,
         watches: Watches,
-        held: Vec<Effect>,
+        runner: SlotRunner,
+        unapplied: Vec<Effect>,
         router: SharedRouter,
     ) -> Self {
         router.upkeep.send(UpkeepInput::Keys(Box::new(replica.key_usage())));
         router.forks.on_restored(replica.lineage(), replica.date());
-        router.backpressure.apply_queue().add(held.iter().map(effect_size).sum());
+        let mut held = HeldEffects::default();
+        for effect in unapplied {
+            held.push(effect);
+        }
+        held.count_in(router.backpressure.apply_queue(), runner.gate().holds());
         ApplyActor {
             key_warning_at: Time(0),
             advanced: (replica.time(), router.clock.now()),
@@ -88,12 +105,16 @@ impl ApplyActor {
             snapshot_schedule,
             store,
             fetched: BTreeMap::new(),
-            held: held.into(),
+            runner,
+            held,
+            drops: Arc::default(),
+            will_poll: false,
+            gathers_from: None,
             waiting: BTreeMap::new(),
             will_answer: false,
             watches,
             report_at: None,
-            has_failed: false,
+            has_ended: false,
             unreported: AppliedSlots::default(),
             router,
         }
@@ -106,10 +127,11 @@ impl ApplyActor {
         context: &mut Context<Self>,
         step: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(), ApplyError>,
     ) {
-        if !self.has_failed
+        if !self.has_ended
+            && !self.router.stop.is_aborted()
             && let Err(error) = step(self, context).and_then(|()| self.check_store())
         {
-            self.has_failed = true;
+            self.has_ended = true;
             self.router.fail(error.into());
             context.stop();
         }
@@ -139,7 +161,7 @@ impl ApplyActor {
         if !self.router.stop.has_begun() {
             self.guard(context, |actor, context| actor.monitored(|actor| step(actor, context)));
             // Timers run only when the mailbox is empty.
-            if !self.has_failed && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
+            if !self.has_ended && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
             }
         }
@@ -156,6 +178,7 @@ impl ApplyActor {
                 return self.query(QueryGroup::anonymous(request), context);
             }
             ApplyInput::Watch(request) => {
+                self.expect_readers();
                 return self.serve_watchers(|watches, rule| watches.watch(request, rule));
             }
             ApplyInput::RejectWatchers(why) => {
@@ -186,6 +209,7 @@ impl ApplyActor {
             self.report_at = Some(self.router.clock.now().after(PROGRESS_DELAY));
             context.run_later(PROGRESS_DELAY, |actor, _| actor.send_delayed_reports());
         }
+        self.poll_gate(context)?;
         self.answer_ready(context)?;
         self.serve_watchers(Watches::ready)
     }
@@ -210,8 +234,13 @@ impl ApplyActor {
             return Ok(None);
         }
         self.router.upkeep.begin_step();
-        let Applied { origin, mut outcomes, events } = self.replica.apply(slot, value)?;
+        let Applied { origin, mut outcomes, events } =
+            self.runner.run(&mut *self.replica, slot, value, || self.router.stop.is_aborted())?;
         self.check_store()?;
+        // A stalled disk is no fault of the service.
+        self.router.upkeep.become_idle();
+        self.runner.complete(slot)?;
+        self.router.upkeep.begin_step();
         self.router.forks.on_applied(self.replica.lineage(), self.replica.date());
         self.unreported.add(slot, value, self.replica.log_digest());
         if self.unreported.is_full() {
@@ -251,6 +280,7 @@ impl ApplyActor {
         self.router.observe(&NodeStep::Restored { next });
         self.router.forks.on_restored(replica.lineage(), replica.date());
         self.unreported.restored(replica.log_digest());
+        self.runner.on_state(&*replica)?;
         self.store.replace(&mut self.replica, replica)?;
         self.remove_fetched();
         self.report_keys();
@@ -311,6 +341,7 @@ impl ApplyActor {
     }
 
     fn save_if_due(&mut self) -> Result<(), ApplyError> {
+        self.report_new_drops();
         self.store.save_if_due(&mut *self.replica, &mut self.snapshot_schedule)?;
         self.router.backpressure.set_unsaved(self.snapshot_schedule.unsaved());
         Ok(())
@@ -333,25 +364,51 @@ impl ApplyActor {
     fn perform(&mut self, effects: Vec<Effect>) -> Result<Vec<AppliedBatch>, ApplyError> {
         let key_limits = self.replica.key_limits();
         let mut batches = Vec::new();
-        while self.store.has_room(&*self.replica)
-            && let Some(effect) = self.held.pop_front()
-        {
-            self.router.backpressure.apply_queue().remove(effect_size(&effect));
-            batches.extend(self.perform_one(effect)?);
-        }
+        self.perform_held(&mut batches)?;
         for effect in effects {
-            if self.held.is_empty() && self.store.has_room(&*self.replica) {
-                batches.extend(self.perform_one(effect)?);
-            } else {
-                self.router.backpressure.apply_queue().add(effect_size(&effect));
-                self.held.push_back(effect);
+            if let Effect::Apply { slot, value } = &effect
+                && !self.router.forks.has_stopped()
+            {
+                self.runner.stored().update(|gate| gate.on_chosen(*slot, value))?;
             }
+            self.held.push(effect);
+            self.perform_held(&mut batches)?;
         }
+        self.held.count_in(self.router.backpressure.apply_queue(), self.runner.gate().holds());
         if self.replica.key_limits() != key_limits {
             self.report_keys();
         }
         self.record_time();
         Ok(batches)
+    }
+
+    fn perform_held(&mut self, batches: &mut Vec<AppliedBatch>) -> Result<(), ApplyError> {
+        while self.may_continue()?
+            && let Some(effect) = self.held.pop()
+        {
+            batches.extend(self.perform_one(effect)?);
+        }
+        Ok(())
+    }
+
+    /// After a fork, values are discarded and need no admission.
+    fn may_continue(&mut self) -> Result<bool, ApplyError> {
+        match self.held.first() {
+            None => Ok(false),
+            Some(_) if !self.store.has_room(&*self.replica) => Ok(false),
+            Some(Effect::Apply { value, .. }) if !self.router.forks.has_stopped() => {
+                self.runner.admit(&mut *self.replica, value)
+            }
+            Some(_) => Ok(true),
+        }
+    }
+
+    /// Tries the effects that have waited.
+    fn resume(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
+        if self.held.first().is_none() {
+            return Ok(());
+        }
+        self.on_input(ApplyInput::Effects(Vec::new()), context)
     }
 
     fn record_time(&mut self) {
@@ -374,10 +431,11 @@ impl ApplyActor {
     /// Continues what has waited for disk space, and lets the store save while the node is idle.
     fn maintain_store(&mut self, context: &mut Context<Self>) -> Result<(), ApplyError> {
         self.store.maintain(&mut *self.replica)?;
-        if self.held.is_empty() {
+        self.runner.stored().maintain()?;
+        if self.held.first().is_none() {
             self.save_if_due()
         } else {
-            self.monitored(|actor| actor.on_input(ApplyInput::Effects(Vec::new()), context))
+            self.monitored(|actor| actor.resume(context))
         }
     }
 
@@ -390,6 +448,16 @@ impl ApplyActor {
             requests.retain(|request| request.until > now);
             !requests.is_empty()
         });
+    }
+
+    fn shut_down(&mut self, context: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.has_ended, true)
+            && !self.router.stop.is_aborted()
+            && let Err(error) = self.runner.stored().close()
+        {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot sync the progress of the replica");
+        }
+        context.stop();
     }
 
     fn clean_up(&mut self, context: &mut Context<Self>) {
@@ -409,10 +477,10 @@ impl Actor for ApplyActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.guard(context, |actor, _| {
+        self.guard(context, |actor, context| {
             actor.save_if_due()?;
             actor.report_deadline();
-            Ok(())
+            actor.poll_gate(context)
         });
         self.router.gauges.sample_rate(self.router.clock.now());
         context.run_interval(CLEANUP_INTERVAL, Self::clean_up);
@@ -430,9 +498,13 @@ impl Handler<ApplyInput> for ApplyActor {
 
     fn handle(&mut self, input: ApplyInput, context: &mut Context<Self>) {
         if matches!(input, ApplyInput::Shutdown) {
-            return context.stop();
+            return self.shut_down(context);
         }
+        let has_slots = matches!(input, ApplyInput::Effects(_));
         self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
+        if has_slots {
+            self.gather_slots();
+        }
     }
 }
 

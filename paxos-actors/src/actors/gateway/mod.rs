@@ -46,6 +46,7 @@ use schedule::Schedule;
 use crate::actors::apply::watches::{refuse, send_replies};
 use crate::actors::state::StoreRules;
 use crate::log::DiskSpace;
+use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
     ApplyInput, GatewayInput, PooledAnswers, RoleInput, SnapshotInput, SnapshotRequest,
@@ -184,7 +185,12 @@ impl GatewayActor {
     }
 
     fn update_request_table(&mut self, now: Time) {
-        self.request_table.set_log_capacity(now, self.router.backpressure.cluster_capacity());
+        // Commands that stay in the gateway during a hold have a certain outcome.
+        let capacity = match self.router.backpressure.cluster_capacity() {
+            LogCapacity::Open if self.router.upkeep.awaits_slot() => LogCapacity::Stalled,
+            capacity => capacity,
+        };
+        self.request_table.set_log_capacity(now, capacity);
         let is_short = self.router.backpressure.database_space() >= DiskSpace::Short;
         self.request_table.refuse_additions(is_short.then_some(self.adds_data));
         if self.router.forks.has_stopped() {

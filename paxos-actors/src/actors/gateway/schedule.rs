@@ -43,7 +43,7 @@ impl GatewayActor {
         self.request_table.answering(self.router.backpressure.answering());
         self.update_from_membership();
         self.update_request_table(now);
-        if self.router.upkeep.status().is_blocked {
+        if self.router.upkeep.is_replica_stuck() {
             self.request_table.state_machine_blocked(now);
         }
         self.guard_requests(now);

@@ -10,7 +10,7 @@ use actix::{Actor, ActorContext, Context, Handler};
 use super::chunks::{READS_MAX, is_read, refuse};
 use super::{SnapshotKind, SnapshotStore, StoreJob};
 use crate::runtime::failure::Failure;
-use crate::runtime::messages::{SnapshotInput, SnapshotRequest};
+use crate::runtime::messages::{AppliedDrops, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::SharedRouter;
 
 /// The actor of a snapshot store. It passes the jobs to threads, or performs them itself.
@@ -123,5 +123,17 @@ impl Handler<SnapshotRequest> for SnapshotStoreActor {
 
     fn handle(&mut self, request: SnapshotRequest, _: &mut Context<Self>) {
         self.kind.on_request(request);
+    }
+}
+
+impl Handler<AppliedDrops> for SnapshotStoreActor {
+    type Result = ();
+
+    fn handle(&mut self, AppliedDrops(drops): AppliedDrops, context: &mut Context<Self>) {
+        let work = |store: &mut SnapshotStore| {
+            store.drops = drops;
+            Ok(())
+        };
+        self.handle(StoreJob(Box::new(work)), context);
     }
 }

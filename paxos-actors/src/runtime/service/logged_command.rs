@@ -32,6 +32,10 @@ impl LoggedCommand {
         })
     }
 
+    pub(super) fn at<S: StateMachine>(value: &Value, index: u32) -> Option<Self> {
+        Self::all_in::<S>(value).into_iter().find(|command| command.index == index)
+    }
+
     fn all_with(
         value: &Value,
         decode: fn(&[u8]) -> Result<serde_json::Value, String>,

@@ -3,11 +3,13 @@
 mod logged_command;
 pub(crate) mod panics;
 mod timed;
+mod watch;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
+use paxos_core::internal::{self, CommandPlace, DropHistory};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
@@ -19,8 +21,10 @@ use paxos_core::{
 
 pub use self::logged_command::LoggedCommand;
 use self::timed::Timed;
+pub(crate) use self::watch::SlotWatch;
 use crate::config::start_error::StartError;
 use crate::database::{Database, DatabaseError, Opener};
+use crate::log::{DiskError, OpenError};
 use crate::runtime::failure::Failure;
 
 /// The replica of any service.
@@ -111,6 +115,16 @@ pub(crate) enum ApplyError {
     Types(String),
     Panicked(String),
     Database(DatabaseError),
+    /// The note or the ledger cannot be written.
+    Disk(DiskError),
+    /// The node has ended during the slot, without waiting for it.
+    Aborted,
+}
+
+impl From<DiskError> for ApplyError {
+    fn from(error: DiskError) -> Self {
+        ApplyError::Disk(error)
+    }
 }
 
 impl From<DatabaseError> for ApplyError {
@@ -126,6 +140,8 @@ impl From<ApplyError> for StartError {
             ApplyError::Types(reason) => Self::Types(reason),
             ApplyError::Panicked(report) => Self::Panicked(report),
             ApplyError::Database(error) => Self::Database(error),
+            ApplyError::Disk(error) => Self::Open(OpenError::Log(error.into())),
+            ApplyError::Aborted => unreachable!("only a running node can be aborted"),
         }
     }
 }
@@ -137,6 +153,8 @@ impl From<ApplyError> for Failure {
             ApplyError::Types(reason) => Self::Types(reason),
             ApplyError::Panicked(report) => Self::Panicked(report),
             ApplyError::Database(error) => Self::Database(error),
+            ApplyError::Disk(error) => Self::Log(error.into()),
+            ApplyError::Aborted => Self::Stopped,
         }
     }
 }
@@ -161,7 +179,15 @@ pub(crate) trait AnyReplica: Send {
     fn replayed(&self) -> &[usize];
     fn report_deadline_or_tick(&mut self) -> Option<LocalMessage>;
     fn report_deadline(&mut self) -> Option<LocalMessage>;
-    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError>;
+    fn drop_history(&self) -> &DropHistory;
+    fn plan_drops(&mut self, places: &[CommandPlace]);
+    fn command_in(&self, value: &Value, index: u32) -> Option<LoggedCommand>;
+    fn apply(
+        &mut self,
+        slot: Slot,
+        value: &Value,
+        watch: Option<SlotWatch<'_>>,
+    ) -> Result<Applied, ApplyError>;
     fn apply_missing(&mut self, values: &[(Slot, Value)]) -> Result<(), RestoreError>;
     fn query_for(&self, identity: &str, now: Time, query: &[u8]) -> Result<Bytes, Rejection>;
     /// False for bytes that are no query: their caller gets another error.
@@ -246,8 +272,28 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
         Replica::report_deadline(self)
     }
 
-    fn apply(&mut self, slot: Slot, value: &Value) -> Result<Applied, ApplyError> {
-        let apply = || Replica::apply(self, slot, value);
+    fn drop_history(&self) -> &DropHistory {
+        internal::drop_history(self)
+    }
+
+    fn plan_drops(&mut self, places: &[CommandPlace]) {
+        internal::plan_drops(self, places.iter().copied());
+    }
+
+    fn command_in(&self, value: &Value, index: u32) -> Option<LoggedCommand> {
+        LoggedCommand::at::<S>(value, index)
+    }
+
+    fn apply(
+        &mut self,
+        slot: Slot,
+        value: &Value,
+        watch: Option<SlotWatch<'_>>,
+    ) -> Result<Applied, ApplyError> {
+        let apply = || match watch {
+            Some(watch) => watch.apply(self, slot, value),
+            None => Replica::apply(self, slot, value),
+        };
         let applied = panics::catch_in_slot(slot, value, LoggedCommand::all_in::<S>, apply);
         if let Some(database) = Database::of(self).filter(|database| database.has_error()) {
             let place = panics::place_of_failure(slot, value, LoggedCommand::all_in::<S>);

@@ -14,6 +14,9 @@ use super::logged_command::LoggedCommand;
 
 type Decoder = fn(&Value) -> Vec<LoggedCommand>;
 
+/// Gets the cause of the failure of one command.
+pub(super) type CauseReport = Box<dyn FnOnce(&str)>;
+
 /// A call into the service.
 #[derive(Clone, Copy)]
 pub(super) enum ServiceCall {
@@ -29,6 +32,8 @@ thread_local! {
     static FAILED_CALL: Cell<Option<ServiceCall>> = const { Cell::new(None) };
     /// The slot that this thread applies, if a panic aborts the process.
     static APPLYING: RefCell<Option<(Slot, Value, Decoder)>> = const { RefCell::new(None) };
+    /// Set while a command of a watched slot runs.
+    static REPORT: Cell<Option<CauseReport>> = const { Cell::new(None) };
 }
 
 static ABORT_WRITER: OnceLock<fn(&str)> = OnceLock::new();
@@ -41,6 +46,11 @@ pub fn set_abort_writer(write: fn(&str)) {
 #[inline]
 pub(super) fn begin(call: ServiceCall) {
     CALL.set(Some(call));
+}
+
+/// Sets the function that gets the message of a panic in this slot. Returns the previous one.
+pub(super) fn replace_report(report: Option<CauseReport>) -> Option<CauseReport> {
+    REPORT.replace(report)
 }
 
 /// A database has failed in the last call, or before it.
@@ -97,11 +107,18 @@ fn extend_panic_hook() {
 }
 
 fn report(slot: Slot, value: &Value, decode: Decoder, message: &str) -> String {
+    if let Some(report) = REPORT.take() {
+        report(message);
+    }
     let place = place(slot, CALL.get(), value, decode);
-    format!(
-        "the service panicked ({message}) {place}. Nothing is lost: correct the service so that \
-         this call returns, and start the nodes again"
-    )
+    let advice = match CALL.get() {
+        Some(ServiceCall::Command(_)) => {
+            "start the nodes again. If every replica fails twice in a new command, the cluster can \
+             drop it. Otherwise correct the service so that this call returns"
+        }
+        _ => "correct the service so that this call returns, and start the nodes again",
+    };
+    format!("the service panicked ({message}) {place}. Nothing is lost: {advice}")
 }
 
 fn place(Slot(slot): Slot, call: Option<ServiceCall>, value: &Value, decode: Decoder) -> String {

@@ -45,17 +45,30 @@ impl<S: StateMachine> Replica<S> {
             self.replayed.push(context.index as usize);
             return Ok(reply);
         }
-        let session = self.sessions.next_id();
-        context.session = session;
-        let reply = Bytes::from(self.execute(context, Encoding::of(bytes), command));
-        context.session = SessionId(0);
-        self.machine.on_session_end(context, session);
+        let reply = self
+            .reply_if_dropped(context, bytes)
+            .unwrap_or_else(|| self.run_in_own_session(context, Encoding::of(bytes), command));
+        let reply = Bytes::from(reply);
         if self.is_extended() {
             self.keys.keep(context.time, context.identity, key, &reply);
         } else {
             self.keyed_replies.keep(context.time, context.identity, key, reply.clone());
         }
         Ok(reply)
+    }
+
+    fn run_in_own_session(
+        &mut self,
+        context: &mut Context<'_>,
+        encoding: Encoding,
+        command: S::Command,
+    ) -> Vec<u8> {
+        let session = self.sessions.next_id();
+        context.session = session;
+        let reply = self.execute(context, encoding, command);
+        context.session = SessionId(0);
+        self.machine.on_session_end(context, session);
+        reply
     }
 
     /// Keys from before the switch stay in their table until they expire.

@@ -5,14 +5,24 @@
 //!
 //! Release 0.3.0 gets version 4 as a *padded* 3: a varint of two bytes, which no program writes
 //! otherwise. It reads that as 3. This program restores the 4, and so replays by the right rules.
+//!
+//! It gets an entry about drops as a batch without operations. A verdict that drops a command is
+//! not converted: that release must stop there, because it would have run the command.
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
+
 use super::snapshot::Snapshot;
+use crate::base::ids::{NodeId, Origin};
 use crate::base::version::{FrameworkVersion, VersionEnvelope};
 use crate::extension::ExtendedEntry;
+use crate::extension::drops::DropEntry;
 use crate::protocol::value::{Batch, Value};
-use crate::service::batch::encode;
+use crate::service::batch::{Commands, encode};
+
+/// The origin of a batch that stands for an entry. No gateway has it.
+const NO_GATEWAY: Origin = Origin { node: NodeId(0), incarnation: 0, number: 0 };
 
 /// Other bytes for the start of a snapshot. The rest of the snapshot follows them unchanged.
 #[derive(Debug, Default)]
@@ -60,10 +70,9 @@ pub fn relabel_snapshot(start: &mut [u8], reader: FrameworkVersion) {
 pub fn convert_value(value: &Value, reader: FrameworkVersion) -> Cow<'_, Value> {
     if let Value::Commands(batch) = value
         && reader == FrameworkVersion::V3
-        && let Some(ExtendedEntry::Upgrade(FrameworkVersion::V4)) =
-            ExtendedEntry::decode(&batch.bytes)
+        && let Some(bytes) = entry_for_version_3(&batch.bytes)
     {
-        return Cow::Owned(Value::Commands(Batch { bytes: padded_switch().into(), ..*batch }));
+        return Cow::Owned(Value::Commands(Batch { bytes, ..*batch }));
     }
     Cow::Borrowed(value)
 }
@@ -71,10 +80,8 @@ pub fn convert_value(value: &Value, reader: FrameworkVersion) -> Cow<'_, Value> 
 /// The reverse of [`convert_value`].
 pub fn original_value(value: &Value) -> Cow<'_, Value> {
     if let Value::Commands(batch) = value
-        && VersionEnvelope::split(&batch.bytes).is_some()
-        && batch.bytes == padded_switch()
+        && let Some(bytes) = original_entry(&batch.bytes)
     {
-        let bytes = ExtendedEntry::Upgrade(FrameworkVersion::V4).encode();
         return Cow::Owned(Value::Commands(Batch { bytes, ..*batch }));
     }
     Cow::Borrowed(value)
@@ -87,6 +94,31 @@ pub fn original_snapshot(mut snapshot: Vec<u8>) -> Vec<u8> {
         snapshot.splice(..padded.len(), header(FrameworkVersion::V4));
     }
     snapshot
+}
+
+fn entry_for_version_3(bytes: &[u8]) -> Option<Bytes> {
+    match ExtendedEntry::decode(bytes)? {
+        ExtendedEntry::Upgrade(FrameworkVersion::V4) => Some(padded_switch().into()),
+        ExtendedEntry::Drops(
+            DropEntry::Started { .. } | DropEntry::Verdict { drops: None, .. },
+        ) => {
+            let identities = vec![bytes.iter().copied().map(char::from).collect()];
+            Some(Commands::<Bytes> { origin: NO_GATEWAY, identities, entries: Vec::new() }.encode())
+        }
+        _ => None,
+    }
+}
+
+fn original_entry(bytes: &[u8]) -> Option<Bytes> {
+    if VersionEnvelope::split(bytes).is_some() && bytes == padded_switch() {
+        return Some(ExtendedEntry::Upgrade(FrameworkVersion::V4).encode());
+    }
+    if postcard::from_bytes(bytes) != Ok(NO_GATEWAY) {
+        return None;
+    }
+    let text = Commands::<&[u8]>::decode(bytes)?.identities.pop()?;
+    let entry: Bytes = text.chars().map(|character| character as u8).collect();
+    (entry_for_version_3(&entry)? == bytes).then_some(entry)
 }
 
 fn header(version: FrameworkVersion) -> Vec<u8> {
@@ -107,8 +139,8 @@ fn padded_switch() -> Vec<u8> {
 /// The envelope of a snapshot that `reader` refuses, and can read after a conversion.
 fn needs_conversion(start: &[u8], reader: FrameworkVersion) -> Option<VersionEnvelope<&[u8]>> {
     let envelope = VersionEnvelope::split(start)?;
-    // The `backup` of version 1 does not decode its copy. Version 3 appends to the layout of
-    // version 2, and readers ignore further bytes. Version 4 has the layout of version 3.
+    // The `backup` of version 1 does not decode its copy. Versions 3 and 4 append to the layout of
+    // version 2, and readers ignore further bytes.
     let is_convertible = reader >= FrameworkVersion::V2 && envelope.version <= FrameworkVersion::V4;
     (is_convertible && reader < envelope.version).then_some(envelope)
 }
@@ -118,10 +150,10 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::base::ids::{Ballot, IdempotencyKey, NodeId, Origin, Time};
+    use crate::base::ids::{Ballot, IdempotencyKey, Slot, Time};
     use crate::cluster::membership::{Configurations, Membership};
     use crate::protocol::value::Proposal;
-    use crate::service::batch::{Commands, Entry, Operation};
+    use crate::service::batch::{Entry, Operation};
     use crate::service::replica::Replica;
     use crate::service::state_machine::{Context, StateMachine};
 
@@ -192,6 +224,24 @@ mod tests {
             let copy = [&start.bytes, &stored[start.replaced..]].concat();
             assert_eq!(original_snapshot(copy), stored);
         }
+    }
+
+    #[test]
+    fn version_3_passes_all_entries_about_drops_except_a_drop() {
+        let value = |entry| {
+            Proposal::Commands(ExtendedEntry::Drops(entry).encode()).stamped(Time(2), Ballot::ZERO)
+        };
+        let verdict = |drops| value(DropEntry::Verdict { slot: Slot(300), round: 1, drops });
+        let started = value(DropEntry::Started { node: NodeId(2), incarnation: u64::MAX });
+        for entry in [started, verdict(None)] {
+            let converted = convert_value(&entry, FrameworkVersion::V3).into_owned();
+            let Value::Commands(batch) = &converted else { panic!("{converted:?}") };
+            assert_eq!(Commands::<Bytes>::decode(&batch.bytes).unwrap().entries, []);
+            assert_eq!(*original_value(&converted), entry);
+            let digest = |value| replay(&[switch_to(FrameworkVersion::V4), value]).log_digest();
+            assert_eq!(digest(converted), digest(entry));
+        }
+        assert_eq!(*convert_value(&verdict(Some(0)), FrameworkVersion::V3), verdict(Some(0)));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Turns a replica into a snapshot, and back.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -18,6 +19,7 @@ use crate::encoding::{Encoding, compact, marks};
 use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
 use crate::service::default_restore;
+use crate::service::drop_history::DropHistory;
 use crate::service::state_machine::{RestoreError, StateMachine, newest_version};
 
 impl<S: StateMachine> Replica<S> {
@@ -60,6 +62,7 @@ impl<S: StateMachine> Replica<S> {
             keys: Cow::Borrowed(&self.keys),
             lineage: Some(Cow::Borrowed(&self.lineage)),
             recent: self.recent.clone(),
+            drops: Cow::Borrowed(&self.drops),
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
         };
         snapshot.encode()
@@ -151,6 +154,8 @@ impl<S: StateMachine> Replica<S> {
                 .lineage
                 .map_or(Lineage::before_switch(snapshot.next), Cow::into_owned),
             recent: snapshot.recent,
+            drops: snapshot.drops.into_owned(),
+            planned_drops: BTreeSet::new(),
             reported_deadline: None,
             compact: CompactData::default(),
             replies: ContentHash::default(),
@@ -194,6 +199,7 @@ impl<S: StateMachine> Replica<S> {
         self.next = self.next.max(Slot(first_number));
         self.lineage = Lineage::begin(self.next, self.extension.values);
         self.recent = RecentBatches::default();
+        self.drops = DropHistory::default();
         self.sessions.skip_to(first_number);
         self.machine.on_restore(first_number);
     }

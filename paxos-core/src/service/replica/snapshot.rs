@@ -15,6 +15,7 @@ use crate::cluster::membership::Configurations;
 use crate::encoding::layout::TypeLayout;
 use crate::extension::announcement::ServiceTypes;
 use crate::service::batch::encode;
+use crate::service::drop_history::DropHistory;
 use crate::service::key_table::KeyTable;
 use crate::service::keyed_replies::KeyedReplies;
 use crate::service::sessions::Sessions;
@@ -46,6 +47,7 @@ pub fn snapshot_for_new_cluster(
     snapshot.extension.offsets.forget_leaders();
     snapshot.extension.lease = LeaseSetting::default();
     snapshot.recent = RecentBatches::default();
+    snapshot.drops = Cow::default();
     Ok((snapshot.next, snapshot.encode()))
 }
 
@@ -75,6 +77,9 @@ pub(super) struct Snapshot<'a> {
     pub(super) lineage: Option<Cow<'a, Lineage>>,
     #[serde(skip)]
     pub(super) recent: RecentBatches,
+    /// Version 4 appends them, unless there are none.
+    #[serde(skip)]
+    pub(super) drops: Cow<'a, DropHistory>,
 }
 
 /// The replicated state that [`FrameworkVersion::V2`] adds. It has its default before the switch.
@@ -106,7 +111,11 @@ impl<'a> Snapshot<'a> {
             FrameworkVersion::V2 => encode(&VersionEnvelope::new(version, (parts, &self.keys))),
             _ => {
                 let parts = (parts, &self.keys, &self.lineage, &self.recent);
-                encode(&VersionEnvelope::new(version, parts))
+                if self.drops.places().is_empty() {
+                    encode(&VersionEnvelope::new(version, parts))
+                } else {
+                    encode(&VersionEnvelope::new(version, (parts, &self.drops)))
+                }
             }
         };
         bytes.into()
@@ -134,8 +143,10 @@ impl<'a> Snapshot<'a> {
                 if rest.is_empty() { Ok(Cow::default()) } else { postcard::from_bytes(rest) };
             return Ok(Snapshot { keys: keys.map_err(invalid)?, ..snapshot });
         }
-        let (keys, lineage, recent) = postcard::from_bytes(rest).map_err(invalid)?;
-        Ok(Snapshot { keys, lineage, recent, ..snapshot })
+        let ((keys, lineage, recent), rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
+        let has_drops = version >= FrameworkVersion::V4 && !rest.is_empty();
+        let drops = if has_drops { postcard::from_bytes(rest) } else { Ok(Cow::default()) };
+        Ok(Snapshot { keys, lineage, recent, drops: drops.map_err(invalid)?, ..snapshot })
     }
 
     /// The bytes before the field `configurations`, that field, and the bytes after it. `body` is

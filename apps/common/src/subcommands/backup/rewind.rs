@@ -46,6 +46,11 @@ pub(super) fn state_at<S: StateMachine>(
         Fault::new(Exit::Disk, format!("cannot apply the log to {}: {error}", path.display()))
     };
     let mut replay = LogReplay::open::<S>(folder.label.cluster, &path, scratch).map_err(failed)?;
+    // The verdict that drops a command follows its slot, perhaps after `until`.
+    let mut ahead = LogWalk::new(folder, base.clone());
+    while let Ok(Some(value)) = ahead.advance() {
+        replay.look_ahead(&value);
+    }
     let mut walk = LogWalk::new(folder, base);
     while replay.next_slot().0 <= last {
         let value = walk.advance().map_err(|problem| Fault::new(Exit::Disk, problem))?;

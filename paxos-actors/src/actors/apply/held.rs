@@ -1,0 +1,50 @@
+//! The effects of the learner that wait for a verdict, or for disk space.
+
+use std::collections::VecDeque;
+
+use paxos_core::Effect;
+
+use crate::runtime::backpressure::QueueBytes;
+use crate::runtime::messages::effect_size;
+
+/// During a hold, this many bytes may wait besides the limit of the queue. The verdict follows
+/// them, and the learner of a full queue would not receive it.
+const HOLD_ALLOWANCE: usize = 256 << 20;
+
+#[derive(Default)]
+pub(super) struct HeldEffects {
+    effects: VecDeque<Effect>,
+    bytes: usize,
+    /// The bytes that count towards the limit of the queue.
+    counted: usize,
+}
+
+impl HeldEffects {
+    /// A fetched state replaces all that waits before it.
+    pub(super) fn push(&mut self, effect: Effect) {
+        if matches!(effect, Effect::Restore { .. }) {
+            self.effects.clear();
+            self.bytes = 0;
+        }
+        self.bytes += effect_size(&effect);
+        self.effects.push_back(effect);
+    }
+
+    pub(super) fn first(&self) -> Option<&Effect> {
+        self.effects.front()
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Effect> {
+        let effect = self.effects.pop_front()?;
+        self.bytes -= effect_size(&effect);
+        Some(effect)
+    }
+
+    pub(super) fn count_in(&mut self, queue: &QueueBytes, is_hold: bool) {
+        let counted = if is_hold { self.bytes.saturating_sub(HOLD_ALLOWANCE) } else { self.bytes };
+        if counted != self.counted {
+            queue.add(counted);
+            queue.remove(std::mem::replace(&mut self.counted, counted));
+        }
+    }
+}

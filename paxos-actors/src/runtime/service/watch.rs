@@ -1,0 +1,68 @@
+//! Finds the command in which a slot fails.
+
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+use paxos_core::encoding::marks;
+use paxos_core::internal::apply_watched;
+use paxos_core::{Applied, Replica, Slot, StateMachine, Undecodable, Value};
+
+use super::logged_command::LoggedCommand;
+use super::panics;
+use crate::database::{Database, DatabaseDamage};
+
+/// Follows the commands of one slot.
+pub(crate) struct SlotWatch<'a> {
+    /// Gets the index of each command before it runs, and `None` after it, unless it has failed.
+    pub(crate) on_command: &'a mut dyn FnMut(Option<u32>),
+    /// Gets a command with the message of its panic, or with the error of its database.
+    pub(crate) on_failure: Rc<FailureSink>,
+}
+
+type FailureSink = dyn Fn(LoggedCommand, &str);
+
+impl SlotWatch<'_> {
+    pub(super) fn apply<S: StateMachine>(
+        self,
+        replica: &mut Replica<S>,
+        slot: Slot,
+        value: &Value,
+    ) -> Result<Applied, Undecodable> {
+        let reporter = |index: u32| -> panics::CauseReport {
+            let value = value.clone();
+            let on_failure = self.on_failure.clone();
+            Box::new(move |cause| {
+                if let Some(command) = LoggedCommand::at::<S>(&value, index) {
+                    on_failure(command, cause);
+                }
+            })
+        };
+        let mut has_failed = false;
+        apply_watched(replica, slot, value, &mut |machine, index| {
+            // A slot runs on after an error of its database. Only the first call is at fault.
+            if has_failed {
+                return;
+            }
+            let database =
+                machine.external_state().and_then(|state| state.downcast_ref::<Database>());
+            let Some(error) = database.and_then(Database::error) else {
+                panics::replace_report(index.map(reporter));
+                return (self.on_command)(index);
+            };
+            has_failed = true;
+            match panics::replace_report(None) {
+                Some(report) if !is_of_disk(error) => report(&marks::printable(error)),
+                _ => (self.on_command)(None),
+            }
+        })
+    }
+}
+
+/// After such an error the next command would fail too, so none is blamed.
+fn is_of_disk(error: &io::Error) -> bool {
+    use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    let is_of_system = error.raw_os_error().is_some() && error.kind() != ErrorKind::OutOfMemory;
+    is_of_system
+        || matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
+        || DatabaseDamage::is_cause_of(error)
+}

@@ -1,0 +1,131 @@
+//! Runs slots as the [`DropGate`] allows: during the recovery of a node, and in its apply actor.
+
+use std::rc::Rc;
+
+use paxos_core::internal::{CommandPlace, DropGate, GateDecision, GateOptions};
+use paxos_core::{Applied, Slot, Value};
+use paxos_net::FailedCommand;
+
+use super::failure_reports::{FailureReports, LOG_TARGET};
+use super::service::{AnyReplica, ApplyError, SlotWatch};
+use crate::log::stored_gate::StoredGate;
+use crate::log::{Disk, OpenError};
+
+/// For each slot: [`admit`](Self::admit), [`run`](Self::run), the check of the store, and
+/// [`complete`](Self::complete).
+pub(crate) struct SlotRunner {
+    stored: StoredGate,
+    reports: FailureReports,
+    /// Whether the slot that was admitted last is watched.
+    is_watched: bool,
+}
+
+impl SlotRunner {
+    pub(crate) fn open(
+        disk: Option<Box<dyn Disk + Send>>,
+        options: GateOptions,
+    ) -> Result<Self, OpenError> {
+        let reports = FailureReports::new(disk.as_ref().and_then(|disk| disk.for_replica()));
+        Ok(SlotRunner { stored: StoredGate::open(disk, options)?, reports, is_watched: false })
+    }
+
+    pub(crate) fn gate(&self) -> &DropGate {
+        self.stored.gate()
+    }
+
+    pub(crate) fn stored(&mut self) -> &mut StoredGate {
+        &mut self.stored
+    }
+
+    pub(crate) fn failed_command(&mut self, place: CommandPlace) -> Option<FailedCommand> {
+        self.reports.read(place)
+    }
+
+    /// The replica continues with this stored or fetched state.
+    pub(crate) fn on_state(&mut self, replica: &dyn AnyReplica) -> Result<(), ApplyError> {
+        let drops = replica.drop_history().places().iter().copied();
+        Ok(self.stored.update(|gate| gate.on_state(replica.next(), drops))?)
+    }
+
+    /// Whether the replica may run its next slot, which has this value.
+    pub(crate) fn admit(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        value: &Value,
+    ) -> Result<bool, ApplyError> {
+        let slot = replica.next();
+        let had_hold = self.gate().holds();
+        let decision = self.stored.update(|gate| {
+            gate.admit(slot, replica.framework_version(), replica.configurations())
+        })?;
+        if decision == GateDecision::Wait {
+            if !had_hold {
+                self.report_hold(replica, value);
+            }
+            return Ok(false);
+        }
+        for place in self.gate().ledger().drops_in(slot, slot.next()) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                slot = slot.0, index = place.index,
+                "the cluster has dropped a command at which every replica had failed"
+            );
+            replica.plan_drops(&[place]);
+        }
+        self.is_watched = decision == GateDecision::RunWatched;
+        Ok(true)
+    }
+
+    /// Applies the admitted slot. Once `is_aborted`, another run may own the files.
+    pub(crate) fn run(
+        &mut self,
+        replica: &mut dyn AnyReplica,
+        slot: Slot,
+        value: &Value,
+        is_aborted: impl Fn() -> bool,
+    ) -> Result<Applied, ApplyError> {
+        let mut noted = Ok(());
+        let mut on_command = |index| {
+            if noted.is_ok() && !is_aborted() {
+                noted = self.stored.update(|gate| gate.on_command(index));
+            }
+        };
+        let watch = if self.is_watched {
+            let reports = self.reports.clone();
+            Some(SlotWatch {
+                on_command: &mut on_command,
+                on_failure: Rc::new(move |command, cause: &str| {
+                    reports.clone().store(slot, command, Some(cause))
+                }),
+            })
+        } else {
+            None
+        };
+        let applied = replica.apply(slot, value, watch)?;
+        noted?;
+        if is_aborted() { Err(ApplyError::Aborted) } else { Ok(applied) }
+    }
+
+    /// Invariant: this precedes every reply, answer, event, commit and snapshot with the slot.
+    pub(crate) fn complete(&mut self, slot: Slot) -> Result<(), ApplyError> {
+        Ok(self.stored.update(|gate| gate.on_completed(slot))?)
+    }
+
+    /// After an abort or a kill, the failed run has left no report.
+    fn report_hold(&mut self, replica: &dyn AnyReplica, value: &Value) {
+        let Some(index) = self.gate().ledger().attempt.and_then(|attempt| attempt.blamed) else {
+            return;
+        };
+        let slot = replica.next();
+        tracing::warn!(
+            target: LOG_TARGET,
+            slot = slot.0, index,
+            "this node has failed in a command, and waits until the other replicas have tried it"
+        );
+        if self.reports.read(CommandPlace { slot, index }).is_none()
+            && let Some(command) = replica.command_in(value, index)
+        {
+            self.reports.store(slot, command, None);
+        }
+    }
+}

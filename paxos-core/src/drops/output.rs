@@ -1,0 +1,42 @@
+//! What a replica passes to the upkeep of its node, which knows the peers and the leader.
+
+use std::sync::Arc;
+
+use crate::base::ids::{NodeId, Slot};
+use crate::extension::drops::{DropEntry, DropMessage};
+use crate::service::drop_history::DropRecord;
+
+/// An effect of the gate, or its status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DropOutput {
+    /// To one peer.
+    Send(NodeId, DropMessage),
+    /// To all peers.
+    Broadcast(DropMessage),
+    /// To the leader.
+    Propose(DropEntry),
+    /// To the other parts of the node.
+    Status(Arc<DropStatus>),
+}
+
+/// The drops of a replica, and its present wait.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DropStatus {
+    /// While it is set, the node completes no commands, and another one should lead.
+    pub wait: Option<SlotWait>,
+    /// The number of dropped commands in the applied slots.
+    pub count: u64,
+    /// The newest of them, oldest first.
+    pub recent: Vec<DropRecord>,
+}
+
+/// A replica holds a slot, or has waited for seconds that another replica completes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotWait {
+    /// The slot.
+    pub slot: Slot,
+    /// The index of the command in which the replica has failed; `None` if it is no decider.
+    pub blamed: Option<u32>,
+    /// The deciders that have not consented to a drop. If there is none, only a leader is needed.
+    pub missing: Vec<NodeId>,
+}

@@ -1,0 +1,58 @@
+//! Leaves dropped commands out of their slots.
+
+use super::{Applied, Replica, place};
+use crate::base::ids::Slot;
+use crate::encoding::marks;
+use crate::encoding::survey::ContentHash;
+use crate::extension::drops::CommandPlace;
+use crate::protocol::value::Value;
+use crate::service::batch::Undecodable;
+use crate::service::drop_history::DropHistory;
+use crate::service::state_machine::{Context, StateMachine};
+
+/// Gets the index of each command before it runs, and `None` after it. A command includes its rule
+/// for access, the encoding of its reply, and with a key the end of its session.
+pub type CommandWatch<'a, S> = &'a mut dyn FnMut(&mut S, Option<u32>);
+
+/// The replica will not run these commands. Places in applied slots are ignored.
+pub fn plan_drops<S>(replica: &mut Replica<S>, places: impl IntoIterator<Item = CommandPlace>) {
+    let next = replica.next;
+    replica.planned_drops.extend(places.into_iter().filter(|place| place.slot >= next));
+}
+
+/// The dropped commands in the applied slots.
+pub fn drop_history<S>(replica: &Replica<S>) -> &DropHistory {
+    &replica.drops
+}
+
+/// [`Replica::apply`] with a watch.
+///
+/// # Errors
+/// As for [`Replica::apply`].
+pub fn apply_watched<S: StateMachine>(
+    replica: &mut Replica<S>,
+    slot: Slot,
+    value: &Value,
+    watch: CommandWatch<'_, S>,
+) -> Result<Applied, Undecodable> {
+    replica.apply_with(slot, value, Some(watch))
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The reply to a command that must not run.
+    #[inline]
+    pub(super) fn reply_if_dropped(
+        &mut self,
+        context: &Context<'_>,
+        command: &[u8],
+    ) -> Option<Vec<u8>> {
+        let own = CommandPlace { slot: context.slot, index: context.index };
+        if !self.planned_drops.is_empty() && self.planned_drops.remove(&own) {
+            self.drops.add(context, command);
+        } else if !self.drops.refuses(context, command) {
+            return None;
+        }
+        self.replies = self.replies.plus(ContentHash::of(0).then(place(context)));
+        Some(marks::dropped())
+    }
+}
