@@ -22,6 +22,9 @@ const ANSWER_DROPS_MAX: usize = 256;
 /// A first hold lasts this many times `retry_after`: replicas need different times for a start.
 const FIRST_HOLD_FACTOR: u32 = 3;
 
+/// The deciders of a slot count as gone after a silence of this many times `retry_after`.
+const SEAL_FACTOR: u32 = 6;
+
 /// The pauses between retries, and between requests for `Started`, double up to this often.
 const DOUBLINGS_MAX: u32 = 5;
 
@@ -74,6 +77,8 @@ pub struct DropGate {
     ledger: DropLedger,
     has_changed_ledger: bool,
     verdicts: LoggedVerdicts,
+    /// The slot after the last chosen value that this run has seen.
+    chosen_below: Slot,
     /// The last run may have failed in the first slot that is not completed.
     is_watchful: bool,
     /// The hold is older than this run.
@@ -95,6 +100,10 @@ impl DropGate {
             FoundNote::Interrupted(note) => note,
             FoundNote::Stale(note) => SlotNote { doubtful_below: None, running: None, ..note },
         };
+        if let Some(attempt) = ledger.attempt {
+            // Otherwise the verdicts of an earlier slot could replace this attempt and its round.
+            note.completed_below = note.completed_below.max(attempt.slot);
+        }
         let blamed = note.running.take();
         let old_hold = ledger.attempt.filter(|attempt| attempt.blamed.is_some());
         let begins_hold = old_hold.is_none() && blamed.is_some() && options.consents;
@@ -111,6 +120,7 @@ impl DropGate {
             ledger,
             has_changed_ledger: begins_hold,
             verdicts: LoggedVerdicts::default(),
+            chosen_below: Slot::FIRST,
             is_watchful: old_hold.is_some() || matches!(found, FoundNote::Interrupted(_)),
             has_old_hold: old_hold.is_some(),
             waiting: None,
@@ -151,6 +161,7 @@ impl DropGate {
     /// Takes each chosen value after the state of the replica, in order, as soon as it is known.
     pub fn on_chosen(&mut self, slot: Slot, value: &Value) {
         let GateOptions { me, incarnation, .. } = self.options;
+        self.chosen_below = slot.next();
         if self.verdicts.add(value) == Some(DropEntry::Started { node: me, incarnation }) {
             self.note.doubtful_below.get_or_insert(slot);
         }
@@ -167,7 +178,8 @@ impl DropGate {
             return GateDecision::Run;
         }
         let attempt = self.follow_verdicts(slot);
-        if attempt.blamed.is_some() || !self.decides(slot, configurations) {
+        let knows_drops = self.decides(slot, configurations) || self.verdicts.is_sealed(slot);
+        if attempt.blamed.is_some() || !knows_drops {
             if self.waiting.as_ref().is_none_or(|waiting| waiting.attempt != attempt) {
                 let mut waiting = WaitingRound::new(attempt, configurations);
                 if let Some(hold) = self.own_hold(attempt) {
@@ -244,12 +256,16 @@ impl DropGate {
         }
         let Some(waiting) = &mut self.waiting else { return out };
         let waited = now.since(*waiting.since.get_or_insert(now));
+        let silence = now.since(*waiting.silent_since.get_or_insert(now));
         let drops = waiting.agreed_index();
         let attempt @ SlotAttempt { slot, round, blamed } = waiting.attempt;
         let hold = self.own_hold(attempt);
         out.push(DropOutput::Broadcast(DropMessage::Waiting { slot, hold }));
         if blamed.is_some() && (drops.is_some() || waited >= self.hold_time(round)) {
             out.push(DropOutput::Propose(DropEntry::Verdict { slot, round, drops }));
+        }
+        if blamed.is_none() && silence >= self.options.retry_after * SEAL_FACTOR {
+            out.push(DropOutput::Propose(DropEntry::Seal { end: self.chosen_below }));
         }
         out
     }
@@ -290,6 +306,7 @@ impl DropGate {
     fn may_hold(&self, slot: Slot) -> bool {
         self.options.consents
             && self.note.doubtful_below.is_some_and(|end| end <= slot)
+            && !self.verdicts.is_sealed(slot)
             && self.ledger.drops.len() < DROPS_MAX
     }
 

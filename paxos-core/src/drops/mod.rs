@@ -8,7 +8,8 @@
 //!    hold, or the report that another replica has completed the slot.
 //! 3. A drop needs the holds of all deciders in the same *round*. The first verdict of a round in
 //!    the log is valid, and begins the next round.
-//! 4. Any other replica runs a slot only after the report that a replica has completed it.
+//! 4. Any other replica runs a slot only after the report that a replica has completed it, or
+//!    after a chosen *seal*, which forbids further drops in the slot.
 
 pub(crate) mod gate;
 pub(crate) mod output;

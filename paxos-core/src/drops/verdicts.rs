@@ -9,35 +9,45 @@ use crate::protocol::value::Value;
 
 /// The valid verdicts of each slot. They are right for a slot if no value after it was left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LoggedVerdicts(BTreeMap<Slot, Vec<Option<u32>>>);
+pub struct LoggedVerdicts {
+    by_slot: BTreeMap<Slot, Vec<Option<u32>>>,
+    sealed_below: Option<Slot>,
+}
 
 impl LoggedVerdicts {
     /// Takes the next chosen value. Returns its entry if it is about drops.
     pub fn add(&mut self, value: &Value) -> Option<DropEntry> {
         let Value::Commands(batch) = value else { return None };
         let ExtendedEntry::Drops(entry) = ExtendedEntry::decode(&batch.bytes)? else { return None };
-        if let DropEntry::Verdict { slot, round, drops } = entry
-            && round == self.round(slot)
-        {
-            self.0.entry(slot).or_default().push(drops);
+        match entry {
+            DropEntry::Verdict { slot, round, drops } if round == self.round(slot) => {
+                let drops = if self.is_sealed(slot) { None } else { drops };
+                self.by_slot.entry(slot).or_default().push(drops);
+            }
+            DropEntry::Seal { end } => self.sealed_below = self.sealed_below.max(Some(end)),
+            DropEntry::Verdict { .. } | DropEntry::Started { .. } => {}
         }
         Some(entry)
     }
 
     /// The number of valid verdicts for a slot.
     pub fn round(&self, slot: Slot) -> u32 {
-        self.0.get(&slot).map_or(0, |verdicts| verdicts.len() as u32)
+        self.by_slot.get(&slot).map_or(0, |verdicts| verdicts.len() as u32)
     }
 
     /// The commands that they drop.
     pub fn drops_in(&self, slot: Slot) -> impl Iterator<Item = CommandPlace> + '_ {
-        let indexes = self.0.get(&slot).into_iter().flatten().flatten();
+        let indexes = self.by_slot.get(&slot).into_iter().flatten().flatten();
         indexes.map(move |&index| CommandPlace { slot, index })
     }
 
+    pub(super) fn is_sealed(&self, slot: Slot) -> bool {
+        self.sealed_below.is_some_and(|end| slot < end)
+    }
+
     pub(super) fn remove_below(&mut self, end: Slot) {
-        if !self.0.is_empty() {
-            self.0 = self.0.split_off(&end);
+        if !self.by_slot.is_empty() {
+            self.by_slot = self.by_slot.split_off(&end);
         }
     }
 }

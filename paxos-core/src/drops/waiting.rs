@@ -14,6 +14,8 @@ pub(super) struct WaitingRound {
     pub(super) attempt: SlotAttempt,
     /// `None` before the first poll.
     pub(super) since: Option<Time>,
+    /// The first poll after the last report of a hold.
+    pub(super) silent_since: Option<Time>,
     /// The deciders without a hold in this round.
     missing: BTreeMap<NodeId, Life>,
     /// A replica that blames a later command has got past the earlier ones.
@@ -24,10 +26,17 @@ impl WaitingRound {
     pub(super) fn new(attempt: SlotAttempt, configurations: &Configurations) -> Self {
         let replicas = configurations.at(attempt.slot).replicas();
         let deciders = replicas.map(|node| (node, configurations.life_at(node, attempt.slot)));
-        WaitingRound { attempt, since: None, missing: deciders.collect(), highest_blamed: None }
+        WaitingRound {
+            attempt,
+            since: None,
+            silent_since: None,
+            missing: deciders.collect(),
+            highest_blamed: None,
+        }
     }
 
     pub(super) fn on_hold(&mut self, from: NodeId, hold: SlotHold) {
+        self.silent_since = None;
         if hold.round == self.attempt.round && self.missing.get(&from) == Some(&hold.life) {
             self.missing.remove(&from);
             self.highest_blamed = self.highest_blamed.max(Some(hold.blamed));

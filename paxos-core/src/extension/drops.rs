@@ -73,4 +73,10 @@ pub enum DropEntry {
         /// The run that has created the entry.
         incarnation: u64,
     },
+    /// The deciders of a slot seem to be gone. Each later verdict for a sealed slot counts as a
+    /// retry, so the log up to this entry has all its drops, and any replica may run it.
+    Seal {
+        /// The first slot that is not sealed. All slots below it precede this entry.
+        end: Slot,
+    },
 }

@@ -30,6 +30,10 @@ impl Upkeep {
                 let message = ExtendedMessage::Drops(message);
                 out.extend(self.peers().map(|peer| UpkeepEffect::Send(peer, message.clone())));
             }
+            // A seal gives up drops. A follower needs none: its leader will complete the slot.
+            DropOutput::Propose(entry @ DropEntry::Seal { .. }) => {
+                self.propose_drop(readings, entry, out);
+            }
             DropOutput::Propose(entry) => match self.status.leader {
                 Some(leader) if leader.node != self.options.me => {
                     out.push(UpkeepEffect::Send(leader.node, ExtendedMessage::ProposeDrop(entry)));

@@ -100,7 +100,9 @@ fn entry_for_version_3(bytes: &[u8]) -> Option<Bytes> {
     match ExtendedEntry::decode(bytes)? {
         ExtendedEntry::Upgrade(FrameworkVersion::V4) => Some(padded_switch().into()),
         ExtendedEntry::Drops(
-            DropEntry::Started { .. } | DropEntry::Verdict { drops: None, .. },
+            DropEntry::Started { .. }
+            | DropEntry::Seal { .. }
+            | DropEntry::Verdict { drops: None, .. },
         ) => {
             let identities = vec![bytes.iter().copied().map(char::from).collect()];
             Some(Commands::<Bytes> { origin: NO_GATEWAY, identities, entries: Vec::new() }.encode())
@@ -233,7 +235,7 @@ mod tests {
         };
         let verdict = |drops| value(DropEntry::Verdict { slot: Slot(300), round: 1, drops });
         let started = value(DropEntry::Started { node: NodeId(2), incarnation: u64::MAX });
-        for entry in [started, verdict(None)] {
+        for entry in [started, verdict(None), value(DropEntry::Seal { end: Slot(300) })] {
             let converted = convert_value(&entry, FrameworkVersion::V3).into_owned();
             let Value::Commands(batch) = &converted else { panic!("{converted:?}") };
             assert_eq!(Commands::<Bytes>::decode(&batch.bytes).unwrap().entries, []);
