@@ -25,7 +25,8 @@ pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// An `Err` stops this node, and no client sees it. Return one only for a fault of this machine. A
 /// result that every node would get, such as a violated constraint, is a reply. `apply` and `query`
 /// may also return a [`ServiceRefusal`](super::ServiceRefusal) as their error, if they have changed
-/// nothing.
+/// nothing. If `apply` returns another `Err` on every replica, the cluster drops the command as
+/// after a panic, unless the error comes from the disk.
 #[diagnostic::on_unimplemented(
     message = "`OnDisk` needs a store, and `{Self}` is none",
     note = "if it implements `SqlService`, write `OnDisk<SqlStore<{Self}>>`",
@@ -75,7 +76,9 @@ pub trait DiskStateMachine: Send + Sized + 'static {
     /// Runs a command in the open transaction.
     ///
     /// # Errors
-    /// If the database fails.
+    /// If the database fails. The cluster drops a command that fails on every replica. It blames no
+    /// command for an error with a code of the system, or for a
+    /// [`DatabaseDamage`](super::DatabaseDamage).
     fn apply(
         &mut self,
         context: &mut Context<'_>,

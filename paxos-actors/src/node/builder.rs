@@ -64,6 +64,11 @@ impl<S: StateMachine> NodeBuilder<S> {
         self.with(|launch| launch.on_rejoin_wait = Some(Arc::new(report)))
     }
 
+    /// Turns on [`NodeSettings::never_drop`], and keeps the other settings.
+    pub fn never_drop(self) -> Self {
+        self.with(|launch| launch.never_drop = true)
+    }
+
     /// Listens on this address instead of the one in the cluster file.
     pub fn bind(self, address: SocketAddr) -> Self {
         self.with(|launch| launch.config.bind = Some(address))

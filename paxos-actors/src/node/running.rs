@@ -78,6 +78,8 @@ pub(super) struct Launch {
     pub(super) observer: Option<Observer>,
     /// Whether the node may rejoin, whatever its settings say.
     pub(super) rejoin: bool,
+    /// Whether the node agrees to no drop, whatever its settings say.
+    pub(super) never_drop: bool,
     pub(super) on_rejoin_wait: Option<WaitReport>,
     /// It has the HTTP port until the node starts.
     #[cfg(feature = "http")]
@@ -105,6 +107,7 @@ impl Launch {
             policy: None,
             observer: None,
             rejoin: false,
+            never_drop: false,
             on_rejoin_wait: None,
             #[cfg(feature = "http")]
             waiting_server: Arc::default(),
@@ -137,7 +140,10 @@ impl Launch {
     }
 
     fn load_settings(&self) -> Result<NodeSettings, StartError> {
-        self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)
+        let mut settings =
+            self.settings.clone().map_or_else(|| NodeSettings::load(&self.config.folder), Ok)?;
+        settings.never_drop |= self.never_drop;
+        Ok(settings)
     }
 
     fn environment(&self) -> Result<Environment, StartError> {

@@ -17,7 +17,8 @@ use crate::service::default_restore;
 ///
 /// Every node calls it with the same commands in the same order. Its results must depend on the
 /// state, the context and the command only: no clock, no randomness, no iteration over a `HashMap`.
-/// `apply` must not panic: that stops every replica. A panic of `query` is an error for its caller.
+/// `apply` should not panic: every replica then stops, and must restart twice before the cluster
+/// drops the command. A panic of `query` is an error for its caller.
 ///
 /// A node calls its state machine from one dedicated thread. A slow call delays neither consensus
 /// nor the network, but the node answers no other command or query until it returns, and a slow
