@@ -46,7 +46,10 @@ impl StoredGate {
     }
 
     /// The gate of a stopped node. It writes nothing.
-    pub(crate) fn read(disk: &mut dyn Disk, options: GateOptions) -> Result<Self, OpenError> {
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub fn read(disk: &mut dyn Disk, options: GateOptions) -> Result<Self, OpenError> {
         let cache_id = disk.cache_id();
         let file =
             read_if_present(disk, NOTE)?.and_then(|bytes| drop_files::decode::<NoteFile>(&bytes));
