@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use actix::Recipient;
 use parking_lot::Mutex;
+use paxos_core::internal::CommandPlace;
 use paxos_core::membership::MEMBERS_MAX;
 use paxos_core::upkeep::{SettingRefusal, UpkeepInput};
 use paxos_core::{
@@ -18,6 +19,7 @@ use paxos_core::{
     LocalMessage, LostData, MembershipStatus, Message, NodeId, PeerRun, RunAncestry,
     SnapshotMessage, Synced, Time,
 };
+use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
     ClientRequest, ClientResponse, Hello, PeerRefusal, Refused, Relay, Response,
 };
@@ -181,6 +183,33 @@ impl Ingress {
         details
     }
 
+    /// Asks the apply actor for a command in which it has failed.
+    fn read_failure(
+        &self,
+        caller: &Caller,
+        place: CommandPlace,
+        offset: usize,
+        answer: impl FnOnce(ExtendedResponse) + Send + 'static,
+    ) {
+        if !is_admin(&caller.identity) {
+            let identity = caller.identity.to_string();
+            return answer(ExtendedResponse::Refused(Refused::NotAllowed { identity }));
+        }
+        let Some(state) = &self.router.actors.state else {
+            return answer(ExtendedResponse::Failure(None));
+        };
+        let (sender, page) = oneshot::channel();
+        let send_page = move |report: Option<_>| {
+            sender.send(report.map(|report| FailurePage::new(report, offset))).ok();
+        };
+        // A full mailbox drops the sender.
+        state.drops.try_send(DropInput::Read(place, Box::new(send_page))).ok();
+        tokio::spawn(async move {
+            let busy = ExtendedResponse::Refused(Refused::Busy);
+            answer(page.await.map_or(busy, ExtendedResponse::Failure));
+        });
+    }
+
     fn life_of(&self, node: NodeId, peers: &Peers) -> ExtendedResponse {
         let known = peers.known();
         match rejoins::obstacle(&self.router, &known, node) {
@@ -301,9 +330,10 @@ impl Service for Ingress {
                 self.note_synced(from, heartbeat);
                 if let Some(peers) = self.router.peers.get() {
                     peers.on_heartbeat(from, heartbeat);
+                    self.router.forks.forget_removed(peers);
                 }
                 self.note_lag(from, heartbeat);
-                self.router.chosen_log.retained.on_heartbeat(from, heartbeat.next);
+                self.router.chosen_log.on_heartbeat(from, heartbeat.next);
                 self.arrivals.lock().refusals.remove(&from);
                 let link = || self.router.upkeep.status().links.link(from);
                 self.arrivals.lock().heartbeats.add(self.router.clock.now(), from, heartbeat, link);
@@ -375,6 +405,9 @@ impl Service for Ingress {
         match call {
             ExtendedCall::ReadLog(request) => {
                 backup_calls::read_log(&self.router, caller, request, answer)
+            }
+            ExtendedCall::ReadFailure { place, offset } => {
+                self.read_failure(caller, place, offset, answer)
             }
             call => answer(self.extended_call(caller, call)),
         }

@@ -23,13 +23,16 @@ use self::reads::SegmentReads;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::backups::StoreBackups;
-use crate::runtime::chosen_log::ReadSegments;
+use crate::runtime::chosen_log::{ReadSegments, ReaderProgress};
 use crate::runtime::environment::Writes;
 use crate::runtime::failure::Failure;
 use crate::runtime::forks::StoreForks;
 use crate::runtime::messages::LogInput;
 use crate::runtime::router::SharedRouter;
 use crate::runtime::upkeep::{RaiseFormat, StoreLease};
+
+/// A mailbox with this many messages takes no [`ReaderProgress`].
+const MAILBOX: usize = 4096;
 
 /// The name of this module in the log and in `RUST_LOG`.
 const LOG_TARGET: &str = "paxos_actors::log_actor";
@@ -308,6 +311,7 @@ impl Actor for LogActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
+        context.set_mailbox_capacity(MAILBOX);
         context.run_interval(REVIEW_EVERY, |actor, context| {
             actor.reported = None;
             // Every job ends with a release.
@@ -376,6 +380,18 @@ impl Handler<ReadSegments> for LogActor {
         match &mut self.reads {
             Some(reads) => reads.submit(read),
             None => (read.answer)(Some(Vec::new())),
+        }
+    }
+}
+
+impl Handler<ReaderProgress> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, progress: ReaderProgress, _: &mut Context<Self>) {
+        let retained = &self.router.chosen_log.retained;
+        match progress {
+            ReaderProgress::Needs(reader, first) => retained.hold(reader, first),
+            ReaderProgress::Heartbeat(peer, next) => retained.on_heartbeat(peer, next),
         }
     }
 }
@@ -496,6 +512,7 @@ pub(crate) mod tests {
                 retained: Default::default(),
                 learner: None,
                 disk: nobody.clone().recipient(),
+                holds: nobody.clone().recipient(),
             },
             actors: ActorAddresses {
                 roles: BTreeMap::new(),

@@ -229,10 +229,13 @@ mod tests {
         let learner = Learner::recover(node, Default::default(), restored, &recovered);
 
         let mailbox = Context::<RoleActor>::new();
+        let retained = log.retained().clone();
+        let log = LogActor::new(log, None, Writes::Thread, router()).unwrap().start();
         let chosen_log = ChosenLog {
-            retained: log.retained().clone(),
+            retained,
             learner: Some(mailbox.address().recipient()),
-            disk: LogActor::new(log, None, Writes::Thread, router()).unwrap().start().recipient(),
+            disk: log.clone().recipient(),
+            holds: log.recipient(),
         };
         let router = Arc::new(Router { chosen_log, ..Arc::into_inner(router()).unwrap() });
         mailbox.run(RoleActor::new(RoleKind::Learner, Box::new(learner), router.clone()));

@@ -182,10 +182,7 @@ impl UpkeepActor {
                 );
                 self.log.do_send(RaiseFormat(version));
             }
-            UpkeepEffect::ReportHistory(peer) => {
-                router.forks.forget_removed(peers);
-                router.forks.send_report(peer, peers);
-            }
+            UpkeepEffect::ReportHistory(peer) => router.forks.send_report(peer, peers),
             UpkeepEffect::Diverged(why) => tracing::error!(target: HASHES_TARGET, %why, "alarm"),
             UpkeepEffect::Blocked(true) => {
                 tracing::error!(target: BLOCKED_TARGET, why = UpkeepStatus::BLOCKED, "alarm");

@@ -308,6 +308,7 @@ impl Mailboxes {
                     .get(&RoleKind::Learner)
                     .map(|mailbox| mailbox.address().recipient()),
                 disk: self.log.address().recipient(),
+                holds: self.log.address().recipient(),
             },
             peers: OnceLock::new(),
             upkeep: UpkeepHandle::new(self.upkeep.address().recipient(), known.upkeep),

@@ -1,12 +1,20 @@
 //! The syncs and commits of a node that have begun and not ended, on any thread.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// For how long each pending sync has lasted, oldest first. Clones share them.
+use parking_lot::Mutex;
+
+/// The pending syncs. Clones share them, and each thread adds and removes only its own.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PendingSyncs(Arc<Mutex<BTreeMap<u64, Duration>>>);
+pub(crate) struct PendingSyncs(Arc<Mutex<SyncNumbers>>);
+
+#[derive(Debug, Default)]
+struct SyncNumbers {
+    pending: BTreeSet<u64>,
+    last: u64,
+}
 
 /// A sync is pending until this is dropped.
 #[must_use]
@@ -15,32 +23,36 @@ pub(crate) struct PendingSync {
     number: u64,
 }
 
+/// For how long each pending sync has lasted, oldest first.
+#[derive(Default)]
+pub(crate) struct SyncAges(BTreeMap<u64, Duration>);
+
 impl PendingSyncs {
     pub(crate) fn begin(&self) -> PendingSync {
-        let mut pending = self.lock();
-        let number = pending.last_key_value().map_or(0, |(last, _)| last + 1);
-        pending.insert(number, Duration::ZERO);
+        let mut numbers = self.0.lock();
+        numbers.last += 1;
+        let number = numbers.last;
+        numbers.pending.insert(number);
         PendingSync { all: self.clone(), number }
-    }
-
-    /// Adds a step of time, and returns the age of the oldest sync. A clock would also count a
-    /// pause of the whole process.
-    pub(crate) fn advance(&self, step: Duration) -> Duration {
-        let mut pending = self.lock();
-        for lasted in pending.values_mut() {
-            *lasted += step;
-        }
-        pending.values().next().copied().unwrap_or_default()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for PendingSync {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.number);
+        self.all.0.lock().pending.remove(&self.number);
+    }
+}
+
+impl SyncAges {
+    /// Adds a step of time, and returns the age of the oldest sync. A clock would also count a
+    /// pause of the whole process.
+    pub(crate) fn advance(&mut self, syncs: &PendingSyncs, step: Duration) -> Duration {
+        let pending = syncs.0.lock().pending.clone();
+        self.0.retain(|number, _| pending.contains(number));
+        for number in pending {
+            *self.0.entry(number).or_default() += step;
+        }
+        self.0.values().next().copied().unwrap_or_default()
     }
 }
 
@@ -51,7 +63,8 @@ mod tests {
     #[test]
     fn each_sync_has_its_own_age() {
         let syncs = PendingSyncs::default();
-        let age = || syncs.advance(Duration::from_secs(1)).as_secs();
+        let mut ages = SyncAges::default();
+        let mut age = || ages.advance(&syncs, Duration::from_secs(1)).as_secs();
         let first = syncs.begin();
         assert_eq!(age(), 1);
         drop(syncs.begin());

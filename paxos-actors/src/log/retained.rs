@@ -151,6 +151,10 @@ impl RetainedLog {
         self.0.lock().fixed_bytes = Some(bytes);
     }
 
+    pub(crate) fn has_hold(&self, reader: LogReaderId) -> bool {
+        self.0.lock().holds.contains_key(&reader)
+    }
+
     /// The index at a start. Takes the segments that directly precede the log out of `spares`, and
     /// adds them to `extents`.
     pub(super) fn recover(

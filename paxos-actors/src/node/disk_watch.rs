@@ -10,7 +10,9 @@ use rustix::io::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::log::{DiskError, DiskOperation, DiskSpace, FileChange, LOCK, OwnFiles};
+use crate::log::{
+    DiskError, DiskOperation, DiskSpace, FileChange, FileChecks, LOCK, OwnFiles, SyncAges,
+};
 use crate::runtime::failure::Failure;
 use crate::runtime::router::{Router, SharedRouter};
 
@@ -28,9 +30,11 @@ pub(super) fn start(data: PathBuf, files: OwnFiles, router: &SharedRouter) {
 async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<()> {
     let running = || router.upgrade().filter(|router| !router.stop.has_begun());
     let mut synced_at = Instant::now();
+    let mut ages = SyncAges::default();
+    let mut checks = FileChecks::default();
     loop {
         sleep(CHECK_INTERVAL).await;
-        note_pending_syncs(&files, &*running()?);
+        note_pending_syncs(&files, &mut ages, &*running()?);
         synced_at = running()?.gauges.written_at().map_or(synced_at, |at| at.max(synced_at));
         let is_idle = synced_at.elapsed() >= IDLE_SYNC_INTERVAL;
         if is_idle {
@@ -38,16 +42,17 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
         }
         let files = files.clone();
         let lock = data.join(LOCK);
-        let mut check = spawn_blocking(move || match files.find_change() {
+        let mut check = spawn_blocking(move || match files.find_change(&mut checks) {
             Some(FileChange { path, change, is_state }) => {
-                Some(Failure::FilesChanged { path, change, is_state })
+                Err(Failure::FilesChanged { path, change, is_state })
             }
-            None => is_idle.then(|| try_disk(&lock))?,
+            None if is_idle => try_disk(&lock).map_or(Ok(checks), Err),
+            None => Ok(checks),
         });
         let mut stall = Duration::ZERO;
-        let failure = loop {
+        let checked = loop {
             match timeout(CHECK_INTERVAL, &mut check).await {
-                Ok(checked) => break checked.unwrap_or(Some(Failure::Actor("check of the files"))),
+                Ok(checked) => break checked.unwrap_or(Err(Failure::Actor("check of the files"))),
                 // In steps, so that a pause of the whole process does not count.
                 Err(_) => {
                     stall += CHECK_INTERVAL;
@@ -57,19 +62,23 @@ async fn watch(data: PathBuf, files: OwnFiles, router: Weak<Router>) -> Option<(
         };
         let router = running()?;
         router.gauges.set_check_stall(Duration::ZERO);
-        if let Some(failure) = failure {
-            router.fail(failure);
-            // The program may never ask for the failure, and the log could still write.
-            router.abort_actors();
+        match checked {
+            Ok(latest) => checks = latest,
+            Err(failure) => {
+                router.fail(failure);
+                // The program may never ask for the failure, and the log could still write.
+                router.abort_actors();
+                return None;
+            }
         }
     }
 }
 
-fn note_pending_syncs(files: &OwnFiles, router: &Router) {
+fn note_pending_syncs(files: &OwnFiles, ages: &mut SyncAges, router: &Router) {
     // The sync of a database may wait for space. That has its own finding, and reads still work.
     let is_short = router.backpressure.database_space() >= DiskSpace::Short;
     let step = if is_short { Duration::ZERO } else { CHECK_INTERVAL };
-    router.gauges.set_sync_stall(files.syncs.advance(step));
+    router.gauges.set_sync_stall(ages.advance(&files.syncs, step));
 }
 
 /// Writes and syncs only the date of the lock file, which needs no space.

@@ -8,8 +8,9 @@ use paxos_core::{ClusterId, Life, NodeId};
 use crate::actors::state::database::folder::{bytes_in, is_database};
 use crate::config::start_error::StartError;
 use crate::log::{
-    DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FormatError, IDENTITY,
-    LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare, read_identity, replace_file,
+    DataIdentity, Directory, DirectoryLock, Disk, DiskError, DiskOperation, FileChecks,
+    FormatError, IDENTITY, LOCK, OpenError, belongs_to_log, format_for_rejoin, is_spare,
+    read_identity, replace_file,
 };
 
 /// The name of this module in the log and in `RUST_LOG`.
@@ -99,7 +100,7 @@ impl LostDirectory {
             StartError::Open(OpenError::MissingData { .. } | OpenError::NoIdentity { .. })
         );
         (lacked_identity && self.life.is_some())
-            || self.lock.files.find_change().is_some()
+            || self.lock.files.find_change(&mut FileChecks::default()).is_some()
             || !remains(&self.path).is_ok_and(|found| found == self.remains)
     }
 

@@ -1,7 +1,7 @@
 //! The chosen values of a node for its readers: new ones from the learner, old ones from disk.
 
 use actix::{Message, Recipient};
-use paxos_core::{Ballot, Role, Slot, Value};
+use paxos_core::{Ballot, NodeId, Role, Slot, Value};
 
 use crate::log::{LogReaderId, RetainedLog};
 
@@ -14,6 +14,17 @@ pub(crate) struct ChosenLog {
     /// `None` on a witness.
     pub(crate) learner: Option<Recipient<ReadChosen>>,
     pub(crate) disk: Recipient<ReadSegments>,
+    pub(crate) holds: Recipient<ReaderProgress>,
+}
+
+/// To the log, which owns the holds. A full mailbox drops it, and the reader repeats its request.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) enum ReaderProgress {
+    /// See [`RetainedLog::hold`].
+    Needs(LogReaderId, Slot),
+    /// See [`RetainedLog::on_heartbeat`].
+    Heartbeat(NodeId, Slot),
 }
 
 /// The result of [`ChosenLog::read`].
@@ -73,7 +84,14 @@ impl ChosenLog {
     /// See [`RetainedLog::hold`].
     pub(crate) fn hold(&self, reader: LogReaderId, first: Slot) {
         if self.learner.is_some() {
-            self.retained.hold(reader, first);
+            self.holds.try_send(ReaderProgress::Needs(reader, first)).ok();
+        }
+    }
+
+    /// See [`RetainedLog::on_heartbeat`].
+    pub(crate) fn on_heartbeat(&self, peer: NodeId, next: Slot) {
+        if self.retained.has_hold(LogReaderId::Peer(peer)) {
+            self.holds.try_send(ReaderProgress::Heartbeat(peer, next)).ok();
         }
     }
 

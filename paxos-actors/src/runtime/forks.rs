@@ -18,7 +18,11 @@ const LOG_TARGET: &str = "paxos_actors::forks";
 #[rtype(result = "()")]
 pub(crate) struct StoreForks(pub(crate) Vec<Fork>);
 
-/// The fork check of a node, shared by its actors. See [`ForkCheck`] for the methods.
+/// The fork check of a node. See [`ForkCheck`] for the methods.
+///
+/// The apply actor writes the applied history, the snapshot store the fetched one, and the ingress
+/// the forks of peers. Each compares and writes under the lock, so no two admit histories that
+/// differ. A failed comparison stops the node, which is never undone.
 pub(crate) struct Forks {
     me: NodeId,
     check: Mutex<ForkCheck>,
@@ -57,6 +61,7 @@ impl Forks {
     }
 
     pub(crate) fn on_report(&self, from: NodeId, report: &HistoryReport, peers: &Peers) {
+        self.forget_removed(peers);
         let known = peers.known();
         let had_stopped = self.check.lock().has_stopped(from);
         let has_stopped = self.update(|check| {
@@ -77,8 +82,10 @@ impl Forks {
     }
 
     pub(crate) fn forget_removed(&self, peers: &Peers) {
-        let known = peers.known();
-        self.update(|check| check.forget_removed(&known.configurations.newest().1));
+        if self.exists.load(Ordering::Relaxed) {
+            let known = peers.known();
+            self.update(|check| check.forget_removed(&known.configurations.newest().1));
+        }
     }
 
     pub(crate) fn compare(&self, log: &HistoryMark) -> Option<Descent> {

@@ -149,7 +149,7 @@ pub enum UpkeepEffect {
     Paths(Box<Paths>),
     /// To the log: mark the data directory with the format of this version.
     RaiseFormat(FrameworkVersion),
-    /// To the fork check: forget removed nodes, and send the report to this peer.
+    /// To the fork check: send the report to this peer.
     ReportHistory(NodeId),
     /// To the operator: this node and a peer differ.
     Diverged(Divergence),

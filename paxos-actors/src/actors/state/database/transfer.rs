@@ -156,7 +156,9 @@ impl SnapshotKind for DatabaseTransfer {
         let imported = folder.import(replica, &mut BufReader::with_capacity(BUFFER_BYTES, file));
         router.gauges.end_import();
         if let Err(error) = imported {
-            tracing::error!(target: LOG_TARGET, %end, %error, "an import failed, retrying later");
+            if !router.stop.has_begun() {
+                tracing::error!(target: LOG_TARGET, %end, %error, "an import failed, retrying later");
+            }
             folder.discard(end);
             snapshots.discard()?;
             router.send_to_state_machine(ApplyInput::FetchLater(end));
