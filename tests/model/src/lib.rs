@@ -14,6 +14,7 @@ pub mod configuration;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;
+mod message_set;
 pub mod node;
 pub mod planted;
 mod planted_changes;

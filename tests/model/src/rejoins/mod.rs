@@ -4,7 +4,6 @@
 //! arrive however late. Reading order: this file, `leader.rs`, `search.rs`.
 
 mod leader;
-mod message_set;
 mod search;
 
 use paxos_core::{Ballot, LearnerMessage, Life, Message, ProposerMessage};

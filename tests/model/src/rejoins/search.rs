@@ -15,9 +15,9 @@ use rustc_hash::FxHashMap;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::leader::{Leader, NOW};
-use super::message_set::MessageSet;
 use super::{RejoinBug, RejoinSearch};
 use crate::interner::Interner;
+use crate::message_set::MessageSet;
 use crate::verdict::{Verdict, Violation};
 
 const AGREEMENT: &str = "both learners have the same value in each slot";
