@@ -34,10 +34,6 @@ mod pages {
     mod testkit {}
     #[doc = include_str!("../../../docs/operate/moving-data.md")]
     mod moving_data {}
-    #[doc = include_str!("../../../docs/reference/elections.md")]
-    mod elections {}
-    #[doc = include_str!("../../../docs/reference/first-release.md")]
-    mod first_release {}
     #[doc = include_str!("../../../docs/reference/stores.md")]
     mod stores {}
 }
