@@ -141,6 +141,20 @@ async fn a_client_of_protocol_13_receives_a_replayed_reply_without_its_mark() {
     }
 }
 
+#[tokio::test]
+async fn a_client_that_knows_no_refusals_receives_a_drop_as_a_certain_rejection() {
+    assert!(!Rejection::InvalidKey.may_have_run());
+    let rejected = Response::Done(Outcome::Rejected(Rejection::InvalidKey));
+    let dropped = replied(marks::dropped());
+    for (version, expected) in [(13, &rejected), (14, &rejected), (15, &dropped)] {
+        for codec in [Codec::Binary, Codec::Json] {
+            let mut client = Program::client(codec, version).await;
+            client.read::<ClientWelcome>().await;
+            assert_eq!(client.receives(dropped.clone()).await, *expected, "protocol {version}");
+        }
+    }
+}
+
 fn replied(reply: impl Into<bytes::Bytes>) -> Response {
     Response::Done(Outcome::Replied(reply.into()))
 }

@@ -100,6 +100,14 @@ impl ClientResponse {
             let why = format!("the membership change is refused: {why}");
             self.response = Response::Refused(Refused::TransferFailed { why });
         }
+        // These clients read any reply as "the command ran". A drop also ends their connection, and
+        // they then doubt all refusals and most rejections. This one stays certain, claims no
+        // earlier command, and makes them abandon the session with its used sequence number.
+        if let Response::Done(Outcome::Replied(reply)) = &self.response
+            && marks::is_dropped(reply)
+        {
+            self.response = Response::Done(Outcome::Rejected(Rejection::InvalidKey));
+        }
         if let Response::Refused(refused @ Refused::Denied) = &mut self.response {
             *refused = Refused::NotAllowed { identity: "access denied: the caller".to_owned() };
         }
