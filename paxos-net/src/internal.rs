@@ -1,7 +1,9 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
 pub use crate::client::backup::{compare_history, forget_backups, known_addresses};
+pub use crate::client::drops::read_failure;
 pub use crate::client::health::backups::{BACKUP_LAG_MAX, CLOCK_TOLERANCE};
 pub use crate::client::health::{has_small_mtu, shortfall_of_running};
 pub use crate::client::pace::measured_timeout;
 pub use crate::endpoint::dial::link::{end_former_lives, peer_versions};
+pub use crate::wire::drops::FailurePage;

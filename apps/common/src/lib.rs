@@ -39,6 +39,7 @@
 //! | | [`signals`] | shutdown by a signal or by the end of stdin |
 //! | `local_cluster/` | hidden | a cluster of child processes |
 //! | `subcommands/` | [`commands`] | the commands of every app as one group: [`init`], [`serve`], [`status`], [`doctor`], [`members`], [`certs`], [`leader`], [`lease`], [`keys`], [`snapshot`], [`backup`], [`log`], [`migrate`] |
+//! | | [`drops`] | the commands at which replicas have failed |
 //! | | [`versions`] | the text of `--version` |
 //! | | [`dash`] | a live picture of a cluster in the terminal |
 //! | `demo/` | hidden | the steps that all demos share, and a demo that its user controls |
@@ -61,8 +62,8 @@ pub use cli::{
 pub use local_cluster::{children, ports};
 pub use program::{Program, main, program};
 pub use subcommands::{
-    backup, certs, commands, dash, doctor, init, keys, leader, lease, log, members, migrate, serve,
-    snapshot, status, versions,
+    backup, certs, commands, dash, doctor, drops, init, keys, leader, lease, log, members, migrate,
+    serve, snapshot, status, versions,
 };
 
 #[doc(hidden)]

@@ -35,12 +35,15 @@ pub struct HttpError {
     status: StatusCode,
     #[serde(rename = "error")]
     message: String,
+    /// Distinguishes the error from others with its status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<&'static str>,
 }
 
 impl HttpError {
     /// An error with this status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        HttpError { status, message: message.into() }
+        HttpError { status, message: message.into(), code: None }
     }
 
     /// The request is wrong: 400.
@@ -119,6 +122,9 @@ impl From<ClientError> for HttpError {
                 );
                 return Self::new(StatusCode::GATEWAY_TIMEOUT, message);
             }
+            ClientError::Dropped => {
+                return HttpError { code: Some("dropped"), ..Self::rejected(&error) };
+            }
             ClientError::KeyedOutcomeUnknown(_) => StatusCode::GATEWAY_TIMEOUT,
             ClientError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             error => match error.exit_code() {
@@ -168,7 +174,7 @@ mod tests {
     fn an_unknown_outcome_says_how_to_repeat_the_request() {
         let unkeyed = ClientError::Unknown { session: SessionId(1), sequence: 1, why: "".into() };
         for error in [unkeyed, ClientError::KeyedOutcomeUnknown(String::new())] {
-            let HttpError { status, message } = error.into();
+            let HttpError { status, message, .. } = error.into();
             assert!(status == 504 && message.to_lowercase().contains("idempotency"), "{message}");
         }
     }

@@ -7,6 +7,7 @@ use actix_web::web::Data;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use paxos_net::client::{Client, ClusterObserver, Overview};
+use paxos_net::is_admin;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -14,6 +15,7 @@ use utoipa::IntoParams;
 
 use super::events::IfCutOff;
 use super::login::NoUser;
+use super::state::LiveStatus;
 use super::status_schema::StatusSchema;
 use super::{Arguments, HttpCaller, HttpError, ServerEvent, ServerState, answer};
 
@@ -55,7 +57,7 @@ pub(super) async fn status(
         let overview = observer(caller.server(), caller.client()).overview().await;
         return Ok(answer(OverviewOfNode { node: caller.node().0, overview }));
     }
-    let events = unfold(subscribe(caller.server()), async |mut latest| {
+    let events = unfold(subscribe(&caller), async |mut latest| {
         latest.changed().await.ok()?;
         let event = latest.borrow_and_update().clone().unwrap_or_else(ServerEvent::idle);
         Some((Ok(event), latest))
@@ -68,21 +70,30 @@ fn observer(server: &ServerState, client: &Client) -> ClusterObserver {
     ClusterObserver::new(client.clone()).with_round_trip(slowest.timeout())
 }
 
+/// Admins share one stream, and all other readers another one without the names of callers.
+fn shared_stream(server: &ServerState, for_admins: bool) -> &LiveStatus {
+    if for_admins { &server.live_for_admins } else { &server.live }
+}
+
 /// Receives the state of the cluster from now on.
-fn subscribe(server: &Data<ServerState>) -> watch::Receiver<Option<ServerEvent>> {
-    let mut is_observed = server.live.is_observed.lock();
-    let mut latest = server.live.latest.subscribe();
+fn subscribe(caller: &HttpCaller) -> watch::Receiver<Option<ServerEvent>> {
+    let server = caller.server();
+    let for_admins = is_admin(caller.identity());
+    let live = shared_stream(server, for_admins);
+    let mut is_observed = live.is_observed.lock();
+    let mut latest = live.latest.subscribe();
     if *is_observed {
         latest.mark_changed();
     } else {
         *is_observed = true;
-        actix_rt::spawn(observe(server.clone()));
+        let client = if for_admins { caller.client() } else { &server.client };
+        actix_rt::spawn(observe(server.clone(), observer(server, client), for_admins));
     }
     latest
 }
 
-async fn observe(server: Data<ServerState>) {
-    let mut observer = observer(&server, &server.client);
+async fn observe(server: Data<ServerState>, mut observer: ClusterObserver, for_admins: bool) {
+    let live = shared_stream(&server, for_admins);
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -90,12 +101,12 @@ async fn observe(server: Data<ServerState>) {
         let overview = observer.overview().await;
         // A reader that reconnects needs only the next event, so the id has no meaning.
         let event = ServerEvent::new(0, &OverviewOfNode { node: server.node.0, overview });
-        let mut is_observed = server.live.is_observed.lock();
-        if server.live.latest.receiver_count() == 0 {
+        let mut is_observed = live.is_observed.lock();
+        if live.latest.receiver_count() == 0 {
             *is_observed = false;
-            server.live.latest.send_replace(None);
+            live.latest.send_replace(None);
             return;
         }
-        server.live.latest.send_replace(Some(event));
+        live.latest.send_replace(Some(event));
     }
 }

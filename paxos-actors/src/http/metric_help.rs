@@ -2,7 +2,7 @@
 
 use prometheus::Opts;
 
-const HELP: [(&str, &str); 42] = [
+const HELP: [(&str, &str); 45] = [
     ("paxos_finding", "1 while the node has a finding with this symptom."),
     ("paxos_leader", "The id of the leader; 0 if the node knows none."),
     ("paxos_is_leader", "1 if this node leads."),
@@ -42,6 +42,9 @@ const HELP: [(&str, &str); 42] = [
     ("paxos_http_responses_total", "HTTP responses by status."),
     ("paxos_is_witness", "1 if this node stores no state."),
     ("paxos_applied_commands_total", "Commands that this process has applied."),
+    ("paxos_dropped_commands_total", "Commands that the cluster has ever dropped."),
+    ("paxos_dropped_command_info", "1 for each of the last 64 dropped commands."),
+    ("paxos_awaits_verdict", "1 while the replica waits to learn whether a command is dropped."),
     ("paxos_idempotency_keys", "Stored idempotency keys."),
     ("paxos_idempotency_key_bytes", "The memory of these keys and their replies."),
     ("paxos_idempotency_key_share_ratio", "How much of its share the largest identity uses."),

@@ -21,6 +21,12 @@ impl MetricPage {
         self.add_gauge(options_of(name).const_label(label, text), value);
     }
 
+    /// A sample that has its content in its labels.
+    pub(super) fn info(&mut self, name: &str, labels: &[(&str, String)]) {
+        let labels = labels.iter().map(|(label, text)| ((*label).to_owned(), text.clone()));
+        self.add_gauge(options_of(name).const_labels(labels.collect()), 1.0);
+    }
+
     pub(super) fn counter(&mut self, name: &str, value: u64) {
         self.add_counter(options_of(name), value);
     }

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use paxos_core::RoleKind;
 use paxos_net::client::LocalNode;
 use paxos_net::protocol::NodeReport;
-use paxos_net::{HealthFinding, Symptom};
+use paxos_net::{HealthFinding, NodeDetails, Symptom};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, IntCounterVec};
 use tokio::time::Instant;
@@ -52,9 +52,10 @@ impl Metrics {
     }
 
     /// All figures as text.
-    pub(super) fn render(&self, report: &NodeReport, findings: &[HealthFinding]) -> String {
+    pub(super) fn render(&self, report: &NodeReport, details: &NodeDetails) -> String {
         let mut page = MetricPage::default();
-        describe_findings(&mut page, findings);
+        describe_findings(&mut page, &HealthFinding::of_node(report, details));
+        describe_drops(&mut page, details);
         self.describe_cluster(&mut page, report);
         self.describe_log(&mut page, report);
         self.describe_keys(&mut page);
@@ -170,6 +171,21 @@ fn describe_findings(page: &mut MetricPage, findings: &[HealthFinding]) {
     for symptom in Symptom::OF_NODE {
         let is_found = findings.iter().any(|finding| finding.symptom == *symptom);
         page.labelled_gauge("paxos_finding", "symptom", &symptom.to_string(), f64::from(is_found));
+    }
+}
+
+/// The count is replicated, so it outlives the restarts that precede each drop.
+fn describe_drops(page: &mut MetricPage, details: &NodeDetails) {
+    let waits = details.findings.iter().any(|finding| finding.symptom == Symptom::AwaitsVerdict);
+    page.gauge("paxos_awaits_verdict", f64::from(waits));
+    page.counter("paxos_dropped_commands_total", details.drops.count);
+    for command in &details.drops.recent {
+        let labels = [
+            ("slot", command.slot.0.to_string()),
+            ("index", command.index.to_string()),
+            ("identity", command.identity.clone()),
+        ];
+        page.info("paxos_dropped_command_info", &labels);
     }
 }
 

@@ -226,6 +226,7 @@ impl Server {
             access,
             metrics: Metrics::new(router.clone(), endpoint),
             router,
+            live_for_admins: LiveStatus::default(),
             live: LiveStatus::default(),
             streams: Arc::new(StreamQuota::new(STREAMS_MAX.min(connections / 2))),
             results: ResultMemory::new(RESULTS_MAX),

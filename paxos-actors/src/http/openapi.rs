@@ -19,7 +19,7 @@ const ERRORS: [(&str, &str); 14] = [
     ("403", "The caller may not send this request."),
     ("404", "There is no such path."),
     ("408", "The body did not arrive in time."),
-    ("409", "The service has rejected the command, which changed nothing."),
+    ("409", "The service has rejected the command, or the cluster has dropped it. No effect."),
     ("412", "A condition such as `If-Match` is false, or cannot be checked. Nothing has changed."),
     ("413", "The body or the command is too large."),
     ("415", "The body is not `application/json`, or has a `Content-Encoding`."),
@@ -157,6 +157,10 @@ fn common_schemas() -> [(&'static str, Value); 4] {
     let version = number("The version of the JSON format: 1.");
     let object = |properties| json!({ "type": "object", "properties": properties });
     let mut error = object(json!({ "v": version, "error": { "type": "string" } }));
+    error["properties"]["code"] = json!({
+        "type": "string",
+        "description": "`dropped` if the command has failed on every replica, and had no effect.",
+    });
     error["required"] = json!(["v", "error"]);
     let read_fields = json!({
         "v": version,

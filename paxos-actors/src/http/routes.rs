@@ -155,9 +155,10 @@ async fn openapi(description: Data<Description>) -> Json<Data<Description>> {
 
 /// The figures of the node, in the text format of Prometheus.
 #[utoipa::path(get, path = "/metrics", tag = "node", responses((status = 200, body = String)))]
-async fn metrics(_: NoUser, server: Data<ServerState>) -> Result<HttpResponse, HttpError> {
+async fn metrics(_: NoUser, caller: HttpCaller) -> Result<HttpResponse, HttpError> {
+    let server = caller.server();
     let report = server.report().await?;
-    let text = server.metrics.render(&report, &server.findings(&report));
+    let text = server.metrics.render(&report, &server.details_for(caller.identity(), &report));
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4").body(text))
 }
 

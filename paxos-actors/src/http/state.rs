@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use paxos_core::{ClusterId, NodeId};
 use paxos_net::protocol::NodeReport;
-use paxos_net::{Client, HealthFinding, Severity};
+use paxos_net::{Client, HealthFinding, NodeDetails, Severity};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -45,6 +45,8 @@ pub(super) struct ServerState {
     pub(super) access: HttpAccess,
     pub(super) metrics: Metrics,
     pub(super) live: LiveStatus,
+    /// The same with the names of callers.
+    pub(super) live_for_admins: LiveStatus,
     pub(super) streams: Arc<StreamQuota>,
     /// One permit for each byte of large request bodies.
     pub(super) body_memory: Semaphore,
@@ -84,16 +86,17 @@ impl ServerState {
         join_all(named.values().chain([&self.client]).map(Client::close_sessions)).await;
     }
 
-    /// The findings about this node, the most severe first.
-    pub(super) fn findings(&self, report: &NodeReport) -> Vec<HealthFinding> {
+    /// What this identity may know about the health of this node.
+    pub(super) fn details_for(&self, identity: &str, report: &NodeReport) -> NodeDetails {
         let mut details = health::details(&self.router, report.service_version);
-        health::restrict_to(ANONYMOUS, &mut details);
-        HealthFinding::of_node(report, &details)
+        health::restrict_to(identity, &mut details);
+        details
     }
 
     /// Fails if the node does not answer, or has a finding of at least this severity.
     pub(super) async fn probe(&self, severity: Severity) -> Result<(), HttpError> {
-        let findings = self.findings(&self.report().await?);
+        let report = self.report().await?;
+        let findings = HealthFinding::of_node(&report, &self.details_for(ANONYMOUS, &report));
         let failed = findings.into_iter().find(|finding| finding.severity >= severity);
         failed.map_or(Ok(()), |finding| Err(HttpError::unavailable(finding.text)))
     }

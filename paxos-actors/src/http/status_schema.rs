@@ -32,6 +32,29 @@ pub(super) struct StatusSchema {
     failovers: Vec<FailoverSchema>,
     /// What the single nodes have recorded about them.
     changes: Vec<ChangeSchema>,
+    #[schema(required = false)]
+    drops: DropsSchema,
+}
+
+/// The commands that the cluster has dropped, because every replica had failed in them.
+#[derive(ToSchema)]
+#[schema(as = DroppedCommands)]
+struct DropsSchema {
+    count: u64,
+    /// The newest 64, oldest first.
+    recent: Vec<DropSchema>,
+}
+
+#[derive(ToSchema)]
+#[schema(as = DroppedCommand)]
+struct DropSchema {
+    slot: u64,
+    /// Its number within the slot.
+    index: u32,
+    /// Only admins and that caller get the name: others get `client/*`.
+    identity: String,
+    /// Milliseconds since 1970.
+    at_ms: Option<u64>,
 }
 
 #[derive(ToSchema)]

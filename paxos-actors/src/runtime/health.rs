@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use paxos_core::Life;
-use paxos_core::internal::DateError;
+use paxos_core::internal::{CommandPlace, DateError, SlotWait, drop_status};
+use paxos_net::wire::DroppedCommand;
 use paxos_net::{HealthFinding, NodeDetails, Symptom, Versions, is_admin};
 
 use crate::log::DiskSpace;
@@ -34,6 +35,12 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     details.alarms = router.alarms();
     details.elects_after = router.elects_after();
     details.backups = router.backups.conditions(router.clock.now());
+    let drops = drop_status(&router.upkeep.status()).clone();
+    details.drops.count = drops.count;
+    details.drops.recent = drops.recent.iter().map(DroppedCommand::from).collect();
+    if let Some(SlotWait { slot, blamed: Some(index), .. }) = drops.wait {
+        details.held_command = Some(CommandPlace { slot, index });
+    }
     let fork = router.forks.own_alarm().map(|alarm| (Symptom::Forked, alarm));
     let found = [
         fork,
@@ -46,7 +53,11 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     ];
     let finding = |(symptom, text)| HealthFinding::new(symptom, Some(router.me), text);
     details.findings = found.into_iter().flatten().map(finding).collect();
-    details.findings.extend(lag(router));
+    match &drops.wait {
+        // The wait is the cause of any lag.
+        Some(wait) => details.findings.push(finding((Symptom::AwaitsVerdict, describe_wait(wait)))),
+        None => details.findings.extend(lag(router)),
+    }
     details.findings.extend(router.snapshots.finding().map(finding));
     details
 }
@@ -56,11 +67,14 @@ pub(crate) fn restrict_to(identity: &str, details: &mut NodeDetails) {
     if is_admin(identity) {
         return;
     }
-    if let Some((largest, _)) = details.keys.as_mut().and_then(|keys| keys.largest.as_mut())
-        && largest != identity
-        && let Some((role, _)) = largest.split_once('/')
-    {
-        *largest = format!("{role}/*");
+    let largest = details.keys.as_mut().and_then(|keys| keys.largest.as_mut());
+    let of_drops = details.drops.recent.iter_mut().map(|command| &mut command.identity);
+    for name in of_drops.chain(largest.map(|(name, _)| name)) {
+        if name != identity
+            && let Some((role, _)) = name.split_once('/')
+        {
+            *name = format!("{role}/*");
+        }
     }
     for alarm in &mut details.alarms {
         if let Some((general, _)) = alarm.split_once(SERVICE_REASON) {
@@ -110,6 +124,31 @@ fn lag(router: &Router) -> Option<HealthFinding> {
     let mut finding = HealthFinding::new(symptom, Some(router.me), text);
     finding.progress = meter.progress();
     Some(finding)
+}
+
+fn describe_wait(wait: &SlotWait) -> String {
+    let slot = wait.slot.0;
+    if wait.blamed.is_none() {
+        return format!(
+            "it may run slot {slot} only after another replica has completed it: check the other \
+             replicas, and its links to them"
+        );
+    }
+    let failure = format!("it has failed in a command of slot {slot} (see `drops show {slot}`)");
+    if wait.missing.is_empty() {
+        return format!(
+            "{failure}, like all replicas, and waits for a leader to drop it: if this lasts, check \
+             that a quorum runs and can write"
+        );
+    }
+    let missing: Vec<_> = wait.missing.iter().map(|node| format!("node {}", node.0)).collect();
+    format!(
+        "{failure}, and waits for {} to agree to a drop: start {} without --never-drop, and \
+         restart it until it holds the slot too. Or deploy a corrected program, which is the only \
+         remedy if that node has lost power or its disk",
+        missing.join(" and "),
+        if missing.len() == 1 { "that node" } else { "each of them" },
+    )
 }
 
 fn long_call(router: &Router) -> Option<(Symptom, String)> {

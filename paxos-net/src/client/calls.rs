@@ -547,6 +547,7 @@ pub(super) fn reply_of(
     match result {
         Ok((Response::Done(Outcome::Replied(reply)), _)) => {
             match (marks::refusal_in(&reply), marks::failure_in(&reply)) {
+                (Some(_), _) if marks::is_dropped(&reply) => Err(ClientError::Dropped),
                 (Some(reason), _) => Err(ClientError::RefusedByService(reason.to_owned())),
                 (None, Some(_)) if marks::is_denial(&reply) => Err(ClientError::Denied),
                 (None, Some(reason)) => Err(ClientError::ReplyLost(reason.to_owned())),

@@ -112,6 +112,13 @@ pub enum ClientError {
     /// watch. Nothing has changed. The request id or idempotency key is used up.
     #[error("{}", Refused::Denied)]
     Denied,
+    /// Every replica has failed in the command, so the cluster has dropped it. Nothing has changed.
+    /// The request id or idempotency key is used up. Do not send the command again before the
+    /// service is corrected: it would interrupt the cluster again.
+    #[error(
+        "the command has failed on every replica, so the cluster has dropped it. It had no effect"
+    )]
+    Dropped,
 }
 
 impl ClientError {
@@ -139,7 +146,7 @@ impl ClientError {
             {
                 69
             }
-            ClientError::RefusedByService(_) => 1,
+            ClientError::RefusedByService(_) | ClientError::Dropped => 1,
             ClientError::Refused(Refused::NoSpace) => 74,
             ClientError::Refused(Refused::Unsupported) => 78,
             ClientError::TooLarge { .. }
@@ -185,6 +192,7 @@ impl ClientError {
                 | ClientError::ReplyLost(_)
                 | ClientError::ServiceFault(_)
                 | ClientError::RefusedByService(_)
+                | ClientError::Dropped
                 | ClientError::Denied
                 | ClientError::Rejected(Rejection::Unreadable(_))
                 | ClientError::Refused(Refused::Unsupported)

@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_file;
 mod cluster_status;
 mod delays;
+pub(crate) mod drops;
 mod error;
 mod event_stream;
 mod failover;
@@ -364,6 +365,7 @@ impl Client {
                 | Err(
                     ClientError::ReplyLost(_)
                     | ClientError::RefusedByService(_)
+                    | ClientError::Dropped
                     | ClientError::Denied,
                 ) => permit.put_back(Session { next: session.next + 1, ..session }),
                 // The session has expired and the command was never sent: retry in a new session.

@@ -70,7 +70,12 @@ impl ClusterObserver {
         let details = health.details.iter().map(|(node, details)| (node.0, details)).collect();
         let records = self.nodes.iter().map(|(id, node)| (*id, node.changes.as_slice()));
         let overview = Overview::new(self.observation(&health), &details, Failover::all(records));
-        Overview { survives: health.survivable_failures(), findings: health.findings, ..overview }
+        Overview {
+            survives: health.survivable_failures(),
+            findings: health.findings,
+            drops: health.drops,
+            ..overview
+        }
     }
 
     async fn ask_nodes(&mut self) -> ClusterHealth {

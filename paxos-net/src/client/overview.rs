@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::cluster_status::{ClusterStatus, NodeState, NodeStatus, Observation};
 use super::failover::Failover;
+use crate::wire::drops::DroppedCommands;
 use crate::wire::extension::{CommandRate, NetworkDetails, NodeDetails};
 use crate::wire::finding::HealthFinding;
 
@@ -31,6 +32,8 @@ pub struct Overview {
     pub suspects: BTreeMap<u64, Vec<u64>>,
     /// The latest changes of the leader, oldest first.
     pub failovers: Vec<Failover>,
+    /// The commands that the cluster has dropped.
+    pub drops: DroppedCommands,
 }
 
 impl Overview {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use paxos_core::internal::{Descent, HistoryMark};
+use paxos_core::internal::{CommandPlace, Descent, HistoryMark};
 use paxos_core::{
     ElectionOptions, FrameworkVersion, KeyLimitsChange, KeyUsage, LeaseChange, Life, Measurements,
     NodeId, Slot, Time, VersionEnvelope,
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::backup::{BackupCondition, BackupProgress, LogPage, LogPageFrame, LogPageRequest};
 use crate::wire::codec::Codec;
+use crate::wire::drops::{DroppedCommands, FailurePage};
 use crate::wire::finding::HealthFinding;
 use crate::wire::protocol::Refused;
 
@@ -50,6 +51,14 @@ pub enum ExtendedCall {
     CompareHistory(HistoryMark),
     /// Forget the continuous backups that no longer report. Only an admin may ask.
     ForgetBackups,
+    /// Return a command in which the node has failed. Only an admin may ask, over the network.
+    #[doc(hidden)]
+    ReadFailure {
+        /// The command.
+        place: CommandPlace,
+        /// The bytes of its JSON that the caller has.
+        offset: usize,
+    },
 }
 
 impl ExtendedCall {
@@ -62,7 +71,9 @@ impl ExtendedCall {
             | ExtendedCall::ChangeKeyLimits(_) => FrameworkVersion::V2,
             ExtendedCall::ReadLog(_) | ExtendedCall::ReportBackup(_) => FrameworkVersion::V3,
             ExtendedCall::Life(_) => FrameworkVersion::V3,
-            ExtendedCall::CompareHistory(_) | ExtendedCall::ForgetBackups => FrameworkVersion::V4,
+            ExtendedCall::CompareHistory(_)
+            | ExtendedCall::ForgetBackups
+            | ExtendedCall::ReadFailure { .. } => FrameworkVersion::V4,
         }
     }
 }
@@ -96,6 +107,9 @@ pub enum ExtendedResponse {
     History(Option<Descent>),
     /// The answer to [`ExtendedCall::ForgetBackups`], with their numbers.
     Forgotten(Vec<u64>),
+    /// The answer to [`ExtendedCall::ReadFailure`]; `None` if the node has no such report.
+    #[doc(hidden)]
+    Failure(Option<FailurePage>),
 }
 
 /// Heartbeats that a node has received from its peers. A node records them only while a client asks
@@ -179,6 +193,13 @@ pub struct NodeDetails {
     /// The continuous backups that it knows, by their numbers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<u64, BackupCondition>,
+    /// The dropped commands in its applied slots.
+    #[serde(default, skip_serializing_if = "DroppedCommands::is_empty")]
+    pub drops: DroppedCommands,
+    /// The command in which it has failed, while it waits for the verdict.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_command: Option<CommandPlace>,
 }
 
 /// How many commands a node applies, and how long they take.
@@ -234,6 +255,8 @@ impl NodeDetails {
             lives: BTreeMap::new(),
             pace: None,
             backups: BTreeMap::new(),
+            drops: DroppedCommands::default(),
+            held_command: None,
         }
     }
 }

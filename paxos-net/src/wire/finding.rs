@@ -139,6 +139,10 @@ pub enum Symptom {
     BackupFails,
     /// The clock of a continuous backup differs from those of the nodes.
     BackupClock,
+    /// The cluster has dropped a command of the last 24 hours.
+    CommandDropped,
+    /// The replica may not run its next slot until it knows whether a command in it is dropped.
+    AwaitsVerdict,
     /// A symptom of a later release.
     #[serde(other)]
     Other,
@@ -191,20 +195,20 @@ impl Symptom {
         Self::Certificate,
         Self::LongCall,
         Self::WrongDate,
+        Self::AwaitsVerdict,
     ];
 
     fn severity(self) -> Severity {
         use Symptom::*;
         match self {
             DiskSlow | SnapshotDamaged | Certificate | WrongDate | BackupGone | BackupLags
-            | BackupFails | BackupClock => Severity::Warning,
+            | BackupFails | BackupClock | CommandDropped => Severity::Warning,
             Refused | DiskShort | LinkDown | NoElection | Alarm | Changing | LongCall | Other => {
                 Severity::Fault
             }
             DiskStalled | DiskFull | Behind | Starting => Severity::Unreliable,
-            Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife => {
-                Severity::Unready
-            }
+            Down | Forked | DiskHung | CutOff | NoLeader | Rejoining | FarBehind | FormerLife
+            | AwaitsVerdict => Severity::Unready,
             Blocked => Severity::Stuck,
         }
     }

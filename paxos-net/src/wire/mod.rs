@@ -13,7 +13,7 @@ pub mod protocol;
 pub(crate) mod receipts;
 
 pub use backup::{BackupCondition, BackupProgress, LogPage, LogPageRequest};
-pub use drops::FailedCommand;
+pub use drops::{DroppedCommand, DroppedCommands, FailedCommand};
 pub use extension::{
     CommandRate, ExtendedCall, ExtendedResponse, HeartbeatPage, NetworkDetails, NodeDetails,
     ReceivedHeartbeat, Versions,

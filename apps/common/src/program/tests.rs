@@ -29,6 +29,7 @@ impl StateMachine for Flock {
 #[derive(Subcommand)]
 enum Own {
     Count,
+    Drops,
     Query { flock: u8 },
 }
 
@@ -43,6 +44,7 @@ fn selected(line: &str) -> Selected<Own> {
 fn an_own_subcommand_replaces_a_built_in_one() {
     assert!(matches!(selected("x count"), Selected::Own(Own::Count)));
     assert!(matches!(selected("x query 7"), Selected::Own(Own::Query { flock: 7 })));
+    assert!(matches!(selected("x drops"), Selected::Own(Own::Drops)));
     assert!(matches!(selected("x command -5"), Selected::BuiltIn(_)));
 }
 

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use paxos_actors::log::{Inspection, LocatedRecord, SegmentReport};
 use paxos_actors::{LoggedCommand, StartError};
-use paxos_core::{Record, Slot, StateMachine, Value};
+use paxos_core::internal::DropEntry;
+use paxos_core::{ExtendedEntry, Record, Slot, StateMachine, Value};
 use serde::Serialize;
 
 use crate::cli::exit::Exit;
@@ -109,12 +110,14 @@ impl Dump {
                     let segment = report.number;
                     let offset = *offset;
                     let group = *group;
-                    let commands = match record {
+                    let value = match record {
                         Record::Accepted { value, .. }
-                        | Record::Chosen { value: Some(value), .. } => decode(value),
-                        _ => Vec::new(),
+                        | Record::Chosen { value: Some(value), .. } => Some(value),
+                        _ => None,
                     };
-                    let line = Line { segment, offset, group, record, commands };
+                    let commands = value.map(decode).unwrap_or_default();
+                    let drop_entry = value.and_then(drop_entry_in);
+                    let line = Line { segment, offset, group, record, commands, drop_entry };
                     output.result(&line, &line)?;
                 }
             }
@@ -145,6 +148,8 @@ struct Line<'a> {
     record: &'a Record,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     commands: Vec<LoggedCommand>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drop_entry: Option<DropEntry>,
 }
 
 impl fmt::Display for Line<'_> {
@@ -153,7 +158,27 @@ impl fmt::Display for Line<'_> {
         for command in &self.commands {
             write!(f, "; {command}")?;
         }
-        Ok(())
+        match self.drop_entry {
+            Some(DropEntry::Verdict { slot, round, drops: Some(index) }) => {
+                write!(f, "; verdict {round} for slot {}: drop command {index}", slot.0)
+            }
+            Some(DropEntry::Verdict { slot, round, drops: None }) => {
+                write!(f, "; verdict {round} for slot {}: try again", slot.0)
+            }
+            Some(DropEntry::Started { node, incarnation }) => {
+                write!(f, "; node {} has started incarnation {incarnation}", node.0)
+            }
+            Some(DropEntry::Seal { end }) => write!(f, "; no further drops below slot {}", end.0),
+            None => Ok(()),
+        }
+    }
+}
+
+fn drop_entry_in(value: &Value) -> Option<DropEntry> {
+    let Value::Commands(batch) = value else { return None };
+    match ExtendedEntry::decode(&batch.bytes)? {
+        ExtendedEntry::Drops(entry) => Some(entry),
+        _ => None,
     }
 }
 

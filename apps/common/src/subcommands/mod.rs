@@ -8,6 +8,7 @@ pub mod commands;
 pub mod dash;
 pub(crate) mod dev;
 pub mod doctor;
+pub mod drops;
 pub mod init;
 pub mod keys;
 pub mod leader;

@@ -6,6 +6,7 @@ use clap::Args;
 use paxos_core::NodeId;
 use paxos_net::client::{ClusterHealth, ClusterStatus, NodeStatus};
 use paxos_net::credentials::expiry_warning;
+use paxos_net::wire::DroppedCommands;
 use paxos_net::{HealthFinding, Symptom, Versions};
 use serde::Serialize;
 
@@ -94,6 +95,7 @@ struct StatusResult<'a> {
     nodes: Vec<NodeResult<'a>>,
     findings: &'a [HealthFinding],
     survives: usize,
+    drops: &'a DroppedCommands,
     #[serde(skip_serializing_if = "Option::is_none")]
     without: Option<StopVerdict>,
 }
@@ -141,6 +143,7 @@ impl<'a> StatusResult<'a> {
             nodes: nodes.collect(),
             findings: &health.findings,
             survives: health.survivable_failures(),
+            drops: &health.drops,
             without,
         }
     }
@@ -161,6 +164,16 @@ impl<'a> StatusResult<'a> {
         };
         let mut lines: Vec<_> =
             self.findings.iter().filter(is_new).map(ToString::to_string).collect();
+        // Drops are findings for only a day.
+        let shown =
+            self.findings.iter().filter(|finding| finding.symptom == Symptom::CommandDropped);
+        if self.drops.count > shown.count() as u64
+            && let Some(last) = self.drops.recent.last()
+        {
+            let count = self.drops.count;
+            lines
+                .push(format!("dropped commands: {count}, most recently {last}; see `drops list`"));
+        }
         if self.leader.is_some() {
             let noun = if self.survives == 1 { "failure" } else { "failures" };
             lines.push(format!("the cluster survives {} further {noun}", self.survives));

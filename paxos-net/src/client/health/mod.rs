@@ -15,11 +15,15 @@ use paxos_core::{Membership, NodeId, RoleKind};
 use super::cluster_status::{ClusterStatus, NodeState};
 use super::error::ClientError;
 use crate::transport::dial::DialError;
+use crate::wire::drops::{DroppedCommand, DroppedCommands};
 use crate::wire::extension::NodeDetails;
 use crate::wire::finding::{HealthFinding, Severity, Symptom};
 use crate::wire::protocol::{LinkReport, MembersReport, NodeReport, Unavailable};
 
 pub use self::survival::{StopRisk, shortfall_of_running};
+
+/// A dropped command is a finding for this many milliseconds.
+const DROP_REPORTED_MS: u64 = 24 * 3600 * 1000;
 
 /// What the nodes of a cluster report, and what follows from it. See
 /// [`Client::health`](super::Client::health).
@@ -36,6 +40,8 @@ pub struct ClusterHealth {
     pub details: BTreeMap<NodeId, NodeDetails>,
     /// The newest membership that one of them knows.
     pub members: Option<MembersReport>,
+    /// The dropped commands, according to the node that knows most of them.
+    pub drops: DroppedCommands,
 }
 
 /// What one node has answered.
@@ -64,6 +70,7 @@ impl ClusterHealth {
         health.findings = of_nodes.collect();
         health.findings.extend(health.findings_of_cluster());
         health.findings.extend(backups::findings(&health.details));
+        health.add_drops();
         HealthFinding::sort(&mut health.findings);
         health.correct_status();
         health
@@ -174,6 +181,26 @@ impl ClusterHealth {
             add(Symptom::Changing, "a change of the membership is not complete: stop no node yet");
         }
         findings
+    }
+
+    /// All replicas have the same drops, so each drop is one finding about the cluster.
+    fn add_drops(&mut self) {
+        let reports = self.reports.iter().filter_map(|(node, report)| {
+            Some((&self.details.get(node)?.drops, report.as_ref().ok()?.clock_ms))
+        });
+        let Some((drops, now_ms)) = reports.max_by_key(|(drops, _)| drops.count) else { return };
+        let is_new = |command: &&DroppedCommand| {
+            command.at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < DROP_REPORTED_MS)
+        };
+        for command in drops.recent.iter().rev().filter(is_new) {
+            let text = format!(
+                "the cluster has dropped {command}, because every replica had failed in it: read \
+                 it with `drops show {}`, and correct the service",
+                command.slot.0
+            );
+            self.findings.push(HealthFinding::new(Symptom::CommandDropped, None, text));
+        }
+        self.drops = drops.clone();
     }
 
     /// Adds to the status what only the findings show.

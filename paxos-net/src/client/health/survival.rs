@@ -110,7 +110,9 @@ fn condition_of(symptom: Symptom) -> NodeCondition {
         Symptom::FormerLife => NodeCondition::FormerLife,
         Symptom::DiskFull => NodeCondition::Full,
         Symptom::DiskStalled | Symptom::DiskHung => NodeCondition::Unsynced,
-        Symptom::Behind | Symptom::FarBehind | Symptom::Rejoining => NodeCondition::Lagging,
+        Symptom::Behind | Symptom::FarBehind | Symptom::Rejoining | Symptom::AwaitsVerdict => {
+            NodeCondition::Lagging
+        }
         _ => NodeCondition::Unreachable,
     }
 }

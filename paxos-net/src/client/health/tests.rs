@@ -261,3 +261,23 @@ fn a_lost_quorum_is_reported_once() {
     );
     assert!(findings.iter().any(|finding| finding.symptom == Symptom::NoLeader));
 }
+
+#[test]
+fn a_drop_is_one_warning_for_a_day_and_stays_listed() {
+    let identity = "client/ada".to_owned();
+    let command = DroppedCommand { slot: Slot(17), index: 0, identity, at_ms: Some(0) };
+    let drops = DroppedCommands { count: 1, recent: vec![command] };
+    for (clock_ms, findings) in [(DROP_REPORTED_MS - 1, 1), (DROP_REPORTED_MS, 0)] {
+        let has_dropped = |answer: &mut NodeAnswers| {
+            answer.report.clock_ms = clock_ms;
+            answer.details.drops = drops.clone();
+        };
+        let health = Cluster::of(&[Voter, Voter, Witness])
+            .with(1, has_dropped)
+            .with(2, has_dropped)
+            .health();
+        assert_eq!(health.findings.len(), findings);
+        assert_eq!(health.drops, drops);
+        assert!(health.is_healthy());
+    }
+}
