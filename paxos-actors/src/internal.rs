@@ -1,5 +1,6 @@
 //! Items that only the crates of this workspace need. They can change in any release.
 
+pub use crate::database::error::{StoreDiskError, is_of_disk};
 pub use crate::database::progress::report_progress;
 pub use crate::database::reader::limit_of_rule;
 #[cfg(feature = "http")]

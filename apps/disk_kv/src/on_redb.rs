@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Write};
 use std::ops::Bound;
 use std::path::Path;
 
+use paxos_actors::database::DatabaseDamage;
 use paxos_actors::{Context, DiskStateMachine};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition};
 
@@ -37,7 +38,7 @@ pub struct Store {
 impl Store {
     pub fn get(&self, key: &str) -> io::Result<Option<String>> {
         let entries = self.entries()?;
-        let stored = entries.get(key).map_err(failed)?;
+        let stored = entries.get(key).map_err(in_command)?;
         stored.map(|stored| verified(key, stored.value()).map(str::to_owned)).transpose()
     }
 
@@ -45,14 +46,14 @@ impl Store {
         match value {
             Some(value) if key.len() + value.len() > ENTRY_MAX => return Ok(StoreReply::TooLarge),
             Some(value) => insert(&mut self.entries()?, key, value)?,
-            None => drop(self.entries()?.remove(key).map_err(failed)?),
+            None => drop(self.entries()?.remove(key).map_err(in_command)?),
         }
         Ok(StoreReply::Done)
     }
 
     fn entries(&self) -> io::Result<Entries<'_>> {
         let open = self.open.as_ref().ok_or_else(|| failed("a commit has failed"))?;
-        open.open_table(ENTRIES).map_err(failed)
+        open.open_table(ENTRIES).map_err(in_command)
     }
 }
 
@@ -158,13 +159,13 @@ impl DiskStateMachine for Store {
 
 fn insert(entries: &mut Entries<'_>, key: &str, value: &str) -> io::Result<()> {
     let value = value.as_bytes();
-    entries.insert(key, (checksum(key, value), value)).map(drop).map_err(failed)
+    entries.insert(key, (checksum(key, value), value)).map(drop).map_err(in_command)
 }
 
 fn verified<'a>(key: &str, (sum, value): (u32, &'a [u8])) -> io::Result<&'a str> {
     match str::from_utf8(value) {
         Ok(text) if sum == checksum(key, value) => Ok(text),
-        _ => Err(failed(format!("the entry {key:?} is damaged"))),
+        _ => Err(DatabaseDamage::new(format!("the entry {key:?} is damaged")).into()),
     }
 }
 
@@ -178,6 +179,15 @@ fn read_text(from: &mut dyn BufRead) -> io::Result<String> {
     let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
     from.read_exact(&mut bytes)?;
     String::from_utf8(bytes).map_err(failed)
+}
+
+/// The node must recognise a fault of the disk, or it would blame the command.
+fn in_command(error: impl Into<redb::Error>) -> io::Error {
+    match error.into() {
+        redb::Error::Io(error) => error,
+        error @ redb::Error::Corrupted(_) => DatabaseDamage::new(error).into(),
+        error => failed(error),
+    }
 }
 
 fn failed(error: impl ToString) -> io::Error {

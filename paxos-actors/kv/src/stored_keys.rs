@@ -8,6 +8,7 @@ use std::io;
 use std::ops::Bound;
 
 use fjall::Slice;
+use paxos_actors::database::DatabaseDamage;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 /// The key of the applied position. It is in the same table as the data of its commit.
@@ -50,7 +51,7 @@ pub(crate) fn entry_of(key: &[u8], value: Slice) -> io::Result<(Slice, Slice)> {
     let split = value
         .split_first_chunk()
         .and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
-    let (rest, value) = split.ok_or_else(|| io::Error::other("a long key is damaged"))?;
+    let (rest, value) = split.ok_or_else(|| DatabaseDamage::new("a long key is damaged"))?;
     Ok(([&key[..PREFIX_MAX], rest].concat().into(), value.into()))
 }
 

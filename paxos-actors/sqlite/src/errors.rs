@@ -3,6 +3,7 @@
 use std::io;
 
 use paxos_actors::database::DatabaseDamage;
+use paxos_actors::internal::StoreDiskError;
 use rusqlite::ffi::{SQLITE_AUTH, SQLITE_CORRUPT, SQLITE_IOERR_SHMSIZE};
 use rusqlite::{Error, ErrorCode};
 
@@ -47,7 +48,7 @@ pub(crate) fn classify(
             guard.refuse_at_limit(text.clone());
         }
         _ if is_of_machine(cause) => {
-            guard.outcome.fault.get_or_insert_with(|| io::Error::new(kind_of(cause), text.clone()));
+            guard.outcome.fault.get_or_insert_with(|| fault(cause, text.clone()));
         }
         _ => {}
     }
@@ -71,12 +72,24 @@ pub(crate) fn failed(error: Error) -> io::Error {
     if matches!(codes, Some((ErrorCode::NotADatabase, _) | (_, SQLITE_CORRUPT))) {
         return DatabaseDamage::new(error).into();
     }
-    io::Error::new(error.sqlite_error().map_or(io::ErrorKind::Other, kind_of), error)
+    match error.sqlite_error() {
+        Some(cause) if is_of_machine(cause) => fault(cause, error.to_string()),
+        _ => io::Error::other(error),
+    }
 }
 
 /// The error that a service gets once its call must be refused.
 pub(crate) fn violation(reason: &str) -> Error {
     Error::SqliteFailure(rusqlite::ffi::Error::new(SQLITE_AUTH), Some(reason.to_owned()))
+}
+
+/// An error of the machine. Statements can cause `SQLITE_BUSY`, so it may be that of a command.
+fn fault(cause: &rusqlite::ffi::Error, text: String) -> io::Error {
+    if cause.code == ErrorCode::DatabaseBusy {
+        io::Error::other(text)
+    } else {
+        io::Error::new(kind_of(cause), StoreDiskError(text))
+    }
 }
 
 /// The index of the write-ahead log has an error of its own if it cannot grow.
@@ -102,5 +115,25 @@ fn is_of_machine(error: &rusqlite::ffi::Error) -> bool {
         | ErrorCode::DatabaseBusy
         | ErrorCode::FileLockingProtocolFailed => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_actors::internal::is_of_disk;
+    use rusqlite::ffi::{SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_IOERR_READ};
+
+    use super::*;
+
+    #[test]
+    fn no_command_is_blamed_for_an_error_of_the_disk() {
+        for code in [SQLITE_IOERR_READ, SQLITE_CANTOPEN, SQLITE_CORRUPT, SQLITE_BUSY] {
+            let error = || Error::SqliteFailure(rusqlite::ffi::Error::new(code), None);
+            let mut guard = CallGuard::default();
+            classify(error(), &mut guard, false, false);
+            for fault in [guard.outcome.fault.take().unwrap(), failed(error())] {
+                assert_eq!(is_of_disk(&fault), code != SQLITE_BUSY, "{fault}");
+            }
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Why a node cannot use its database.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use paxos_core::Slot;
@@ -81,13 +81,28 @@ impl From<DatabaseDamage> for io::Error {
     }
 }
 
+/// A store reports an error of its disk without the number of the system.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct StoreDiskError(pub String);
+
+/// After such an error the next command would fail too, so none is blamed for it.
+pub fn is_of_disk(error: &io::Error) -> bool {
+    use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    let is_of_system = error.raw_os_error().is_some() && error.kind() != ErrorKind::OutOfMemory;
+    is_of_system
+        || matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
+        || error.get_ref().is_some_and(|cause| cause.is::<StoreDiskError>())
+        || DatabaseDamage::is_cause_of(error)
+}
+
 fn advice(error: &io::Error) -> &'static str {
     if DatabaseDamage::is_cause_of(error) {
         return "It is damaged: check the disk, move that folder away, and restart the node";
     }
     "Check the disk and its free space, and restart the node. If the database is damaged, move \
-     that folder away first. If every node fails at the same command, the service must return \
-     this error as a reply"
+     that folder away first. If every replica fails twice in a new command, the cluster can drop \
+     it. To avoid that outage, the service must return this error as a reply"
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! the head followed by the data.
 
 mod applied_position;
-mod error;
+pub(crate) mod error;
 mod handle;
 mod on_disk;
 pub(crate) mod progress;
@@ -15,6 +15,7 @@ mod refusal;
 mod state_machine;
 
 pub(crate) use self::applied_position::{applied_position_of, head_of};
+pub(crate) use self::error::is_of_disk;
 pub use self::error::{DatabaseDamage, DatabaseError};
 pub use self::handle::Database;
 pub(crate) use self::handle::{AnyDatabase, AnyReader, Opened, Opener, View};

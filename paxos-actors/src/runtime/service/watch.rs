@@ -1,6 +1,5 @@
 //! Finds the command in which a slot fails.
 
-use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
 use paxos_core::encoding::marks;
@@ -9,7 +8,7 @@ use paxos_core::{Applied, Replica, Slot, StateMachine, Undecodable, Value};
 
 use super::logged_command::LoggedCommand;
 use super::panics;
-use crate::database::{Database, DatabaseDamage};
+use crate::database::{Database, is_of_disk};
 
 /// Follows the commands of one slot.
 pub(crate) struct SlotWatch<'a> {
@@ -56,13 +55,4 @@ impl SlotWatch<'_> {
             }
         })
     }
-}
-
-/// After such an error the next command would fail too, so none is blamed.
-fn is_of_disk(error: &io::Error) -> bool {
-    use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-    let is_of_system = error.raw_os_error().is_some() && error.kind() != ErrorKind::OutOfMemory;
-    is_of_system
-        || matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
-        || DatabaseDamage::is_cause_of(error)
 }
