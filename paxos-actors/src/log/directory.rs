@@ -13,6 +13,7 @@ use rustix::fs::OFlags;
 use twox_hash::XxHash3_64;
 
 use super::disk::{Disk, DiskError, DiskOperation, Preparation, is_no_space};
+use super::drop_files::LEDGER;
 use super::own_files::{IDENTITY, OwnFiles};
 use super::segment::{self, SEGMENT_BYTES_MAX};
 use super::{parallel, snapshot_file, system};
@@ -60,6 +61,8 @@ pub struct Directory {
     writes: u64,
     /// `None` unless a node runs in the directory.
     own: Option<OwnFiles>,
+    /// The names that it keeps in `own`. Each file has one writer.
+    is_needed: fn(&str) -> bool,
 }
 
 /// A running file preparation, or its result.
@@ -94,6 +97,7 @@ impl Directory {
             written: 0,
             writes: 0,
             own: None,
+            is_needed: is_log_or_snapshot,
         }
     }
 
@@ -154,10 +158,7 @@ impl Directory {
     }
 
     fn add_if_needed(&self, name: &str) -> Result<(), DiskError> {
-        let is_needed = name == IDENTITY
-            || segment::number(name).is_some()
-            || snapshot_file::end_of(name).is_some();
-        if !is_needed {
+        if !(self.is_needed)(name) {
             return Ok(());
         }
         let Some(own) = &self.own else { return Ok(()) };
@@ -370,7 +371,12 @@ impl Disk for Directory {
     }
 
     fn for_replica(&self) -> Option<Box<dyn Disk + Send>> {
-        self.for_reading()
+        let mut directory = Directory::new(&self.path);
+        directory.own = self.own.clone();
+        directory.is_needed = |name| name == LEDGER;
+        // Most nodes have no such file.
+        directory.add_if_needed(LEDGER).ok();
+        Some(Box::new(directory))
     }
 
     /// A copy of the directory can lack writes too, and has another inode.
@@ -392,6 +398,10 @@ impl Drop for Directory {
     fn drop(&mut self) {
         self.finish_preparing();
     }
+}
+
+fn is_log_or_snapshot(name: &str) -> bool {
+    name == IDENTITY || segment::number(name).is_some() || snapshot_file::end_of(name).is_some()
 }
 
 /// Creates a file of zeros. With `may_mark`, they are not written if the file system can mark them.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use paxos_core::internal::GateOptions;
 use paxos_core::{ClusterId, NodeId, Record, Recovered};
 
 use super::checksum::Checksum;
@@ -13,6 +14,7 @@ use super::read_times::ReadTimes;
 use super::recovery::{self, DecodeRecords, Reader};
 use super::segment;
 use super::segment_report::SegmentReport;
+use super::stored_gate::StoredGate;
 
 /// The log of a stopped node, read segment by segment by the rules of
 /// [`Log::open`](super::Log::open). It never writes.
@@ -54,12 +56,17 @@ impl Inspection {
         Ok(Inspection { disk, identity, reader, _lock: None })
     }
 
-    /// Reads the next segment; `None` after the last one.
+    /// Reads the next segment; `None` after the last one. Then it checks the list of drops.
     ///
     /// # Errors
     /// See [`OpenError`], in particular [`OpenError::Damaged`].
     pub fn next_segment(&mut self) -> Result<Option<SegmentReport>, OpenError> {
-        self.reader.segment(self.disk.as_mut())
+        let report = self.reader.segment(self.disk.as_mut())?;
+        if report.is_none() {
+            let options = GateOptions::new(self.identity.node, self.recovered().incarnation);
+            StoredGate::read(self.disk.as_mut(), options)?;
+        }
+        Ok(report)
     }
 
     /// After an error of [`Inspection::next_segment`]: the content of the segment before the
