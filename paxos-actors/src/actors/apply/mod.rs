@@ -161,7 +161,7 @@ impl ApplyActor {
         if !self.router.stop.has_begun() {
             self.guard(context, |actor, context| actor.monitored(|actor| step(actor, context)));
             // Timers run only when the mailbox is empty.
-            if !self.has_ended && self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
+            if self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
             }
         }
@@ -307,8 +307,9 @@ impl ApplyActor {
         self.router.actors.gateway.do_send(GatewayInput::Applied(batches, self.replica.next()));
     }
 
+    /// After a failure, the replica may count a slot that it has not completed.
     fn send_delayed_reports(&mut self) {
-        if self.report_at.take().is_some() {
+        if !self.has_ended && self.report_at.take().is_some() {
             self.report_progress(Vec::new());
             self.report_to_upkeep();
         }
