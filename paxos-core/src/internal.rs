@@ -13,7 +13,7 @@ pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::LogClocks;
 pub use crate::service::replica::dropping::{
-    CommandWatch, apply_watched, drop_history, plan_drops,
+    CommandWatch, apply_watched, drop_history, drops_in_snapshot, plan_drops,
 };
 pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::old_readers::{

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use paxos_core::internal::{LoggedVerdicts, original_snapshot, original_value};
+use paxos_core::internal::{LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value};
 use paxos_core::{ClusterId, Configurations, Slot, StateMachine, Value};
 use tempfile::TempDir;
 use thiserror::Error;
@@ -59,6 +59,16 @@ impl LogReplay {
     /// after the last one to apply.
     pub fn look_ahead(&mut self, value: &Value) {
         self.verdicts.add(&original_value(value));
+    }
+
+    /// Takes the drops from the [state](SnapshotContent::state) of a later snapshot. Its slots then
+    /// need no [`look_ahead`](Self::look_ahead).
+    ///
+    /// # Errors
+    /// If the bytes are not a valid state.
+    pub fn take_drops_from(&mut self, state: Vec<u8>) -> Result<(), LogReplayError> {
+        self.replica.plan_drops(&drops_in_snapshot(&original_snapshot(state)).map_err(failed)?);
+        Ok(())
     }
 
     /// Applies the value of the next slot.

@@ -1,5 +1,6 @@
 //! Leaves dropped commands out of their slots.
 
+use super::snapshot::Snapshot;
 use super::{Applied, Replica, place};
 use crate::base::ids::Slot;
 use crate::encoding::marks;
@@ -8,7 +9,7 @@ use crate::extension::drops::CommandPlace;
 use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
 use crate::service::drop_history::DropHistory;
-use crate::service::state_machine::{Context, StateMachine};
+use crate::service::state_machine::{Context, RestoreError, StateMachine};
 
 /// Gets the index of each command before it runs, and `None` after it. A command includes its rule
 /// for access, the encoding of its reply, and with a key the end of its session.
@@ -23,6 +24,14 @@ pub fn plan_drops<S>(replica: &mut Replica<S>, places: impl IntoIterator<Item = 
 /// The dropped commands in the applied slots.
 pub fn drop_history<S>(replica: &Replica<S>) -> &DropHistory {
     &replica.drops
+}
+
+/// The dropped commands in the slots of a snapshot.
+///
+/// # Errors
+/// If the bytes are not a valid snapshot.
+pub fn drops_in_snapshot(bytes: &[u8]) -> Result<Vec<CommandPlace>, RestoreError> {
+    Ok(Snapshot::decode(bytes)?.drops.places().to_vec())
 }
 
 /// [`Replica::apply`] with a watch.

@@ -157,7 +157,8 @@ fn salvage(
     }
     if known > slot {
         warn(&format!(
-            "slots {} to {known} are left out: the first is unreadable, or not known to be chosen",
+            "slots {} to {known} are left out: the first is unreadable, is not known to be \
+             chosen, or waits for the verdict on a failed command",
             slot + 1
         ));
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use paxos_actors::InitError;
-use paxos_actors::node::LogReplay;
+use paxos_actors::node::{LogReplay, LogReplayError};
 use paxos_core::StateMachine;
 use paxos_core::service::replica::{LogCursor, service_of_snapshot};
 
@@ -46,11 +46,7 @@ pub(super) fn state_at<S: StateMachine>(
         Fault::new(Exit::Disk, format!("cannot apply the log to {}: {error}", path.display()))
     };
     let mut replay = LogReplay::open::<S>(folder.label.cluster, &path, scratch).map_err(failed)?;
-    // The verdict that drops a command follows its slot, perhaps after `until`.
-    let mut ahead = LogWalk::new(folder, base.clone());
-    while let Ok(Some(value)) = ahead.advance() {
-        replay.look_ahead(&value);
-    }
+    find_drops(&mut replay, folder, base.clone(), last, warn).map_err(failed)?;
     let mut walk = LogWalk::new(folder, base);
     while replay.next_slot().0 <= last {
         let value = walk.advance().map_err(|problem| Fault::new(Exit::Disk, problem))?;
@@ -58,6 +54,29 @@ pub(super) fn state_at<S: StateMachine>(
         replay.apply(&value.ok_or_else(changed)?).map_err(failed)?;
     }
     Ok(replay.save(scratch).map_err(failed)?)
+}
+
+/// The verdict that drops a command follows its slot, perhaps after `last` or in a gap of the log.
+/// A later base lists all drops, and saves reading the log to its end.
+fn find_drops(
+    replay: &mut LogReplay,
+    folder: &BackupFolder,
+    base: LogCursor,
+    last: u64,
+    warn: &dyn Fn(&str),
+) -> Result<(), LogReplayError> {
+    let mut later_ends = folder.bases.iter().filter(|end| end.0 > last);
+    if let Some((_, later)) = later_ends.find_map(|end| folder.read_base(*end).ok()) {
+        return replay.take_drops_from(later.content.state);
+    }
+    let warn_about = |problem: &String| {
+        warn(&format!("{problem}. A command that a verdict there has dropped may run"));
+    };
+    let mut walk = LogWalk::new(folder, base);
+    while let Ok(Some(value)) = walk.advance().inspect_err(warn_about) {
+        replay.look_ahead(&value);
+    }
+    Ok(())
 }
 
 fn newest_base<S: StateMachine>(
