@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use paxos_actors::ClusterFile;
 use paxos_app::ports::free_addresses;
@@ -338,6 +339,11 @@ impl Cluster {
     /// Starts a node with more options, without adding its process to the cluster. The process
     /// exits when this test ends.
     pub fn serve(&self, number: u64, options: &[&str]) -> Process {
+        Process::start(self.serve_command(number, options))
+    }
+
+    /// The command line of [`Cluster::serve`].
+    pub fn serve_command(&self, number: u64, options: &[&str]) -> Command {
         let node = number.to_string();
         let mut line = vec!["serve", "--node", &node, "--until-stdin-closes"];
         let file = self.file();
@@ -349,7 +355,7 @@ impl Cluster {
         let mut command = app_command(self.app, line);
         command.env("TEST_HANG_FILE", self.hang_file(number));
         self.machines.get(&number).copied().unwrap_or_default().apply(&mut command);
-        Process::start(command)
+        command
     }
 
     /// Kills a node with SIGKILL and waits until it has exited.
@@ -530,7 +536,7 @@ pub fn path_text(path: &Path) -> &str {
 /// If that fails.
 pub fn copy(from: impl AsRef<Path>, to: impl AsRef<Path>) {
     fs::remove_dir_all(&to).ok();
-    let mut cp = std::process::Command::new("cp");
+    let mut cp = Command::new("cp");
     cp.arg("-a").args([from.as_ref(), to.as_ref()]);
     run_command(cp).assert_ok();
 }

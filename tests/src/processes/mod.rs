@@ -7,6 +7,7 @@
 //! | [`binary`] | builds the programs under test; the default app is the counter |
 //! | [`output`] | runs a command and returns its output |
 //! | [`cluster`], [`process`] | nodes as child processes |
+//! | [`supervisor`], [`failing`] | nodes that restart, and commands at which they fail |
 //! | [`locks`] | clients of the lock service |
 //! | [`machine`] | a wrong clock or a slow disk |
 //! | [`load`] | clients that run in the background and record their history |
@@ -16,6 +17,7 @@
 
 pub mod binary;
 pub mod cluster;
+pub mod failing;
 pub mod load;
 pub mod locks;
 pub mod machine;
@@ -23,12 +25,15 @@ pub mod output;
 pub mod process;
 pub mod proxy;
 pub mod raw;
+pub mod supervisor;
 pub mod wait;
 
 pub use binary::counter;
 pub use cluster::{Cluster, RoleLayout};
+pub use failing::FailingCluster;
 pub use load::Load;
 pub use machine::Machine;
 pub use output::{CommandOutput, run};
 pub use process::Process;
+pub use supervisor::Supervisor;
 pub use wait::until;
