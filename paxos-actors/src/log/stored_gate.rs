@@ -1,7 +1,7 @@
 //! Keeps the note and the ledger of a [`DropGate`] in the data directory.
 
-use paxos_core::Life;
-use paxos_core::internal::{DropGate, FoundNote, GateOptions, SlotNote};
+use paxos_core::internal::{DropGate, FoundNote, GateDecision, GateOptions, SlotNote};
+use paxos_core::{Configurations, FrameworkVersion, Life, Slot};
 
 use super::disk::{Disk, DiskError};
 use super::drop_files::{self, LEDGER, NEXT_LEDGER, NOTE, NOTE_BYTES, NoteFile};
@@ -10,7 +10,7 @@ use super::identity::replace_file;
 
 /// A gate that stores each change before its caller can act on it.
 ///
-/// Invariant: the file has the present note, or does not exist.
+/// Invariant: whenever a slot runs, the file has the present note, or does not exist.
 #[derive(Debug)]
 pub struct StoredGate {
     gate: DropGate,
@@ -19,6 +19,8 @@ pub struct StoredGate {
     file: NoteFile,
     /// False while the disk has no space for the note.
     has_note: bool,
+    /// True while it has none for the changed ledger.
+    is_ledger_due: bool,
 }
 
 impl StoredGate {
@@ -84,14 +86,32 @@ impl StoredGate {
         &self.gate
     }
 
-    /// Calls the gate, and stores what has changed.
+    /// [`DropGate::admit`]. The replica also waits while the disk has no space for the ledger.
+    ///
+    /// # Errors
+    /// As for [`update`](Self::update).
+    pub fn admit(
+        &mut self,
+        slot: Slot,
+        framework: FrameworkVersion,
+        configurations: &Configurations,
+    ) -> Result<GateDecision, DiskError> {
+        let decision = self.update(|gate| gate.admit(slot, framework, configurations))?;
+        Ok(if self.is_ledger_due { GateDecision::Wait } else { decision })
+    }
+
+    /// Makes any other call to the gate, and stores what has changed.
     ///
     /// # Errors
     /// Disk errors. The node must stop, and must not reveal the slot that it runs.
     pub fn update<T>(&mut self, call: impl FnOnce(&mut DropGate) -> T) -> Result<T, DiskError> {
         let result = call(&mut self.gate);
         let written = self.file;
-        self.store_ledger()?;
+        match self.store_ledger() {
+            // Holds begin only at a start. Later changes are facts that a restart can learn again.
+            Err(error) if error.is_no_space() => return Ok(result),
+            outcome => outcome?,
+        }
         self.file.note = self.gate.note();
         if self.file != written
             && self.has_note
@@ -124,17 +144,19 @@ impl StoredGate {
     fn unstored(gate: DropGate) -> Self {
         let file =
             NoteFile { note: gate.note(), is_closed: false, cache_id: None, has_ledger: false };
-        StoredGate { gate, disk: None, file, has_note: false }
+        StoredGate { gate, disk: None, file, has_note: false, is_ledger_due: false }
     }
 
     fn store_ledger(&mut self) -> Result<(), DiskError> {
-        if self.gate.take_changed()
+        self.is_ledger_due |= self.gate.take_changed();
+        if self.is_ledger_due
             && let Some(disk) = &mut self.disk
         {
             let bytes = drop_files::encode_ledger(self.gate.ledger());
             replace_file(&mut **disk, NEXT_LEDGER, LEDGER, &bytes)?;
             self.file.has_ledger = true;
         }
+        self.is_ledger_due = false;
         Ok(())
     }
 

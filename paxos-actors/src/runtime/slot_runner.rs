@@ -55,11 +55,10 @@ impl SlotRunner {
     ) -> Result<bool, ApplyError> {
         let slot = replica.next();
         let had_hold = self.gate().holds();
-        let decision = self.stored.update(|gate| {
-            gate.admit(slot, replica.framework_version(), replica.configurations())
-        })?;
+        let decision =
+            self.stored.admit(slot, replica.framework_version(), replica.configurations())?;
         if decision == GateDecision::Wait {
-            if !had_hold {
+            if !had_hold && self.gate().holds() {
                 self.report_hold(replica, value);
             }
             return Ok(false);
