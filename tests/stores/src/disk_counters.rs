@@ -12,6 +12,9 @@ use counter::{Answer, Command, CounterError, Counters, Query};
 use disk_kv::{Store, StoreConfig, StoreQuery};
 use paxos_actors::{Context, DiskStateMachine, StateMachine, Time};
 
+use crate::ballast::ballast_of;
+use crate::failures::fail_at;
+
 /// A second after this counter was incremented, it is set to 0.
 pub const TIMER: &str = "timer";
 
@@ -74,6 +77,9 @@ impl DiskStateMachine for DiskCounters {
     }
 
     fn apply(&mut self, context: &mut Context<'_>, command: Command) -> io::Result<Self::Reply> {
+        for (key, value) in ballast_of(context, &command) {
+            self.store.set(&key, Some(&value))?;
+        }
         let (name, value) = match command {
             Command::Incr { name, by } => (name.clone(), self.value(&name)?.wrapping_add(by)),
             Command::Set { name, value, if_value } => match self.value(&name)? {
@@ -86,6 +92,7 @@ impl DiskStateMachine for DiskCounters {
         }
         self.set(&name, value)?;
         context.publish(&name, &value);
+        fail_at(&name)?;
         Ok(Ok(value))
     }
 

@@ -4,8 +4,11 @@ use counter::machine::PAGE_MAX;
 use counter::{Answer, Command, CounterError, Counters, Query};
 use paxos_actors::{Context, Encoding, ServiceRefusal, StateMachine};
 use paxos_kv::{KvReader, KvService, KvTransaction, QueryContext};
-use paxos_sqlite::rusqlite::OptionalExtension;
+use paxos_sqlite::rusqlite::{self, OptionalExtension, ffi};
 use paxos_sqlite::{Row, SqlReader, SqlService, SqlTransaction, params};
+
+use crate::ballast::ballast_of;
+use crate::failures::fail_at;
 
 /// Counters in either store.
 pub struct ReadyCounters;
@@ -22,18 +25,25 @@ impl KvService for ReadyCounters {
 
     fn apply(
         keys: &mut KvTransaction,
-        _: &mut Context,
+        context: &mut Context,
         command: Command,
     ) -> Result<Reply, ServiceRefusal> {
+        for (key, value) in ballast_of(context, &command) {
+            keys.put(key, value)?;
+        }
         let (name, reply) = changed(command, |name| keys.get_as(name))?;
-        reply.iter().try_for_each(|value| keys.put_as(&name, value))?;
+        if let Ok(value) = reply {
+            keys.put_as(&name, &value)?;
+            context.publish(&name, &value);
+            fail_at(&name).expect("only its disk can make this store fail");
+        }
         Ok(reply)
     }
 
     fn query(keys: &KvReader, _: &QueryContext, query: Query) -> Result<Answer, ServiceRefusal> {
         let first = match query {
             Query::Get { name } => return Ok(Answer::Value(keys.get_as(name)?.unwrap_or(0))),
-            Query::List { after } => after.map(|name| name + "\0").unwrap_or_default(),
+            Query::List { after } => after.unwrap_or_else(|| "\u{1}".to_owned()) + "\0",
         };
         let counter = |(name, value): (_, Vec<u8>)| -> Result<_, ServiceRefusal> {
             Ok((String::from_utf8(name)?, KvReader::decode(&value)?))
@@ -58,12 +68,23 @@ impl SqlService for ReadyCounters {
 
     fn apply(
         database: &SqlTransaction,
-        _: &mut Context,
+        context: &mut Context,
         command: Command,
     ) -> Result<Reply, ServiceRefusal> {
+        let ballast = ballast_of(context, &command);
+        if !ballast.is_empty() {
+            database.execute("CREATE TABLE IF NOT EXISTS ballast (value)", params![])?;
+        }
+        for (_, value) in ballast {
+            database.execute("INSERT INTO ballast VALUES (?)", params![value])?;
+        }
         let (name, reply) = changed(command, |name| value_in(database, name))?;
         if let Ok(value) = reply {
             database.execute("REPLACE INTO counters VALUES (?, ?)", params![name, value as i64])?;
+            context.publish(&name, &value);
+            if let Err(error) = fail_at(&name) {
+                fail_statement(database, error.to_string())?;
+            }
         }
         Ok(reply)
     }
@@ -86,7 +107,7 @@ impl SqlService for ReadyCounters {
 }
 
 /// The counter of a command, and its new value.
-fn changed(
+pub(crate) fn changed(
     command: Command,
     value_of: impl Fn(&str) -> Result<Option<u64>, ServiceRefusal>,
 ) -> Result<(String, Reply), ServiceRefusal> {
@@ -102,6 +123,12 @@ fn changed(
         Command::Set { .. } => Err(CounterError::Differs { present }),
     };
     Ok((name.clone(), reply))
+}
+
+/// Ends a statement with an error that the store takes for a fault of SQLite.
+fn fail_statement(database: &SqlReader, message: String) -> rusqlite::Result<()> {
+    let error = rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), Some(message));
+    database.query_row("SELECT 1", params![], |_| Err(error))
 }
 
 fn value_in(database: &SqlReader, name: &str) -> Result<Option<u64>, ServiceRefusal> {

@@ -1,7 +1,8 @@
 //! Nodes of the counter with a database. `tests/power/on-disk` uses them.
 //!
-//! The variable `STORE` chooses the database: `keys`, `sqlite`, or else redb. Without it, the name
-//! of a link to the program does. The ready stores also restore the backups of `counter`.
+//! The variable `STORE` chooses the store: `keys`, `sqlite`, `memory`, or else redb. Without it,
+//! the name of a link to the program does. The ready stores also restore the backups of `counter`.
+//! The variable `FAILS` lets commands fail: see [`paxos_test_stores::failures`].
 
 use std::env;
 use std::process::ExitCode;
@@ -13,6 +14,7 @@ use paxos_app::Program;
 use paxos_kv::KvStore;
 use paxos_sqlite::{SqlStore, params};
 use paxos_test_stores::disk_counters::{DatabaseFaults, DiskCounters};
+use paxos_test_stores::memory_counters::MemoryCounters;
 use paxos_test_stores::ready_counters::ReadyCounters;
 
 type OnKeys = OnDisk<KvStore<ReadyCounters>>;
@@ -23,6 +25,7 @@ fn main() -> ExitCode {
     let faults = DatabaseFaults { commits_apart, ..DatabaseFaults::default() };
     let store = env::var("STORE").ok().or(env::args().next()).unwrap_or_default();
     match store.rsplit('/').next() {
+        Some("memory") => Program::<MemoryCounters>::new().run(),
         Some("keys") => Program::<OnKeys>::new()
             .convert_from(|old: CounterService, store| {
                 store.fill(counters_of(&old), |keys, (name, value)| keys.put_as(name, &value))

@@ -1,0 +1,42 @@
+//! Commands of the counter that end their node, after they have changed the state and published
+//! an event.
+//!
+//! The name of a counter, up to its first `-`, selects the failure. The variable `FAILS` lists the
+//! failures or the whole names at which this process fails, with commas, or is `all`. Without it,
+//! the program is a corrected one.
+
+use std::hint::black_box;
+use std::{env, io, process};
+
+/// Fails as the name of this counter asks, if `FAILS` allows it. `abort`, `overflow` and
+/// `allocation` abort the process.
+///
+/// # Errors
+/// For `database`. The caller makes it an error of its database.
+///
+/// # Panics
+/// For `panic`.
+pub fn fail_at(counter: &str) -> io::Result<()> {
+    let kind = counter.split_once('-').map_or(counter, |(kind, _)| kind);
+    let list = env::var("FAILS").unwrap_or_default();
+    if list != "all" && !list.split(',').any(|listed| listed == kind || listed == counter) {
+        return Ok(());
+    }
+    match kind {
+        "panic" => panic!("a planted panic at {counter}"),
+        "abort" => process::abort(),
+        "overflow" => recurse(),
+        "allocation" => drop(black_box(Vec::<u8>::with_capacity(usize::MAX / 4))),
+        "database" => return Err(io::Error::other(format!("a planted error at {counter}"))),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn recurse() {
+    let frame = [0u8; 1024];
+    if black_box(true) {
+        recurse();
+    }
+    black_box(&frame);
+}
