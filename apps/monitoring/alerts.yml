@@ -38,7 +38,7 @@ groups:
       - alert: PaxosFinding
         # All symptoms without a rule of their own.
         expr: >-
-          paxos_finding{symptom!~"cut_off|disk_(full|short|hung|slow)|alarm|blocked|forked|certificate"} == 1
+          paxos_finding{symptom!~"cut_off|disk_(full|short|hung|slow)|alarm|blocked|forked|certificate|awaits_verdict"} == 1
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} has the finding {{ $labels.symptom }}: run `status`"
@@ -93,6 +93,19 @@ groups:
         expr: (paxos_active_alarms or paxos_alarms_total) > 0
         annotations:
           summary: "{{ $labels.instance }} has contradictory data or a blocked state machine: read its log at once"
+      - alert: PaxosCommandDropped
+        # For an hour after the first report. Restarts and new nodes do not repeat it.
+        expr: >-
+          max by (job, slot, index, identity) (max_over_time(paxos_dropped_command_info[1h]))
+          unless on (job, slot, index) max_over_time(paxos_dropped_command_info[1d] offset 1h)
+        annotations:
+          summary: "A command of {{ $labels.identity }} has failed on every replica: run `drops show {{ $labels.slot }}`"
+      - alert: PaxosAwaitsVerdict
+        # The range bridges the restarts of a retry.
+        expr: max_over_time(paxos_awaits_verdict[1m]) == 1
+        for: 2m
+        annotations:
+          summary: "{{ $labels.instance }} waits before a command that may fail: `status` names the remedies"
       - alert: PaxosCertificateExpires
         expr: >-
           (floor((paxos_certificate_expiry_timestamp_seconds - time()) / 86400)

@@ -60,3 +60,25 @@ tests:
           - {labels: '{alertname="PaxosBackupGone", job="gone"}', value: 1}
           - {labels: '{alertname="PaxosBackupGap", job="gap"}', value: 1}
           - {labels: '{alertname="PaxosBackupBaseFails", job="bases"}', value: 1}
+  # Slot 7 was dropped long ago. The node restarts for the drop of slot 9, and once more after it.
+  - interval: 1m
+    input_series:
+      - {series: 'paxos_dropped_command_info{instance="1", slot="7", index="0", identity="http"}', values: 1x70 stale _x8 1x70}
+      - {series: 'paxos_dropped_command_info{instance="new", slot="7", index="0", identity="http"}', values: _x80 1x70}
+      - {series: 'paxos_dropped_command_info{instance="1", slot="9", index="2", identity="client/*"}', values: _x80 1 1 stale _x4 1x63}
+    alert_rule_test:
+      - eval_time: 84m
+        alertname: PaxosCommandDropped
+        exp_alerts:
+          - exp_labels: {slot: "9", index: "2", identity: client/*}
+            exp_annotations: {summary: "A command of client/* has failed on every replica: run `drops show 9`"}
+      - {eval_time: 145m, alertname: PaxosCommandDropped, exp_alerts: []}
+  - interval: 15s
+    input_series:
+      - {series: 'paxos_awaits_verdict{instance="retries"}', values: 1 1 stale 0 1 1 1 1 stale 1x4}
+      - {series: 'paxos_awaits_verdict{instance="brief"}', values: 1 1 0x12}
+    promql_expr_test:
+      - eval_time: 2m
+        expr: count by (instance) (ALERTS{alertstate="firing", alertname="PaxosAwaitsVerdict"})
+        exp_samples:
+          - {labels: '{instance="retries"}', value: 1}
