@@ -5,6 +5,7 @@ mod announcements;
 mod beats;
 mod campaigns;
 mod content_hashes;
+mod drops;
 mod durability;
 mod exports;
 mod followers;
