@@ -13,6 +13,7 @@ mod inspect;
 mod retained;
 mod roles;
 mod snapshots;
+mod stored_gate;
 #[path = "../../../paxos-core/tests/support/sum.rs"]
 mod sum;
 mod support;
