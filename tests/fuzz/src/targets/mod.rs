@@ -21,6 +21,7 @@ use paxos_actors::log::{
     DataIdentity, Log, LogOptions, MemoryDisk, OpenError, SnapshotContent, Snapshots, format,
 };
 use paxos_actors::{ClusterFile, InitError, InitOptions, LoggedCommand, PublicUrl, init_from};
+use paxos_core::internal::{convert_value, original_value};
 use paxos_core::service::replica::LogCursor;
 use paxos_core::{
     Ballot, Batch, ClusterId, Configurations, ExtendedMessage, FrameworkVersion, MemberRole,
@@ -33,10 +34,11 @@ use paxos_net::protocol::{
     ClientHello, ClientRequest, ClientResponse, ClientWelcome, Hello, HelloAnswer, Relay,
 };
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
-use paxos_net::{Authority, ClientConfig, Credentials, Identity};
+use paxos_net::{Authority, ClientConfig, Credentials, ExtendedCall, ExtendedResponse, Identity};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+mod drop_files;
 pub mod seeds;
 mod service_values;
 
@@ -51,11 +53,12 @@ const SNAPSHOT: &str = "snapshot-00000000000000000009.snap";
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, by the names of their programs and of their folders in the corpus.
-pub const TARGETS: [(&str, Target); 17] = [
+pub const TARGETS: [(&str, Target); 18] = [
     ("backup_log", backup_log),
     ("client_frames", client_frames),
     ("cluster_file", cluster_file),
     ("commands", commands),
+    ("drop_files", drop_files::open),
     ("event_id", event_id),
     ("exports", exports),
     ("heartbeat_trace", heartbeat_trace),
@@ -72,13 +75,15 @@ pub const TARGETS: [(&str, Target); 17] = [
 ];
 
 /// A frame in the log of a continuous backup. Its commands can be listed, and a cursor has the date
-/// and the hash of a replica after each value.
+/// and the hash of a replica after each value. A value has only one form for release 0.3.0.
 pub fn backup_log(input: &[u8]) -> bool {
     let Some(values) = paxos_app::backup::decode_slot_frame(input) else { return false };
     let mut replica = Replica::<Counters>::new(Configurations::genesis(membership::<Counters>()));
     let mut cursor = LogCursor::after_snapshot(&replica.snapshot()).expect("it is a snapshot");
     for value in &values {
         drop(LoggedCommand::all_in::<Counters>(value));
+        let converted = convert_value(value, FrameworkVersion::V3);
+        assert_eq!(convert_value(&original_value(&converted), FrameworkVersion::V3), converted);
         cursor.advance(value);
         if replica.apply(replica.next(), value).is_err() {
             return false;
@@ -111,11 +116,13 @@ pub fn sql_text(input: &[u8]) -> bool {
     end > 0
 }
 
-/// Frames between a client and a node.
+/// Frames between a client and a node, or the JSON within the frame of an extended call.
 pub fn client_frames(input: &[u8]) -> bool {
     read_frames::<ClientRequest>(input, CLIENT_FRAME_MAX)
         | read_frames::<ClientResponse>(input, CLIENT_FRAME_MAX)
         | read_frames::<(LogPageRequest, LogPage, BackupProgress)>(input, CLIENT_FRAME_MAX)
+        | Codec::Json.decode::<ExtendedCall>(input).is_ok()
+        | Codec::Json.decode::<ExtendedResponse>(input).is_ok()
 }
 
 /// Frames between nodes.

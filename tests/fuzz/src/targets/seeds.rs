@@ -9,27 +9,41 @@ use counter::Counters;
 use lock::{ClientInfo, LockService, SessionTimes};
 use paxos_actors::ClusterFile;
 use paxos_actors::log::{MemoryDisk, Snapshots};
+use paxos_core::internal::{
+    CommandPlace, DropEntry, DropMessage, SlotHold, convert_value, drop_history, plan_drops,
+};
 use paxos_core::migrated::{MigratedBatch, MigratedOperation};
 use paxos_core::service::batch::{Commands, Entry};
 use paxos_core::{
     AcceptorMessage, Ballot, Batch, Configurations, ElectionMessage, ExtendedEntry,
-    ExtendedMessage, FrameworkVersion, Heartbeat, LearnerMessage, Message, NodeId, Operation,
-    Origin, Outcome, ReadLevel, Reconfigure, Record, RunAncestry, SessionId, Slot, StateMachine,
-    Synced, Time, Value, VersionEnvelope,
+    ExtendedMessage, FrameworkVersion, Heartbeat, LearnerMessage, Life, Message, NodeId, Operation,
+    Origin, Outcome, ReadLevel, Reconfigure, Record, Replica, RunAncestry, SessionId, Slot,
+    StateMachine, Synced, Time, Value, VersionEnvelope,
 };
-use paxos_net::Codec;
 use paxos_net::frame::{self, PEER_FRAME_MAX};
+use paxos_net::internal::FailurePage;
 use paxos_net::protocol::{
     Call, ClientHello, ClientRequest, ClientResponse, ClientWelcome, Forwarded, Hello, HelloAnswer,
     Relay, Response, VERSION,
 };
 use paxos_net::wire::{BackupProgress, LogPage, LogPageRequest};
+use paxos_net::{Codec, ExtendedCall, ExtendedResponse, FailedCommand};
 use serde::Serialize;
 
 use super::{CLUSTER, NODE, SEGMENT, SNAPSHOT, apply, membership, new_log, open_log};
 
 const BALLOT: Ballot = Ballot { round: 3, node: NodeId(2), incarnation: 1 };
 const ORIGIN: Origin = Origin { node: NodeId(2), incarnation: 1, number: 7 };
+
+/// The command of a [`batch`] in the second slot.
+const DROPPED: CommandPlace = CommandPlace { slot: Slot(2), index: 1 };
+
+const DROP_ENTRIES: [DropEntry; 4] = [
+    DropEntry::Started { node: NODE, incarnation: 2 },
+    DropEntry::Verdict { slot: DROPPED.slot, round: 0, drops: None },
+    DropEntry::Verdict { slot: DROPPED.slot, round: 1, drops: Some(DROPPED.index) },
+    DropEntry::Seal { end: Slot(5) },
+];
 
 const HEARTBEAT_TRACES: [&str; 9] = [
     "PING h (h) 56(84) bytes of data.\n64 bytes from h: icmp_seq=65535 ttl=64 time=1.5 ms\n\
@@ -54,10 +68,11 @@ const HEARTBEAT_TRACES: [&str; 9] = [
 /// If there is no target with this name.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     match target {
-        "backup_log" => vec![backup_log()],
-        "client_frames" => client_frames(),
+        "backup_log" => [vec![backup_log()], backup_logs_with_drop()].concat(),
+        "client_frames" => [client_frames(), failure_calls()].concat(),
         "cluster_file" => vec![cluster_file()],
         "commands" => [select_services(batches()), extended_entries()].concat(),
+        "drop_files" => super::drop_files::seeds(),
         "event_id" => vec!["7.0".into(), format!("7.2.{CLUSTER}").into()],
         "exports" => {
             let row = b"\x05\0\0\x11\x03\x02\0\0\0\0\0\0\xf8\x3f\x13\x04ab\x14\x02\xff\0\0";
@@ -66,7 +81,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
         "heartbeat_trace" => HEARTBEAT_TRACES.map(Vec::from).into(),
         "hellos" => hellos(),
         "log" => vec![log()],
-        "peer_frames" => peer_frames(),
+        "peer_frames" => [peer_frames(), drop_frames()].concat(),
         "public_url" => ["https://example.org/a/b", "HTTP://[::1]:80/"].map(Vec::from).into(),
         "service_values" => super::service_values::seeds(),
         "sql_text" => vec!["SELECT ';' /* ; */; CREATE TRIGGER [t] BEGIN x; END; -- é".into()],
@@ -83,6 +98,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             ]);
             let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
             states.push([vec![0], state::<Counters>(&switch)].concat());
+            states.push([vec![0], state_with_drop()].concat());
             states
         }
         "token_file" => vec!["# of May\n0123456789\r\nabcdef==\n".into()],
@@ -110,6 +126,60 @@ fn backup_log() -> Vec<u8> {
         batch(Bytes::copy_from_slice(&batches()[0])),
     ];
     Codec::Binary.encode(&(Slot::FIRST, values))
+}
+
+/// As this program stores it, and as release 0.3.0 does.
+fn backup_logs_with_drop() -> Vec<Vec<u8>> {
+    let log = log_with_drop();
+    let stored_by = |reader| {
+        let values: Vec<_> = log.iter().map(|value| convert_value(value, reader)).collect();
+        Codec::Binary.encode(&(Slot::FIRST, values))
+    };
+    [FrameworkVersion::LATEST, FrameworkVersion::V3].map(stored_by).into()
+}
+
+fn log_with_drop() -> Vec<Value> {
+    let command = counter::Command::Incr { name: "hits".to_owned(), by: 2 };
+    let switch = ExtendedEntry::Upgrade(FrameworkVersion::LATEST).encode();
+    [switch, batch(&command).into()]
+        .into_iter()
+        .chain(DROP_ENTRIES.map(|entry| ExtendedEntry::Drops(entry).encode()))
+        .map(|bytes| Value::Commands(Batch { stamp: Time(9), by: BALLOT, bytes }))
+        .collect()
+}
+
+fn state_with_drop() -> Vec<u8> {
+    let mut replica = Replica::<Counters>::new(Configurations::genesis(membership::<Counters>()));
+    plan_drops(&mut replica, [DROPPED]);
+    for value in log_with_drop() {
+        replica.apply(replica.next(), &value).expect("the value is valid");
+    }
+    assert_eq!(drop_history(&replica).places(), [DROPPED]);
+    replica.snapshot().into()
+}
+
+fn drop_frames() -> Vec<Vec<u8>> {
+    let hold = Some(SlotHold { life: Life::of(1), round: 1, blamed: DROPPED.index });
+    let messages = [
+        DropMessage::Waiting { slot: DROPPED.slot, hold },
+        DropMessage::Completed { first: DROPPED.slot, end: Slot(9), drops: vec![DROPPED] },
+    ];
+    messages
+        .into_iter()
+        .map(ExtendedMessage::Drops)
+        .chain(DROP_ENTRIES.map(ExtendedMessage::ProposeDrop))
+        .flat_map(|message| frames(&VersionEnvelope::new(FrameworkVersion::V4, message)))
+        .collect()
+}
+
+fn failure_calls() -> Vec<Vec<u8>> {
+    let mut report = FailedCommand::new(DROPPED.slot, DROPPED.index, "client/ada".to_owned());
+    report.command = Some(r#"{"Incr":{"name":"é","by":2}}"#.to_owned());
+    report.cause = Some("attempt to divide by zero".to_owned());
+    vec![
+        Codec::Json.encode(&ExtendedCall::ReadFailure { place: DROPPED, offset: 9 }),
+        Codec::Json.encode(&ExtendedResponse::Failure(Some(FailurePage::new(report, 9)))),
+    ]
 }
 
 fn client_frames() -> Vec<Vec<u8>> {
@@ -247,7 +317,8 @@ fn extended_entries() -> Vec<Vec<u8>> {
     batch.identities = vec!["client/ada".to_owned()];
     batch.operations = vec![(0, MigratedOperation::Open), (0, run)];
     let entries = [ExtendedEntry::Upgrade(FrameworkVersion::V2), ExtendedEntry::Migrated(batch)];
-    entries.map(|entry| [&[0], &entry.encode()[..]].concat()).into()
+    let entries = entries.into_iter().chain(DROP_ENTRIES.map(ExtendedEntry::Drops));
+    entries.map(|entry| [&[0], &entry.encode()[..]].concat()).collect()
 }
 
 /// The backups of release 24bdc03, without their headers.
