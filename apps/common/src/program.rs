@@ -21,6 +21,7 @@ use crate::subcommands::backup::{ExportCommand, StateConversion};
 use crate::subcommands::call::{RunCommand, RunQuery};
 use crate::subcommands::commands::{ClusterCommand, ExtendedCommand};
 use crate::subcommands::dev::DevCommand;
+use crate::subcommands::drops::DropsCommand;
 use crate::subcommands::man_pages::ManPagesCommand;
 use crate::subcommands::node_setup::NodeSetup;
 use crate::subcommands::serve::ServeCommand;
@@ -47,6 +48,12 @@ const QUERY_EXAMPLES: &str = r#"Examples:
   {app} query '{"Get":{"name":"ada"}}' --cluster dev/cluster.toml
   {app} query '"Count"' --read stale
   {app} query -o json"#;
+
+const DROPS_EXAMPLES: &str = "\
+Examples:
+  {app} drops list --identity admin
+  {app} drops show 1742 --cluster my-cluster/cluster.toml --identity my-cluster/admin
+  {app} drops show 1742 --identity admin -o json";
 
 const EXPORT_EXAMPLES: &str = "\
 Examples:
@@ -85,6 +92,8 @@ pub struct Program<S> {
     nodes: NodeSetup<S>,
     serve: Option<Serve>,
     conversion: Option<StateConversion>,
+    /// Whether the command line is that of the process, so that a child would run the same command.
+    has_process_words: bool,
 }
 
 type Serve = fn(&ServeCommand) -> anyhow::Result<Exit>;
@@ -93,7 +102,8 @@ type Serve = fn(&ServeCommand) -> anyhow::Result<Exit>;
 enum BuiltIn {
     /// Run a cluster of three nodes on this machine, for development
     ///
-    /// All nodes run in this process, and serve HTTP on loopback. Their data stays in a folder.
+    /// All nodes run in one process, and serve HTTP on loopback. Their data stays in a folder.
+    /// If a command fails, they restart until the cluster has dropped it.
     #[command(after_help = DEV_EXAMPLES)]
     Dev(DevCommand),
     /// Run a command of the service, and print its reply as JSON
@@ -108,6 +118,9 @@ enum BuiltIn {
     Cluster(ClusterCommand),
     #[command(flatten)]
     Extended(ExtendedCommand),
+    /// Show the commands at which the replicas have failed; requires an administrator's certificate
+    #[command(after_help = DROPS_EXAMPLES)]
+    Drops(DropsCommand),
     /// Write the state as a plain database file, with every acknowledged command
     #[command(after_help = EXPORT_EXAMPLES)]
     Export(ExportCommand),
@@ -143,6 +156,7 @@ impl<S: StateMachine> Program<S> {
             nodes: NodeSetup::with_routes(Routes::NONE),
             serve: None,
             conversion: None,
+            has_process_words: false,
         }
     }
 
@@ -236,13 +250,14 @@ impl<S: StateMachine> Program<S> {
     }
 
     /// Like [`Program::run_with`], with these words as the command line. The first one is the name
-    /// of the program.
+    /// of the program. With other words than those of the process, `dev` restarts no node.
     pub fn run_words<C: Subcommand, E: Into<ExitCode>>(
-        self,
+        mut self,
         words: Vec<OsString>,
         run: impl FnOnce(C, &Output) -> anyhow::Result<E>,
     ) -> ExitCode {
         declare_service::<S>();
+        self.has_process_words = env::args_os().eq(words.iter().cloned());
         app::run_parsed(self.command::<C>(), words, select::<S, C>, |(output, selected)| {
             match selected {
                 Selected::Own(command) => {
@@ -276,12 +291,16 @@ impl<S: StateMachine> Program<S> {
     ) -> anyhow::Result<Exit> {
         let level = match command {
             BuiltIn::Cluster(command) => command.log_level(),
-            BuiltIn::Dev(_) => "info,paxos=warn,actix=warn,quinn=warn",
+            // `dev` reports each drop once. Its nodes would repeat all of them at each restart.
+            BuiltIn::Dev(_) => "info,paxos=warn,paxos_actors::drops=error,actix=warn,quinn=warn",
             _ => "error",
         };
         logging::start(output, level);
         let preset = self.preset.clone();
         match command {
+            BuiltIn::Dev(dev) if self.has_process_words && dev.wants_restarts() => {
+                dev.run_with_restarts(output)
+            }
             BuiltIn::Dev(dev) => dev.run(preset, &self.nodes, output),
             BuiltIn::Command(command) => command.run::<S>(output),
             BuiltIn::Query(query) => query.run::<S>(output),
@@ -293,6 +312,7 @@ impl<S: StateMachine> Program<S> {
             }
             BuiltIn::Cluster(command) => command.run_as(preset, &self.nodes, output, line),
             BuiltIn::Extended(command) => command.run::<S>(output),
+            BuiltIn::Drops(command) => command.run(output),
             BuiltIn::Export(command) => command.run::<S>(output),
             BuiltIn::ManPages(command) => command.run(line()),
         }

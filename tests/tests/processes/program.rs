@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use paxos_tests::processes::Process;
 use paxos_tests::processes::cluster::path_text;
-use paxos_tests::processes::output::run;
-use paxos_tests::processes::process::counter_command;
+use paxos_tests::processes::output::{CommandOutput, run, run_command};
+use paxos_tests::processes::process::{app_command, counter_command};
+use paxos_tests::processes::{Process, until};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
 const INCR: &str = r#"{"Incr":{"name":"hits","by":2}}"#;
 const GET: &str = r#"{"Get":{"name":"hits"}}"#;
@@ -62,4 +64,104 @@ fn dev_refuses_a_folder_that_it_has_not_created() {
     let before = fs::read(home.path().join("cluster.toml")).unwrap();
     run(["dev", "--dir", dir]).assert_error(64, &["has not created", "--dir"]);
     assert_eq!(fs::read(home.path().join("cluster.toml")).unwrap(), before);
+}
+
+/// The folder of a `dev` in which the name of a counter selects a failure.
+struct FailingDev {
+    home: TempDir,
+    store: &'static str,
+}
+
+impl FailingDev {
+    fn new(store: &'static str) -> Self {
+        FailingDev { home: tempfile::tempdir().unwrap(), store }
+    }
+
+    fn command(&self, line: &[&str]) -> Command {
+        let mut command = app_command("disk-counter", line);
+        command.current_dir(self.home.path()).env("PAXOS_CLUSTER", "dev/cluster.toml");
+        command.env("STORE", self.store).env("FAILS", "all").env_remove("RUST_BACKTRACE");
+        command
+    }
+
+    fn start(&self, variables: &[(&str, &str)]) -> Process {
+        let mut command = self.command(&["dev", "--port", "0"]);
+        command.envs(variables.iter().copied());
+        let mut process = Process::start(command);
+        process.wait_for_line("Ctrl-C");
+        process
+    }
+
+    fn begin_increment(&self, name: &str) -> Process {
+        let command = json!({"Incr": {"name": name, "by": 1}}).to_string();
+        Process::start(self.command(&["command", &command, "--timeout", "60"]))
+    }
+
+    fn increment(&self, name: &str) -> CommandOutput {
+        self.begin_increment(name).wait()
+    }
+
+    fn assert_drops(&self, failures: &[(&str, &str)]) {
+        let dev = self.start(&[]);
+        for (count, (name, cause)) in (1..).zip(failures) {
+            let refused = self.increment(name);
+            assert!(refused.stderr.contains("has dropped it"), "{name}: {}", dev.stderr());
+            assert_eq!(self.increment("hits").assert_ok(), format!(r#"{{"Ok":{count}}}"#));
+            until("dev reports the drop", || {
+                (dev.stderr().matches("dev: the cluster has dropped").count() == count)
+                    .then_some(())
+            });
+            assert!(dev.stderr().contains(cause), "{}", dev.stderr());
+        }
+        dev.signal(Signal::TERM);
+        assert_eq!(dev.wait().assert_ok().matches("Ctrl-C").count(), 1);
+    }
+}
+
+#[test]
+fn dev_restarts_its_nodes_until_they_drop_each_failing_command() {
+    FailingDev::new("memory").assert_drops(&[
+        ("panic", "a planted panic"),
+        ("abort", "SIGABRT"),
+        ("overflow", "overflowed its stack"),
+        ("allocation", "memory allocation"),
+    ]);
+}
+
+#[test]
+fn dev_restarts_its_nodes_after_an_error_of_the_database() {
+    FailingDev::new("redb").assert_drops(&[("database", "a planted error")]);
+}
+
+#[test]
+fn dev_gives_up_at_a_command_that_an_earlier_program_has_completed() {
+    let cluster = FailingDev::new("memory");
+    let dev = cluster.start(&[("FAILS", "")]);
+    cluster.increment("panic").assert_ok();
+    dev.signal(Signal::INT);
+    dev.wait().assert_ok();
+    run_command(cluster.command(&["dev"])).assert_error(70, &["planted panic", "after 8 restarts"]);
+}
+
+#[test]
+fn never_drop_keeps_a_failing_command_for_the_corrected_program() {
+    let cluster = FailingDev::new("memory");
+    let dev = cluster.start(&[("PAXOS_NEVER_DROP", "1")]);
+    let _caller = cluster.begin_increment("panic");
+    dev.wait().assert_error(70, &["a planted panic"]);
+    // With their consent, all three nodes would hold the slot after these runs.
+    for _ in 0..6 {
+        run_command(cluster.command(&["dev", "--never-drop"])).assert_error(70, &["planted panic"]);
+    }
+    let _dev = cluster.start(&[("FAILS", "")]);
+    assert_eq!(cluster.increment("panic").assert_ok(), r#"{"Ok":2}"#);
+}
+
+#[test]
+fn the_nodes_of_dev_stop_when_it_is_killed() {
+    let home = tempfile::tempdir().unwrap();
+    let (mut process, _) = dev(home.path());
+    process.signal(Signal::KILL);
+    // The nodes share its stdout.
+    assert_eq!(process.next_line(), None);
 }

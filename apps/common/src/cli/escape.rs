@@ -37,7 +37,7 @@ pub(super) fn escape_log(line: &str) -> String {
 }
 
 /// An error that may quote input: escaped, and without the middle of very long lines.
-pub(super) fn escape_error(text: &str) -> String {
+pub(crate) fn escape_error(text: &str) -> String {
     let shortened = |line: &str| {
         if line.len() > 2 * KEPT_BYTES {
             let start = &line[..line.floor_char_boundary(KEPT_BYTES)];

@@ -54,6 +54,10 @@ pub struct ServeCommand {
     #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_REJOIN")]
     rejoin: bool,
 
+    /// Agree to no drop: a command that fails on every replica then needs a corrected program
+    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_NEVER_DROP")]
+    never_drop: bool,
+
     /// Stop when stdin is closed, so that the node stops if its parent process dies.
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
@@ -94,6 +98,7 @@ impl ServeCommand {
         })?;
         let started = runtime.block_on(async {
             let node = self.node.with_data_dir(setup.node(config));
+            let node = if self.never_drop { node.never_drop() } else { node };
             match self.wait_for_addresses(node, &mut signals).await? {
                 Some(node) => self.spawn(node, &mut signals).await,
                 None => Ok(None),

@@ -1,20 +1,27 @@
-//! `dev`: runs a cluster of three nodes in this process.
+//! `dev`: runs a cluster of three nodes in one process.
+
+mod restarts;
 
 use std::fs;
+use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
+use clap::builder::BoolishValueParser;
+use paxos_actors::database::DatabaseError;
 use paxos_actors::{
     CLUSTER_FILE, ClusterFile, Failure, InitOptions, NodeConfig, NodeHandle, Preset, StartError,
     node_folder,
 };
-use paxos_core::StateMachine;
+use paxos_core::{NodeId, StateMachine};
 use paxos_net::protocol::PeerRefusal;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
+use crate::cli::app::block_on;
 use crate::cli::exit::{Exit, Fault};
 use crate::cli::output::Output;
 use crate::cli::signals::Signals;
@@ -29,6 +36,9 @@ const PORT: u16 = 8401;
 /// Marks a folder that `dev` has created. It also keeps the keys out of git.
 const MARK: (&str, &str) = (".gitignore", "# Created by `dev`. It contains keys.\n*\n");
 
+/// This file exists once a child has printed the cluster, so that a restart prints nothing.
+const ANNOUNCED: &str = ".announced";
+
 /// The arguments of `dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevCommand {
@@ -40,6 +50,15 @@ pub(crate) struct DevCommand {
     /// 8401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(..=i64::from(u16::MAX - NODES + 1)))]
     port: Option<u16>,
+
+    /// Exit when a command fails, instead of restarting the nodes until they drop it. The nodes
+    /// then run in this process, as a debugger needs
+    #[arg(long, value_parser = BoolishValueParser::new(), env = "PAXOS_NEVER_DROP")]
+    never_drop: bool,
+
+    /// The id of the process that restarts this one.
+    #[arg(long, hide = true)]
+    child_of: Option<u32>,
 }
 
 /// The running cluster, as printed.
@@ -57,7 +76,20 @@ struct DevNode {
 }
 
 impl DevCommand {
-    /// Runs the cluster until a signal stops it or a node fails.
+    /// Whether the arguments ask for [`run_with_restarts`](Self::run_with_restarts).
+    pub(crate) fn wants_restarts(&self) -> bool {
+        !self.never_drop && self.child_of.is_none()
+    }
+
+    /// Runs the cluster in a child, which gets the command line of this process.
+    pub(crate) fn run_with_restarts(&self, output: &Output) -> anyhow::Result<Exit> {
+        if !self.is_new()? {
+            fs::remove_file(self.dir.join(ANNOUNCED)).ok();
+        }
+        block_on(restarts::supervise(&self.dir, output))
+    }
+
+    /// Runs the cluster in this process, until a signal stops it or a node fails.
     pub(crate) fn run<S: StateMachine>(
         &self,
         preset: Preset,
@@ -75,8 +107,10 @@ impl DevCommand {
             let mut nodes = Vec::new();
             let signals = Signals::catch()?;
             for config in configs {
-                let node = setup.node(config).spawn().await;
-                nodes.push(node.map_err(|error| self.with_advice(error))?);
+                let id = config.node;
+                let node = setup.node(config);
+                let node = if self.never_drop { node.never_drop() } else { node };
+                nodes.push(node.spawn().await.map_err(|error| self.on_start_error(id, error))?);
             }
             anyhow::Ok((nodes, signals))
         })?;
@@ -135,8 +169,13 @@ impl DevCommand {
         Ok(nodes.map(|node| NodeConfig::load(&path, node, None)).collect::<Result<_, _>>()?)
     }
 
-    fn with_advice(&self, error: StartError) -> anyhow::Error {
+    fn on_start_error(&self, node: NodeId, error: StartError) -> anyhow::Error {
         let advice = match error {
+            StartError::Panicked(_) | StartError::Database(DatabaseError::Io { .. })
+                if self.child_of.is_some() =>
+            {
+                restarts::exit_for_restart(node, error.into())
+            }
             StartError::Lock(_) => "it seems to run already",
             StartError::Bind(_) | StartError::Http { .. } => {
                 "free its ports, or use --port with a --dir that does not exist yet"
@@ -147,6 +186,35 @@ impl DevCommand {
         anyhow::Error::new(error).context(format!("the cluster in {dir} does not start ({advice})"))
     }
 
+    /// Returns unless a parent restarts the nodes after this failure.
+    fn restart_after(&self, node: NodeId, failure: &Arc<Failure>) {
+        if self.child_of.is_some()
+            && matches!(
+                **failure,
+                Failure::Panicked(_) | Failure::Database(DatabaseError::Io { .. })
+            )
+        {
+            restarts::exit_for_restart(node, failure.clone().into());
+        }
+    }
+
+    fn announce(&self, nodes: &[NodeHandle], output: &Output) -> io::Result<()> {
+        let mark = self.dir.join(ANNOUNCED);
+        if self.child_of.is_none() || !mark.exists() {
+            let cluster = DevCluster::of(&self.dir, nodes);
+            output.result(cluster.text(), &cluster)?;
+            fs::write(mark, "").ok();
+        }
+        Ok(())
+    }
+
+    async fn orphaned(&self) {
+        match self.child_of {
+            Some(parent) => restarts::orphaned(parent).await,
+            None => pending().await,
+        }
+    }
+
     async fn serve(
         &self,
         nodes: &[NodeHandle],
@@ -154,19 +222,23 @@ impl DevCommand {
         mut signals: Signals,
         output: &Output,
     ) -> anyhow::Result<Exit> {
-        let cluster = DevCluster::of(&self.dir, nodes);
         let announced = async {
             if let Some(first) = nodes.first() {
                 // Without a leader in time, the first request reports the reason.
                 first.client().leader().await.ok();
             }
-            output.result(cluster.text(), &cluster)?;
+            self.announce(nodes, output)?;
             Err(tasks.failure(nodes).await)
         };
         let result = tokio::select! {
             biased;
-            error = first_failure(nodes) => return Err(error),
+            failed = first_failure(nodes) => {
+                let (node, failure) = failed?;
+                self.restart_after(node, &failure);
+                return Err(anyhow::Error::new(failure).context(format!("node {}", node.0)));
+            }
             _ = signals.next() => Ok(Exit::Done),
+            () = self.orphaned() => Ok(Exit::Done),
             result = announced => result,
         };
         // Every node stops, so none has a successor.
@@ -174,7 +246,10 @@ impl DevCommand {
             node.abort();
         }
         for node in nodes {
-            stop_in_time(node).await;
+            // A task can notice the failure of its node first.
+            if stop_in_time(node).await && result.is_err() {
+                self.restart_after(node.id(), &node.failed().await);
+            }
         }
         result
     }
@@ -201,7 +276,7 @@ impl DevCluster {
 }
 
 /// A removed node is no failure while others run.
-async fn first_failure(nodes: &[NodeHandle]) -> anyhow::Error {
+async fn first_failure(nodes: &[NodeHandle]) -> Result<(NodeId, Arc<Failure>), Fault> {
     let mut failures = JoinSet::new();
     for node in nodes {
         let node = node.clone();
@@ -212,8 +287,8 @@ async fn first_failure(nodes: &[NodeHandle]) -> anyhow::Error {
             *failure,
             Failure::Removed { .. } | Failure::Refused { refusal: PeerRefusal::Removed { .. }, .. }
         ) {
-            return anyhow::Error::new(failure).context(format!("node {}", node.0));
+            return Ok((node, failure));
         }
     }
-    Fault::new(Exit::Configuration, "no member of the cluster has its folder here").into()
+    Err(Fault::new(Exit::Configuration, "no member of the cluster has its folder here"))
 }
