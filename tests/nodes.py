@@ -134,6 +134,8 @@ class Cluster:
         self.nodes = range(1, nodes + 1)
         self.http = dict(zip(self.nodes, self.addresses)) if http else {}
         self.running = {}
+        # A command that runs a node in each of its starts.
+        self.wrappers = {}
         self.node_folders = {node: folder / f"node-{node}" for node in self.nodes}
         voters = self.addresses[:-1] if last_is else self.addresses
         line = [self.binary, "init", "--nodes", ",".join(voters), "--dir", str(folder)]
@@ -154,7 +156,8 @@ class Cluster:
     def serve(self, node, wrapper=()):
         """Starts a node without waiting for it. `wrapper` is a command that runs the node, such as
         strace."""
-        line = [*wrapper, self.binary, "serve", "--cluster", str(self.file), "--node", str(node)]
+        line = [*self.wrappers.get(node, ()), *wrapper]
+        line += [self.binary, "serve", "--cluster", str(self.file), "--node", str(node)]
         line += ["--identity", str(self.node_folders[node]), "--until-stdin-closes"]
         line += ["--http", self.http[node]] if self.http else []
         log = open(self.folder / f"node-{node}.log", "ab")
@@ -242,10 +245,11 @@ class Cluster:
 
     def await_caught_up(self, timeout=60):
         """Waits until all nodes have applied the same slots."""
-        def caught_up():
-            applied = [node.get("applied") for node in self.status()["nodes"]]
-            return applied[0] and all(one == applied[0] for one in applied)
-        until("all nodes have applied the same slots", caught_up, timeout)
+        until("all nodes have applied the same slots", self.is_caught_up, timeout)
+
+    def is_caught_up(self):
+        applied = [node.get("applied") for node in self.status()["nodes"]]
+        return applied[0] and all(one == applied[0] for one in applied)
 
     def verify_log(self, node):
         """Checks the log of a stopped node."""
@@ -274,12 +278,13 @@ class Torture:
     If an increment runs twice, the counter is too high. `counter torture` checks both at the end.
     """
 
-    def __init__(self, cluster, clients, ops=None):
-        """Each client makes `ops` operations, or continues until `check` is called."""
+    def __init__(self, cluster, clients, ops=None, timeout=1):
+        """Each client makes `ops` operations, or continues until `check` is called. It repeats an
+        operation for `timeout` seconds, and for at least a minute."""
         self.clients, self.ops = clients, ops
         self.history = cluster.folder / "history.jsonl"
         self.history.unlink(missing_ok=True)
-        line = cluster.command("torture", "--clients", str(clients), "--timeout", "1s")
+        line = cluster.command("torture", "--clients", str(clients), "--timeout", f"{timeout}s")
         line += ["--ops", str(ops)] if ops else ["--until-stdin-closes"]
         line += ["--history", str(self.history)]
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
