@@ -15,6 +15,7 @@ from contents import (
 )
 from deployment import ADMIN, PATIENT, Deployment, require, until
 from followers import FOLDER, Follower, add_base, copy_folder
+from progress_file import knows_progress
 from rolling import NODES, await_health, await_new_framework, await_versions
 from rolling_chat import await_newest_service
 
@@ -84,6 +85,12 @@ def add_entries(cluster: Deployment, new: Path) -> Iterator[str]:
         with cluster.using(new):
             write_private_rooms(cluster, "private")
         yield "private rooms and denied commands"
+    data = cluster.folder / "node-1" / "data"
+    cluster.stop(1)
+    (data / "progress").unlink()
+    cluster.start(1, program=new)
+    until("the log has the start of node 1", lambda: knows_progress(data))
+    yield "the start of a node that has lost the note of its progress"
     cluster.rejoin(2, new)
     yield "a rejoin"
     cluster.rejoin(3, new)

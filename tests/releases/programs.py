@@ -12,6 +12,8 @@ APPS = ("counter", "lock", "chat", "disk_kv", "sql")
 MISSING = {"24bdc03": ("disk_kv", "sql"), "056cc99": ("disk_kv", "sql"), "494ae4f": ("sql",)}
 # Stands for this tree in the place of a commit.
 TREE = "new"
+# A test program of this tree, with commands that fail.
+FAILING_COUNTER = "disk-counter"
 
 
 def apps(commit: str) -> list[str]:
@@ -19,7 +21,7 @@ def apps(commit: str) -> list[str]:
 
 
 def names(commit: str) -> list[str]:
-    return [*apps(commit), "leadership"]
+    return [*apps(commit), "leadership", *([FAILING_COUNTER] if commit == TREE else [])]
 
 
 def folder_of(commit: str, prebuilt: Path | None) -> Path:

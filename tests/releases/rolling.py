@@ -15,6 +15,7 @@ from relay import Relay
 
 NODES = (1, 2, 3)
 IDENTITY = "node-1/data/identity.json"
+PROGRESS = "node-1/data/progress"
 
 # The field `versions` of a node in the output of `status`.
 Versions = dict[str, int]
@@ -47,6 +48,7 @@ def roll(old: Path, new: Path, folder: Path, rtt_ms: int) -> None:
                 refusal = cluster.attempt(f"backup --follow refused {ADMIN}", new).stderr
                 require("needs release 0.3.0" in refusal, f"old nodes are followed: {refusal}")
             restart_without_switch(new, 1, 2)
+            require((cluster.folder / PROGRESS).exists(), "the old program would meet no new file")
             restart_without_switch(old, 1, 2)
             print("  node 1 holds the upgrade", flush=True)
             cluster.settings(1).write_text("hold_upgrade = true\n")
