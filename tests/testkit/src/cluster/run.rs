@@ -45,6 +45,8 @@ pub(super) fn run<S: StateMachine>(check: &ClusterCheck<S>, seed: u64) -> Result
     let mut spec = ClusterSpec::of::<S>(Membership::of_voters(voters).expect("there are voters"));
     spec.file.snapshots.every_bytes = SNAPSHOT_BYTES;
     spec.settings.commit_bytes = Some(SNAPSHOT_BYTES / 4);
+    // A drop must not hide a bug, even if injected crashes hide the failures before it.
+    spec.settings.never_drop = true;
     let mut finding = None;
     let ended = panics::catch(|| {
         let mut state = Reference {

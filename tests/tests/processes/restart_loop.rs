@@ -1,0 +1,83 @@
+//! Runs the loop with which the manual restarts an embedded node.
+
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use paxos_actors::client::{ClientConfig, ClientError};
+use paxos_actors::{
+    CLUSTER_FILE, ClientOf, Context, Failure, InitOptions, Node, NodeId, StartError, StateMachine,
+};
+use paxos_app::ports::free_addresses;
+use paxos_tests::processes::wait::TIMEOUT;
+use serde::{Deserialize, Serialize};
+
+async fn keep_running<S: StateMachine>(file: &Path, id: NodeId) -> Box<dyn Error> {
+    loop {
+        match Node::<S>::builder(file, id).spawn().await {
+            Ok(node) => {
+                let failure = node.failed().await;
+                node.stop().await; // Frees its ports and files.
+                match *failure {
+                    Failure::Panicked(_) | Failure::Database(_) => eprintln!("{failure}"),
+                    _ => return failure.into(),
+                }
+            }
+            Err(error @ (StartError::Panicked(_) | StartError::Database(_))) => {
+                eprintln!("{error}");
+            }
+            Err(error) => return error.into(),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Adds each number, and then panics if it is odd.
+#[derive(Default, Serialize, Deserialize)]
+struct EvenSum(u64);
+
+impl StateMachine for EvenSum {
+    type Command = u64;
+    type Reply = u64;
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, number: u64) -> u64 {
+        self.0 += number;
+        assert!(number.is_multiple_of(2), "{number} is odd");
+        self.0
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+fn loop_in(text: &str) -> &str {
+    text.split_once("async fn keep_running").unwrap().1.split_once("\n}\n").unwrap().0
+}
+
+#[tokio::test]
+async fn the_loop_of_the_manual_restarts_embedded_nodes_until_they_drop_a_command() {
+    let page = include_str!("../../../docs/build/embedding.md");
+    assert_eq!(loop_in(page), loop_in(include_str!("restart_loop.rs")));
+
+    let home = tempfile::tempdir().unwrap();
+    let options = InitOptions::new(home.path(), free_addresses(3).unwrap());
+    paxos_actors::init::<EvenSum>(&options).unwrap();
+    let file = home.path().join(CLUSTER_FILE);
+    let mut config = ClientConfig::load(&file, home.path().join("client")).unwrap();
+    config.timeout = TIMEOUT;
+    let client = ClientOf::<EvenSum>::new(config).unwrap();
+    let calls = async {
+        assert_eq!(client.execute(&2).await.unwrap(), 2);
+        let dropped = client.execute(&3).await;
+        assert!(matches!(dropped, Err(ClientError::Dropped)), "{dropped:?}");
+        assert_eq!(client.execute(&4).await.unwrap(), 6);
+    };
+    let node = |id| keep_running::<EvenSum>(&file, NodeId(id));
+    tokio::select! {
+        () = calls => {}
+        error = node(1) => panic!("{error}"),
+        error = node(2) => panic!("{error}"),
+        error = node(3) => panic!("{error}"),
+    }
+}
