@@ -188,7 +188,12 @@ impl ClusterHealth {
         let reports = self.reports.iter().filter_map(|(node, report)| {
             Some((&self.details.get(node)?.drops, report.as_ref().ok()?.clock_ms))
         });
-        let Some((drops, now_ms)) = reports.max_by_key(|(drops, _)| drops.count) else { return };
+        // Only the node that has received an HTTP request knows its caller. Its peers hide names.
+        let names = |drops: &DroppedCommands| {
+            drops.recent.iter().filter(|command| !command.identity.ends_with("/*")).count()
+        };
+        let best = reports.max_by_key(|(drops, _)| (drops.count, names(drops)));
+        let Some((drops, now_ms)) = best else { return };
         let is_new = |command: &&DroppedCommand| {
             command.at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < DROP_REPORTED_MS)
         };

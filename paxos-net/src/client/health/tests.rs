@@ -263,7 +263,7 @@ fn a_lost_quorum_is_reported_once() {
 }
 
 #[test]
-fn a_drop_is_one_warning_for_a_day_and_stays_listed() {
+fn a_drop_is_one_warning_for_a_day_and_stays_listed_with_the_name_of_its_caller() {
     let identity = "client/ada".to_owned();
     let command = DroppedCommand { slot: Slot(17), index: 0, identity, at_ms: Some(0) };
     let drops = DroppedCommands { count: 1, recent: vec![command] };
@@ -275,6 +275,7 @@ fn a_drop_is_one_warning_for_a_day_and_stays_listed() {
         let health = Cluster::of(&[Voter, Voter, Witness])
             .with(1, has_dropped)
             .with(2, has_dropped)
+            .with(2, |answer| answer.details.drops.recent[0].identity = "client/*".to_owned())
             .health();
         assert_eq!(health.findings.len(), findings);
         assert_eq!(health.drops, drops);
