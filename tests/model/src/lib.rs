@@ -5,12 +5,13 @@
 //! `tests/docs/model-check.md` describes what the search covers and omits. Reading order:
 //! [`configuration`], [`node`], [`system`], [`properties`], [`change`], [`verdict`], [`planted`].
 //! [`compaction`] adds snapshots, trims and removals. Leader leases have separate
-//! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`].
+//! searches, [`leases`] and [`lease_lengths`], and so have [`rejoins`] and [`drops`].
 
 pub mod bug;
 pub mod change;
 pub mod compaction;
 pub mod configuration;
+pub mod drops;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;
@@ -27,6 +28,7 @@ pub use bug::{Bug, NoBug};
 pub use change::Change;
 pub use compaction::Compaction;
 pub use configuration::{Configuration, Placement};
+pub use drops::{DropBug, DropSearch};
 pub use lease_lengths::{LeaseLengths, LengthBug};
 pub use leases::{LeaseBug, Leases};
 pub use node::{CommandState, Node};

@@ -10,16 +10,17 @@ use std::time::Instant;
 
 use paxos_core::RoleKind;
 use paxos_model::{
-    BugSearch, Configuration, LeaseLengths, LengthBug, NoBug, RejoinBug, RejoinSearch, Rule,
-    Verdict, Violation, check,
+    BugSearch, Configuration, DropBug, DropSearch, LeaseLengths, LengthBug, NoBug, RejoinBug,
+    RejoinSearch, Rule, Verdict, Violation, check,
 };
 // The allocator of the apps.
 use paxos_tests as _;
 
 const USAGE: &str = "usage: model [NAME... | --small | --large | --planted | --help]";
 
-/// The default configurations with more than a million states.
-const LONG_SEARCHES: [&str; 5] = ["nacks", "crashes", "inside", "pages", "rounds"];
+/// The default configurations with more than 500,000 states.
+const LONG_SEARCHES: [&str; 8] =
+    ["nacks", "crashes", "inside", "pages", "rounds", "drop-rounds", "drop-leave-3", "drop-join-2"];
 
 enum Width {
     Left(usize),
@@ -62,6 +63,8 @@ also       change: the membership changes through the log; shared: proposers and
 The configurations lease-* change the length of leases. There, rounds are the lease requests of each
 proposer, and crashes are those of all acceptors together.
 In rejoin*, an acceptor loses its disk.
+In drop-*, commands fail. There, rounds are the entries about drops, acceptors are the deciding
+replicas, and commands are those of each slot. Crashes include shutdowns and power losses.
 
 Messages can be lost, duplicated and reordered without limit, between nodes and inside a node.
 tests/docs/model-check.md describes what is checked and what is not.
@@ -71,7 +74,7 @@ Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 us
 Examples:
   model              check all configurations
   model nacks        check one configuration
-  model --small      omit the configurations with more than a million states
+  model --small      omit the configurations with more than 500,000 states
   model --large      check larger configurations, which takes a few minutes
   model --planted    check that each planted bug is found";
 
@@ -81,13 +84,16 @@ enum Search {
     Log(Configuration),
     Leases(LeaseLengths),
     Rejoin(RejoinSearch),
+    Drops(DropSearch),
 }
 
 impl Search {
     fn standard() -> Vec<Self> {
         let log = Configuration::standard().into_iter().map(Search::Log);
         let leases = LeaseLengths::standard().into_iter().map(Search::Leases);
-        log.chain(leases).chain(RejoinSearch::standard().into_iter().map(Search::Rejoin)).collect()
+        let rejoins = RejoinSearch::standard().into_iter().map(Search::Rejoin);
+        let drops = DropSearch::standard().into_iter().map(Search::Drops);
+        log.chain(leases).chain(rejoins).chain(drops).collect()
     }
 
     fn small() -> Vec<Self> {
@@ -107,6 +113,7 @@ impl Search {
             Search::Log(configuration) => configuration.name,
             Search::Leases(bounds) => bounds.name,
             Search::Rejoin(bounds) => bounds.name,
+            Search::Drops(bounds) => bounds.name,
         }
     }
 
@@ -117,6 +124,7 @@ impl Search {
             }
             Search::Leases(bounds) => bounds.search(None),
             Search::Rejoin(bounds) => bounds.search(None),
+            Search::Drops(bounds) => bounds.search(None),
         }
     }
 }
@@ -180,6 +188,7 @@ fn cells(search: &Search, verdict: &Verdict) -> Vec<String> {
         Search::Log(configuration) => log_cells(configuration),
         Search::Leases(bounds) => lease_cells(bounds),
         Search::Rejoin(bounds) => rejoin_cells(bounds),
+        Search::Drops(bounds) => drop_cells(bounds),
     };
     let results = [
         verdict.states.to_string(),
@@ -218,6 +227,21 @@ fn rejoin_cells(bounds: &RejoinSearch) -> [String; 10] {
         "-".to_owned(),
         "-".to_owned(),
         "lost disk".to_owned(),
+    ]
+}
+
+fn drop_cells(bounds: &DropSearch) -> [String; 10] {
+    [
+        bounds.name.to_owned(),
+        "-".to_owned(),
+        bounds.entries.to_string(),
+        bounds.deciders.to_string(),
+        "-".to_owned(),
+        bounds.batches.to_string(),
+        bounds.commands.to_string(),
+        bounds.faults.to_string(),
+        "-".to_owned(),
+        bounds.change.map_or("-".to_owned(), |change| format!("{change:?}").to_lowercase()),
     ]
 }
 
@@ -277,9 +301,11 @@ fn planted() -> bool {
         LengthBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
     let rejoins =
         RejoinBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
-    let count = bugs.len() + LengthBug::ALL.len() + RejoinBug::ALL.len();
+    let drops =
+        DropBug::ALL.into_iter().map(|bug| (format!("{bug:?}"), bug.bounds().search(Some(bug))));
+    let count = bugs.len() + LengthBug::ALL.len() + RejoinBug::ALL.len() + DropBug::ALL.len();
     let mut failed = 0;
-    for (name, verdict) in log.chain(leases).chain(rejoins) {
+    for (name, verdict) in log.chain(leases).chain(rejoins).chain(drops) {
         let found = if verdict.violation.is_some() { "found" } else { "MISSED" };
         let took = verdict.took.as_secs_f64();
         print(format_args!("{name}: {found} after {} states in {took:.1} s", verdict.states));

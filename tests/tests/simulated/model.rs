@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use paxos_model::leases::LeaseVerdict;
 use paxos_model::{
-    BugSearch, Compaction, Configuration, Goal, LeaseBug, LeaseLengths, Leases, LengthBug, NoBug,
-    RejoinSearch, Rule, check,
+    BugSearch, Compaction, Configuration, DropBug, DropSearch, Goal, LeaseBug, LeaseLengths,
+    Leases, LengthBug, NoBug, RejoinSearch, Rule, check,
 };
 
 const TINY: Configuration = Configuration::FLEXIBLE;
@@ -159,12 +159,29 @@ fn every_planted_bug_in_a_change_of_the_length_is_found() {
 }
 
 #[test]
+fn a_search_of_drops_passes_only_if_it_reaches_its_verdicts() {
+    let verdict = DropSearch::PAIR.search(None);
+    assert!(verdict.passed(), "{verdict:#?}");
+    let verdict = DropSearch { entries: 0, ..DropSearch::PAIR }.search(None);
+    assert_eq!(verdict.unreached.len(), 3, "{verdict:#?}");
+}
+
+#[test]
+fn every_planted_bug_in_a_drop_is_found() {
+    for bug in DropBug::ALL {
+        let violation = bug.bounds().search(Some(bug)).violation;
+        assert_eq!(violation.map(|violation| violation.rule), Some(bug.rule().name()), "{bug:?}");
+    }
+}
+
+#[test]
 fn all_configurations_have_different_names() {
     let all = Configuration::standard().into_iter().chain(Configuration::large());
     let mut names: Vec<_> = all.map(|one| one.name).collect();
     let leases = LeaseLengths::standard().into_iter().chain(LeaseLengths::large());
     names.extend(leases.map(|one| one.name));
     names.extend(RejoinSearch::standard().iter().chain(&RejoinSearch::large()).map(|one| one.name));
+    names.extend(DropSearch::standard().iter().map(|one| one.name));
     names.sort_unstable();
     let count = names.len();
     names.dedup();
