@@ -71,8 +71,9 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
         assert!(slots.iter().any(is_named), "{slots:?}: {output:?}");
     }
 
-    // The same program stops again, at the start or when the command is chosen again.
-    let mut again = [1, 2, 3].map(|node| cluster.serve(node, &[]));
+    // The same program stops again, at the start or when the command is chosen again. A second
+    // failure of all replicas would permit a drop.
+    let mut again = [1, 2, 3].map(|node| cluster.serve(node, &["--never-drop"]));
     let first = until("a node stops", || again.iter_mut().position(Process::has_exited));
     again.into_iter().nth(first).unwrap().wait().assert_error(70, &[DIVIDE_BY_ZERO]);
 
