@@ -7,7 +7,7 @@ use clap::{Parser, ValueEnum};
 use derive_more::AddAssign;
 use paxos_simulator::checkers::locks::LockCounts;
 use paxos_simulator::simulation::{
-    AdaptationCounts, Counts, Plan, Report, Service, run_traced, run_with,
+    AdaptationCounts, Counts, DropCounts, Plan, Report, Service, run_traced, run_with,
 };
 use paxos_tests::seeds::{FaultsByKind, Rate, SeedArguments, SeedRuns, run_range};
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,10 @@ struct Arguments {
     /// Wipe disks at random, and let their nodes rejoin
     #[arg(long, conflicts_with_all = ["service", "mixed_frameworks"])]
     rejoins: bool,
+
+    /// Let programs fail at some commands, which the cluster drops if every replica fails
+    #[arg(long, conflicts_with = "service")]
+    failing_commands: bool,
 
     #[command(flatten)]
     seeds: SeedArguments,
@@ -48,7 +52,8 @@ enum Kind {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, service, mixed_frameworks, rejoins } = Arguments::parse();
+    let Arguments { seeds, service, mixed_frameworks, rejoins, failing_commands } =
+        Arguments::parse();
     let kind = if mixed_frameworks {
         Kind::MixedFrameworks
     } else if rejoins {
@@ -56,15 +61,38 @@ fn main() -> ExitCode {
     } else {
         service
     };
+    let runs = Simulations::new(kind, failing_commands);
     match seeds.seed {
-        Some(seed) => run_one(seed, kind),
-        None => run_range(&kind, seeds),
+        Some(seed) => run_one(seed, &runs),
+        None => run_range(&runs, seeds),
     }
 }
 
-impl Kind {
-    fn change(self, plan: Plan) -> Plan {
-        let plan = match self {
+/// The runs that the arguments ask for.
+struct Simulations {
+    kind: Kind,
+    has_failing_commands: bool,
+    arguments: Vec<&'static str>,
+}
+
+impl Simulations {
+    fn new(kind: Kind, has_failing_commands: bool) -> Self {
+        let mut arguments = match kind {
+            Kind::Sum => vec![],
+            Kind::Counter => vec!["--service", "counter"],
+            Kind::Chat => vec!["--service", "chat"],
+            Kind::Lock => vec!["--service", "lock"],
+            Kind::MixedFrameworks => vec!["--mixed-frameworks"],
+            Kind::Rejoins => vec!["--rejoins"],
+        };
+        if has_failing_commands {
+            arguments.push("--failing-commands");
+        }
+        Simulations { kind, has_failing_commands, arguments }
+    }
+
+    fn change(&self, plan: Plan) -> Plan {
+        let plan = match self.kind {
             Kind::Sum => plan,
             Kind::Counter => plan.with_service(Service::Counter),
             Kind::Chat => plan.with_service(Service::Chat),
@@ -72,23 +100,20 @@ impl Kind {
             Kind::MixedFrameworks => plan.with_mixed_frameworks(),
             Kind::Rejoins => plan.with_rejoins(),
         };
-        plan.with_adaptation().with_retained_log().with_late_faults()
+        if self.has_failing_commands {
+            plan.with_failing_commands().with_adaptation().with_retained_log()
+        } else {
+            plan.with_adaptation().with_retained_log().with_late_faults()
+        }
     }
 }
 
-impl SeedRuns for Kind {
+impl SeedRuns for Simulations {
     const PROGRAM: &str = "simulate";
     type Results = Sums;
 
     fn arguments(&self) -> &[&str] {
-        match self {
-            Kind::Sum => &[],
-            Kind::Counter => &["--service", "counter"],
-            Kind::Chat => &["--service", "chat"],
-            Kind::Lock => &["--service", "lock"],
-            Kind::MixedFrameworks => &["--mixed-frameworks"],
-            Kind::Rejoins => &["--rejoins"],
-        }
+        &self.arguments
     }
 
     fn run(&self, seed: u64) -> Result<Sums, String> {
@@ -99,7 +124,7 @@ impl SeedRuns for Kind {
         let Sums { heard, moved, lagged, switches, rollbacks, .. } = sums;
         let LockCounts { grants, from_queue, joined, expired, renewed, left, late, fenced } =
             sums.locks;
-        let own = match self {
+        let mut own = match self.kind {
             Kind::Sum | Kind::Counter => String::new(),
             Kind::Chat => format!(
                 "{heard} messages received by watchers, which changed nodes {moved} times and \
@@ -116,14 +141,17 @@ impl SeedRuns for Kind {
                 format!("{switches} clusters switched, {rollbacks} nodes went back; ")
             }
         };
+        if self.has_failing_commands {
+            own += &describe_drops(sums.counts.drops);
+        }
         own + &sums.summary(rate)
     }
 }
 
 /// Runs a seed and prints every event.
-fn run_one(seed: u64, kind: Kind) -> ExitCode {
+fn run_one(seed: u64, runs: &Simulations) -> ExitCode {
     let mut out = std::io::stdout().lock();
-    let change = |plan| kind.change(plan);
+    let change = |plan| runs.change(plan);
     let (hash, ran) = run_traced(seed, change, &mut |line| {
         // Ignore errors: the reader may close the pipe.
         writeln!(out, "{line}").ok();
@@ -210,6 +238,7 @@ impl Sums {
             rejoins,
             rejoined_witnesses,
             adaptation,
+            drops: _,
         } = self.counts;
         format!(
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
@@ -225,6 +254,23 @@ impl Sums {
             describe_adaptation(adaptation)
         )
     }
+}
+
+fn describe_drops(counts: DropCounts) -> String {
+    let DropCounts {
+        failures,
+        late_failures,
+        drops,
+        retries,
+        seals,
+        corrections,
+        runs_with_witnesses,
+    } = counts;
+    format!(
+        "{failures} failures in commands, {late_failures} of them in completed slots, {drops} \
+         drops, {retries} retries, {seals} seals, {corrections} corrected programs, \
+         {runs_with_witnesses} runs with witnesses and a drop; "
+    )
 }
 
 fn describe_adaptation(counts: AdaptationCounts) -> String {

@@ -120,6 +120,7 @@ fn each_checker_detects_a_canary() {
         ("backups-shift-regular-snapshots", "snapshots"),
         ("last-good-copy-is-replaced", "ancestry"),
         ("resigns-without-electors", "outages"),
+        ("slot-is-noted-late", "drops"),
     ];
     for (id, checker) in quick {
         assert_detected_by(id, checker);

@@ -118,6 +118,7 @@ pub(super) enum DiskBug {
     NoSnapshotSync,
     NoWriteBack,
     FullIsFatal,
+    SameCacheId,
 }
 
 impl PlantedBug for DiskBug {
@@ -212,6 +213,14 @@ impl Disk for FaultyDisk {
 
     fn fill_secret(&self, secret: &mut [u8]) -> Result<(), DiskError> {
         self.disk.fill_secret(secret)
+    }
+
+    fn for_replica(&self) -> Option<Box<dyn Disk + Send>> {
+        Some(Box::new(FaultyDisk { disk: self.disk.clone(), bug: self.bug, written: true }))
+    }
+
+    fn cache_id(&self) -> Option<u64> {
+        if self.bug == DiskBug::SameCacheId { Some(0) } else { self.disk.cache_id() }
     }
 
     fn sync_dir(&mut self) -> Result<(), DiskError> {

@@ -7,6 +7,7 @@
 mod acceptors;
 mod disks;
 mod divergence;
+mod drops;
 mod frameworks;
 mod late_faults;
 mod leaderships;
@@ -97,6 +98,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         time::CANARIES,
         late_faults::CANARIES,
         upkeep::CANARIES,
+        drops::CANARIES,
     ]
     .into_iter()
     .flatten()

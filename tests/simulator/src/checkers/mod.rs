@@ -8,6 +8,7 @@ pub mod compare_and_set;
 pub mod counter_history;
 pub mod counters;
 pub mod dates;
+pub mod drops;
 pub mod followers;
 pub mod history_file;
 pub mod holders;
@@ -36,13 +37,14 @@ pub mod window;
 pub use paxos_probes::durability;
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 28] = [
+pub const CHECKERS: [&str; 29] = [
     "agreement",
     "alarms",
     "ancestry",
     "answers",
     "counters",
     "date",
+    "drops",
     "durability",
     "followers",
     "history",

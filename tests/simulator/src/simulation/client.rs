@@ -48,6 +48,8 @@ pub struct Client {
     pub operations_left: u64,
     /// The current operation.
     pub pending: Option<PendingOperation>,
+    /// The amounts that follow the current one in its batch, each with an idempotency key.
+    pub further_commands: Vec<u64>,
     /// The node to which it sends requests.
     pub node: NodeId,
     /// Attempts of the current operation.
@@ -101,6 +103,7 @@ impl Client {
             leases,
             operations_left: operations,
             pending: None,
+            further_commands: Vec::new(),
             node: NodeId(1),
             attempts_of_operation: 0,
             attempts: 0,
@@ -162,8 +165,9 @@ impl Client {
             ClientOperation::Lock(request) => Some(request.encode()),
             ClientOperation::Read(_) => return None,
         };
-        let command = command.map(|command| postcard::to_stdvec(&command).expect("it is a number"));
-        let operation: Operation = match command.map(Bytes::from) {
+        let encode =
+            |command: u64| Bytes::from(postcard::to_stdvec(&command).expect("it is a number"));
+        let operation: Operation = match command.map(encode) {
             None => Operation::Open,
             Some(command) if self.has_key => {
                 // Excluded: a client that uses one key for two commands, which is rejected with or
@@ -175,12 +179,18 @@ impl Client {
                 Operation::Run { session: self.session?, sequence: self.sequence, command }
             }
         };
+        // Excluded: batches with several commands, unless one can fail. The gateway builds those,
+        // and is not simulated.
+        let mut entries = vec![Entry { identity: 0, operation }];
+        for command in self.further_commands.iter().copied().map(encode) {
+            let name = format!("{}.{}", self.commands, entries.len());
+            let key = IdempotencyKey::new(&name, &command);
+            entries.push(Entry { identity: 0, operation: Operation::RunOnce { key, command } });
+        }
         let commands = Commands {
             origin: Origin { node, incarnation, number: self.ticket() },
             identities: vec![self.identity()],
-            // Excluded: batches with several commands. The gateway builds those, and is not
-            // simulated.
-            entries: vec![Entry { identity: 0, operation }],
+            entries,
         };
         Some(commands.encode())
     }
@@ -224,6 +234,23 @@ impl Client {
         };
         self.operations_left -= 1;
         self.history.push(Call { invoked: invoked.0, answered: Some(now.0), action });
+    }
+
+    /// The amounts in the current batch, if it adds to the sum.
+    pub fn additions(&self) -> Option<Vec<u64>> {
+        let ClientOperation::Add(first) = self.pending?.operation else { return None };
+        Some([&[first], self.further_commands.as_slice()].concat())
+    }
+
+    /// Completes that batch. `sums` has each amount that was not dropped, with its reply.
+    pub fn finish_additions(&mut self, now: Time, sums: &[(u64, u64)]) {
+        let Some(PendingOperation { invoked, .. }) = self.pending.take() else { return };
+        self.further_commands.clear();
+        self.operations_left -= 1;
+        for &(by, sum) in sums {
+            let action = Action::Increment { by, became: Some(sum) };
+            self.history.push(Call { invoked: invoked.0, answered: Some(now.0), action });
+        }
     }
 
     fn begin_command(&mut self) {

@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
+use super::gates::GateTimer;
 use super::local_order::HeldMessage;
 use super::plan::FaultKind;
 use super::upkeep::UpkeepEvent;
@@ -18,6 +19,10 @@ pub(super) enum Event {
     DeliverHeld(Box<HeldMessage>),
     /// Something happens to the upkeep of an incarnation.
     Upkeep(NodeId, u64, Box<UpkeepEvent>),
+    /// A timer of the gate of an incarnation expires.
+    Gate(NodeId, u64, GateTimer),
+    /// An operator deploys the next program.
+    Deploy,
     /// An operator changes the length of leases.
     ChangeLease,
     /// The length of leases that an incarnation has requested reaches its disk.

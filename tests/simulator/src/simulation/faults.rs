@@ -133,7 +133,12 @@ impl World<'_> {
         let in_write = self.random.below(2) == 0;
         let in_snapshot = self.random.below(2) == 0;
         match stop_kind {
-            StopKind::Shutdown => running.mark_synced(),
+            StopKind::Shutdown => {
+                running.mark_synced();
+                if let Some(gated) = &mut running.gated {
+                    host.may_lack_note |= gated.stored.close().is_err();
+                }
+            }
             StopKind::Kill => {
                 // The process ends during the last write or while it takes a snapshot.
                 host.disk().faults.stop_after = Some(self.random.below(12));
@@ -141,6 +146,7 @@ impl World<'_> {
                 running.take_snapshot(genesis, self.bug).ok();
             }
             StopKind::PowerFailure => {
+                host.may_lack_note = true;
                 // The power fails during the last write or while the node takes a snapshot.
                 if in_write {
                     host.disk().faults.fail_next_sync = true;
@@ -409,6 +415,10 @@ impl World<'_> {
         }
         let start_messages = std::mem::take(&mut running.start_messages);
         self.running.insert(node, running);
+        self.start_gate(node)?;
+        if !self.running.contains_key(&node) {
+            return Ok(());
+        }
         for message in start_messages {
             let message = Message::Local(message);
             self.post(Duration::ZERO, Envelope { from: node, to: node, message });

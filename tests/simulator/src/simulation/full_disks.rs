@@ -17,6 +17,7 @@ impl World<'_> {
     pub(super) fn fill_disk(&mut self, node: NodeId, duration: Duration) -> bool {
         let filled = self.set_disk_fault(node, |faults| faults.no_space = true);
         if filled {
+            self.hosts.entry(node).and_modify(|host| host.may_lack_note = true);
             self.schedule(duration, Event::DiskSpaceFreed(node));
         }
         filled

@@ -9,17 +9,18 @@ use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
 };
-use paxos_core::internal::RoleAssembly;
+use paxos_core::internal::{RoleAssembly, drop_history, plan_drops};
 use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
-    Acceptor, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election, Envelope,
-    EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck,
+    Acceptor, Applied, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election,
+    Envelope, EventBuffer, EventBufferOptions, ExtendedEffect, ExtendedInput, Fork, ForkCheck,
     FrameworkVersion, HostedRoles, Input, Learner, Life, LocalMessage, MemberRole,
     MembershipStatus, NodeId, Persist, Proposer, Record, Recovered, Replica, Role, RoleKind,
     ServiceTypes, Slot, SnapshotSchedule, SnapshotSync, Status, Time, Undecodable, Upkeep, Value,
 };
 
 use super::clock::Clock;
+use super::gates::GatedTasks;
 use super::old_disks::point_of;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
@@ -28,6 +29,7 @@ use super::services::Services;
 use super::snapshots::{DueSnapshot, EncodedState};
 use super::state_machine::{AppliedSlot, StateMachineTask};
 use super::upkeep::UpkeepDriver;
+use crate::checkers::ancestry::Point;
 use crate::checkers::dates::{DateLag, Dates};
 use crate::checkers::leader_reports::LeaderReports;
 
@@ -74,6 +76,8 @@ pub struct Host {
     pub damaged: bool,
     /// Whether the node has stopped permanently, unless it rejoins.
     pub lost: bool,
+    /// Whether a power loss, a disk fault or an old release may have cost its gate the note.
+    pub may_lack_note: bool,
     /// The end of its current pause.
     pub paused_until: Time,
 }
@@ -102,6 +106,7 @@ impl Host {
             format: FrameworkVersion::V1,
             damaged: false,
             lost: false,
+            may_lack_note: false,
             paused_until: Time(0),
         }
     }
@@ -148,7 +153,13 @@ impl Host {
         let now = self.clock.time_at(now);
         let stored = (log, snapshots, &recovered);
         let mut running = Running::new(self, stored, plan, seed, now, bug)?;
-        running.apply_log(bug).map_err(|error| error.to_string())?;
+        // With failing commands, the replay passes the gate and can end the process.
+        if plan.failing_commands.is_none() {
+            running.apply_log(bug).map_err(|error| error.to_string())?;
+        }
+        if running.learner.is_some() {
+            running.forks.on_restored(running.replica.lineage(), running.replica.date());
+        }
         Ok((running, recovered))
     }
 }
@@ -195,6 +206,8 @@ pub struct Running {
     pub(super) slow_calls: u64,
     /// The waiting tasks.
     pub(super) queued_tasks: Vec<StateMachineTask>,
+    /// `None` for a witness, and in runs without failing commands.
+    pub(super) gated: Option<GatedTasks>,
     /// The results of the slots that were applied at the start.
     pub(super) applied_at_start: Vec<(Value, AppliedSlot)>,
     /// Its duties beside the protocol.
@@ -330,6 +343,7 @@ impl Running {
             busy: false,
             slow_calls: 0,
             queued_tasks: Vec::new(),
+            gated: None,
             applied_at_start: Vec::new(),
             upkeep,
             upkeep_driver: UpkeepDriver::default(),
@@ -349,18 +363,21 @@ impl Running {
         })
     }
 
-    /// Applies the chosen slots that the snapshot of a starting node lacks.
-    fn apply_log(&mut self, bug: &mut dyn PlantedBug) -> Result<(), Undecodable> {
-        let Some(learner) = &self.learner else { return Ok(()) };
-        let chosen = learner.chosen(self.replica.next());
-        let chosen = chosen
+    /// The chosen slots that the snapshot of a starting node lacks.
+    pub(super) fn unapplied(&self) -> Vec<(Slot, Value)> {
+        let Some(learner) = &self.learner else { return Vec::new() };
+        learner
+            .chosen(self.replica.next())
             .take_while(|(slot, _)| self.forks.replays(*slot))
-            .map(|(slot, value)| (slot, value.clone()));
-        for (slot, value) in chosen.collect::<Vec<_>>() {
+            .map(|(slot, value)| (slot, value.clone()))
+            .collect()
+    }
+
+    fn apply_log(&mut self, bug: &mut dyn PlantedBug) -> Result<(), Undecodable> {
+        for (slot, value) in self.unapplied() {
             let applied = self.apply(slot, &value, bug)?;
             self.applied_at_start.push((value, applied));
         }
-        self.forks.on_restored(self.replica.lineage(), self.replica.date());
         Ok(())
     }
 
@@ -373,19 +390,31 @@ impl Running {
         let before = point_of(&self.replica);
         bug.live_replica(self.me, &mut self.replica);
         let result = bug.apply(self.me, &mut self.replica, slot, value)?;
+        Ok(self.record_applied(before, slot, value, result, bug))
+    }
+
+    /// Passes a completed slot to the other parts of the node.
+    pub(super) fn record_applied(
+        &mut self,
+        before: Point,
+        slot: Slot,
+        value: &Value,
+        result: Applied,
+        bug: &mut dyn PlantedBug,
+    ) -> AppliedSlot {
         self.forks.on_applied(self.replica.lineage(), self.replica.date());
         self.unreported.add(slot, value, self.replica.log_digest());
         self.recent_events.add(slot, &result.events);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         bug.align(&mut self.snapshot_schedule, self.replica.log_bytes());
-        Ok(AppliedSlot {
+        AppliedSlot {
             slot,
             result,
             states: (before, point_of(&self.replica)),
             time: self.replica.time(),
             date: self.replica.date(),
             replayed: self.replica.replayed().to_vec(),
-        })
+        }
     }
 
     /// Takes the due snapshot and stores it. If there is no space, the snapshot stays due.
@@ -431,6 +460,7 @@ impl Running {
         let previous = self.snapshots.newest().map_err(|error| error.to_string())?;
         let mut replica = Replica::from_snapshot(previous.as_deref(), genesis)
             .map_err(|error| error.to_string())?;
+        plan_drops(&mut replica, drop_history(&self.replica).places().iter().copied());
         let next = replica.next();
         for (slot, value) in values.iter().filter(|(slot, _)| *slot >= next) {
             bug.apply(self.me, &mut replica, *slot, value).map_err(|error| error.to_string())?;

@@ -14,6 +14,7 @@ use paxos_core::{
 pub use paxos_machines::{FAULT_KINDS, FaultKind};
 
 use super::adaptation::Adaptation;
+use super::failing_commands::FailingCommands;
 use super::late_faults::LateFaults;
 use super::services::{Service, Services};
 
@@ -86,6 +87,8 @@ pub struct Plan {
     pub retains_for_state: Option<u64>,
     /// Whether a node with a lost or damaged disk rejoins.
     pub rejoins: bool,
+    /// If set, programs fail at some commands, and each replica has a gate.
+    pub failing_commands: Option<FailingCommands>,
     /// The options of every node.
     pub settings: Settings,
 }
@@ -270,6 +273,7 @@ impl Plan {
             late_faults: LateFaults::default(),
             has_planned_steps: false,
             rejoins: false,
+            failing_commands: None,
             roles_change: faults.contains_key(&FaultKind::MembershipChange),
             faults,
             fault_period,

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
-use paxos_actors::log::{Disk, MemoryDisk};
+use paxos_actors::internal::StoredGate;
+use paxos_actors::log::{Disk, DiskError, MemoryDisk};
+use paxos_core::internal::GateDecision;
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
     Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput,
@@ -87,6 +89,21 @@ pub trait PlantedBug {
         value: &Value,
     ) -> Result<Applied, Undecodable> {
         replica.apply(slot, value)
+    }
+
+    /// Asks the gate of a node whether its replica may run the next slot.
+    fn admit(
+        &mut self,
+        _: NodeId,
+        stored: &mut StoredGate,
+        replica: &Replica<Services>,
+    ) -> Result<GateDecision, DiskError> {
+        stored.admit(replica.next(), replica.framework_version(), replica.configurations())
+    }
+
+    /// Notes that a replica has completed a slot.
+    fn complete(&mut self, stored: &mut StoredGate, slot: Slot) -> Result<(), DiskError> {
+        stored.update(|gate| gate.on_completed(slot))
     }
 
     /// Tells the snapshot schedule the size of the log after a slot.

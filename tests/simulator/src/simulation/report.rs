@@ -9,6 +9,8 @@ use paxos_core::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
 use super::adaptation::AdaptationCounts;
+use super::failing_commands::DropCounts;
+use super::gates::GatedTasks;
 use super::node::{Host, Running};
 use super::plan::{FaultCounts, SnapshotSettings};
 use super::planted_bug::Comparison;
@@ -98,6 +100,8 @@ pub struct Counts {
     pub rejoined_witnesses: u64,
     /// Measurements, changes of the lease and priorities.
     pub adaptation: AdaptationCounts,
+    /// Failing commands and their verdicts.
+    pub drops: DropCounts,
 }
 
 impl World<'_> {
@@ -146,6 +150,8 @@ impl World<'_> {
             && self.followers_are_done()
             && next_slots.all(|next| Some(next) == first)
             && self.running.values().all(|running| !running.busy)
+            && self.running.values().flat_map(|running| &running.gated).all(GatedTasks::is_idle)
+            && !self.defects.awaits_correction()
             && (!self.plan.service_timers || self.running.values().all(is_idle))
     }
 

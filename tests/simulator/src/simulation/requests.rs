@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use paxos_core::internal::drop_status;
 use paxos_core::{Envelope, Message, NodeId, Proposal, ReadLevel, Slot, StateMachine};
 
 use super::client::{Client, ClientOperation, KEY_ONE_IN};
@@ -28,6 +29,7 @@ impl World<'_> {
         }
         let finishing = self.healed.is_some();
         if self.clients[id].start_operation(self.now, &mut self.random, finishing) {
+            self.draw_failing_batch(id);
             self.send_request(id);
         }
         self.report_held_locks(id)
@@ -91,6 +93,11 @@ impl World<'_> {
         }
         self.clients[id].finish_operation(self.now, value);
         self.report_held_locks(id)?;
+        self.schedule_next_operation(id);
+        Ok(())
+    }
+
+    pub(super) fn schedule_next_operation(&mut self, id: usize) {
         // After all faults have ended, clients pause only briefly, so that the run ends in time.
         let short_pause = self.plan.think_time.min(FINAL_PAUSE_MAX);
         let pause = match self.healed {
@@ -99,7 +106,6 @@ impl World<'_> {
         };
         let pause = self.random_duration(pause);
         self.schedule(pause, Event::StartOperation(id));
-        Ok(())
     }
 
     pub(super) fn answer_reads(&mut self, node: NodeId) -> Result<(), String> {
@@ -130,8 +136,9 @@ impl World<'_> {
         self.clients[id].attempts += 1;
         let node = self.clients[id].node;
         let attempt = self.clients[id].attempts;
-        let Some(running) = self.running.get_mut(&node) else {
-            // The node is down, and the client notices this quickly.
+        let serves = |running: &&mut Running| drop_status(running.upkeep.status()).wait.is_none();
+        let Some(running) = self.running.get_mut(&node).filter(serves) else {
+            // The node is down or waits for a verdict, and the client notices this quickly.
             return self.schedule(Duration::from_millis(50), Event::AttemptTimeout(id, attempt));
         };
         let incarnation = running.incarnation();

@@ -211,6 +211,7 @@ impl World<'_> {
         running.replica = replica;
         self.restored += 1;
         running.snapshot_schedule.restored();
+        self.pass_state_to_gate(node)?;
         self.report_applied_soon(node);
         self.compare_live_state(node)?;
         self.report_deadline(node);

@@ -10,6 +10,7 @@ use super::events::Event;
 use super::planted_bug::Comparison;
 use super::world::World;
 use crate::checkers::ancestry::Point;
+use crate::checkers::drops::is_dropped;
 
 /// The states of the replicas are compared once per this number of slots.
 const COMPARE_STATES_EVERY: u64 = 16;
@@ -80,6 +81,11 @@ impl World<'_> {
         node: NodeId,
         task: StateMachineTask,
     ) -> Result<(), String> {
+        // A process can fail at a command before or after its log has the slot as chosen.
+        if self.plan.failing_commands.is_some() && self.defects.random.below(3) == 0 {
+            let delay = self.defects.random.duration_below(self.plan.sync * 2);
+            self.block_state_machine_for(node, delay);
+        }
         match self.running.get_mut(&node) {
             Some(running) if running.busy => {
                 running.queued_tasks.push(task);
@@ -160,6 +166,10 @@ impl World<'_> {
     }
 
     fn run_task(&mut self, node: NodeId, task: StateMachineTask) -> Result<(), String> {
+        if self.plan.failing_commands.is_some() {
+            self.hold_task(node, task)?;
+            return self.run_held_tasks(node);
+        }
         match task {
             StateMachineTask::Apply(slot, value) => self.apply(node, slot, &value),
             StateMachineTask::Restore(next) => self.restore(node, next),
@@ -172,6 +182,18 @@ impl World<'_> {
             return self.store_forks(node);
         }
         let applied = running.apply(slot, value, self.bug).map_err(|error| error.to_string())?;
+        self.reveal(node, value, applied)
+    }
+
+    /// Shows a completed slot to the checkers, the roles and the clients.
+    pub(super) fn reveal(
+        &mut self,
+        node: NodeId,
+        value: &Value,
+        applied: AppliedSlot,
+    ) -> Result<(), String> {
+        let running = &self.running[&node];
+        let slot = applied.slot;
         let framework = running.replica.framework_version();
         let lifetime = running.replica.key_limits().lifetime;
         self.report_applied_soon(node);
@@ -189,20 +211,23 @@ impl World<'_> {
         self.report_deadline(node);
         self.answer_reads(node)?;
         let Applied { origin, outcomes, .. } = applied.result;
-        let (Some(origin), [outcome]) = (origin, outcomes.as_slice()) else { return Ok(()) };
+        let (Some(origin), [outcome, ..]) = (origin, outcomes.as_slice()) else { return Ok(()) };
         let (id, _) = Client::parse_ticket(origin.number);
         let client = self.clients.get(id);
         if origin.node != node || client.is_none_or(|client| client.ticket() != origin.number) {
             return Ok(());
         }
+        if may_have_expired && outcomes.contains(&Outcome::Rejected(Rejection::Overtaken)) {
+            self.on_refusal(node, origin.number);
+            return Ok(());
+        }
+        if outcomes.len() > 1 || is_dropped(outcome) {
+            return self.answer_batch(id, &outcomes);
+        }
         let value = match outcome {
             Outcome::Opened(session) => session.0,
             Outcome::Replied(reply) => postcard::from_bytes(reply)
                 .map_err(|error| format!("answers: invalid reply: {error}"))?,
-            Outcome::Rejected(Rejection::Overtaken) if may_have_expired => {
-                self.on_refusal(node, origin.number);
-                return Ok(());
-            }
             other => return Err(format!("answers: client {id} was answered {other:?}")),
         };
         self.answer(id, value)

@@ -225,6 +225,9 @@ impl World<'_> {
     ) -> Result<(), String> {
         match &message {
             ExtendedMessage::Date(date) => self.record_date(to, from, *date),
+            ExtendedMessage::Drops(message) => {
+                return self.deliver_to_gate(from, to, message.clone());
+            }
             ExtendedMessage::Digests(_) => {
                 if self.bug.comparison() == Comparison::ByCheckers || !self.has_all_votes() {
                     return Ok(());

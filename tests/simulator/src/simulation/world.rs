@@ -12,6 +12,7 @@ use super::client::Client;
 use super::clock::Clock;
 use super::cluster::Conditions;
 use super::events::{Event, Events};
+use super::failing_commands::Defects;
 use super::faults::StopKind;
 use super::followers::Follower;
 use super::frameworks::Frameworks;
@@ -146,6 +147,7 @@ pub(super) struct World<'a> {
     pub(super) quiet_hours: QuietHours,
     pub(super) old_disks: OldDisks,
     pub(super) rejoins: Rejoins,
+    pub(super) defects: Defects,
     pub(super) counts: Counts,
     pub(super) faults: FaultCounts,
     pub(super) leaders: BTreeSet<paxos_core::Ballot>,
@@ -223,6 +225,7 @@ impl<'a> World<'a> {
             quiet_hours: QuietHours::default(),
             old_disks: OldDisks::default(),
             rejoins: Rejoins::default(),
+            defects: Defects::new(&plan),
             counts: Counts::default(),
             faults: FaultCounts::default(),
             leaders: BTreeSet::new(),
@@ -249,6 +252,9 @@ impl<'a> World<'a> {
         let faults: Vec<_> = self.plan.faults.keys().copied().collect();
         faults.into_iter().for_each(|fault| self.schedule_fault(fault));
         self.run_until_done()?;
+        if self.plan.failing_commands.is_some() {
+            self.fail_last_command()?;
+        }
         if self.late_faults().strands_batches {
             self.strand_batches()?;
             self.healed = Some(self.now);
@@ -263,7 +269,7 @@ impl<'a> World<'a> {
     }
 
     /// Runs until the faults have ended, all clients have their replies and all nodes agree.
-    fn run_until_done(&mut self) -> Result<(), String> {
+    pub(super) fn run_until_done(&mut self) -> Result<(), String> {
         let limit = PROGRESS_WITHIN + self.plan.time_on_far_links();
         while self.process_next(Time(u64::MAX))? {
             if self.now > self.memory_checked.after(MEMORY_CHECK_INTERVAL) {
@@ -348,7 +354,7 @@ impl<'a> World<'a> {
             Event::Deliver(envelope, _) => envelope.to,
             Event::DeliverHeld(held) => held.node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
-            Event::Upkeep(node, ..) | Event::LeaseStored(node, _) => *node,
+            Event::Upkeep(node, ..) | Event::Gate(node, ..) | Event::LeaseStored(node, _) => *node,
             _ => return Some(event),
         };
         match self.hosts.get(&node) {
@@ -367,7 +373,14 @@ impl<'a> World<'a> {
             Event::Upkeep(node, incarnation, event) if self.runs(node, incarnation) => {
                 self.on_upkeep_event(node, *event)
             }
-            Event::Upkeep(..) => Ok(()),
+            Event::Gate(node, incarnation, timer) if self.runs(node, incarnation) => {
+                self.on_gate_timer(node, timer)
+            }
+            Event::Upkeep(..) | Event::Gate(..) => Ok(()),
+            Event::Deploy => {
+                self.deploy();
+                Ok(())
+            }
             Event::ChangeLease => self.change_lease(),
             Event::WriteLease(node, incarnation) => {
                 self.write_lease(node, incarnation);

@@ -1,0 +1,63 @@
+//! Simulated clusters with commands that fail on all replicas, on some, or only in later programs.
+
+use std::time::Duration;
+
+use paxos_simulator::simulation::{Counts, FailingCommands, FaultKind, FaultRate, Plan, run_with};
+
+/// Runs seeds until their counts suffice. Each run must pass all checks.
+#[track_caller]
+fn run_until(change: fn(Plan) -> Plan, suffice: fn(Counts) -> bool) {
+    let mut counts = Counts::default();
+    for seed in 0..100 {
+        let report = run_with(seed, change);
+        counts += report.unwrap_or_else(|broken| panic!("seed {seed}: {broken}")).counts;
+        if suffice(counts) {
+            return;
+        }
+    }
+    panic!("some cases are too rare: {counts:?}");
+}
+
+#[test]
+fn clusters_continue_after_drops_retries_and_corrections() {
+    run_until(Plan::with_failing_commands, |Counts { drops, .. }| {
+        let rare = [drops.retries, drops.corrections, drops.late_failures];
+        drops.drops >= 20 && drops.runs_with_witnesses >= 3 && rare.iter().all(|count| *count >= 5)
+    });
+}
+
+#[test]
+fn clusters_with_mixed_releases_drop_commands_after_their_switch() {
+    let mixed = |plan: Plan| plan.with_mixed_frameworks().with_failing_commands();
+    run_until(mixed, |counts| counts.drops.drops >= 5);
+}
+
+#[test]
+fn nodes_rejoin_between_drops() {
+    let rejoins = |plan: Plan| plan.with_rejoins().with_failing_commands();
+    run_until(rejoins, |counts| counts.drops.drops >= 5 && counts.rejoins >= 3);
+}
+
+#[test]
+fn a_new_replica_seals_slots_if_no_decider_answers() {
+    let unanswered = |plan: Plan| {
+        let mut plan = plan.of_voters(3).with_failing_commands();
+        plan.faults = [(FaultKind::MembershipChange, FaultRate::of_millis(500, 0))].into();
+        plan.settings.snapshots.every_bytes = 4096;
+        plan.failing_commands = Some(FailingCommands {
+            one_in: 8,
+            power_losses: 0,
+            has_full_mailboxes: true,
+            retry_after: Duration::from_millis(30),
+            without_consent: None,
+        });
+        Plan { roles_change: true, ..plan }
+    };
+    run_until(unanswered, |counts| counts.drops.seals >= 3);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_failures() {
+    let run = || run_with(1, Plan::with_failing_commands).unwrap();
+    assert_eq!(run(), run());
+}
