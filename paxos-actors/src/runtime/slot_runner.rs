@@ -18,6 +18,8 @@ pub(crate) struct SlotRunner {
     reports: FailureReports,
     /// Whether the slot that was admitted last is watched.
     is_watched: bool,
+    /// An earlier run has logged the drops below this slot.
+    replays_below: Slot,
 }
 
 impl SlotRunner {
@@ -26,7 +28,9 @@ impl SlotRunner {
         options: GateOptions,
     ) -> Result<Self, OpenError> {
         let reports = FailureReports::new(disk.as_ref().and_then(|disk| disk.for_replica()));
-        Ok(SlotRunner { stored: StoredGate::open(disk, options)?, reports, is_watched: false })
+        let stored = StoredGate::open(disk, options)?;
+        let replays_below = stored.gate().note().completed_below;
+        Ok(SlotRunner { stored, reports, is_watched: false, replays_below })
     }
 
     pub(crate) fn gate(&self) -> &DropGate {
@@ -64,11 +68,13 @@ impl SlotRunner {
             return Ok(false);
         }
         for place in self.gate().ledger().drops_in(slot, slot.next()) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                slot = slot.0, index = place.index,
-                "the cluster has dropped a command at which every replica had failed"
-            );
+            if slot >= self.replays_below {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    slot = slot.0, index = place.index,
+                    "the cluster has dropped a command at which every replica had failed"
+                );
+            }
             replica.plan_drops(&[place]);
         }
         self.is_watched = decision == GateDecision::RunWatched;

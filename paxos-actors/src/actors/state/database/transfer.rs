@@ -157,7 +157,10 @@ impl SnapshotKind for DatabaseTransfer {
         router.gauges.end_import();
         if let Err(error) = imported {
             if !router.stop.has_begun() {
-                tracing::error!(target: LOG_TARGET, %end, %error, "an import failed, retrying later");
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %end, %error, "an import failed, retrying later"
+                );
             }
             folder.discard(end);
             snapshots.discard()?;
