@@ -43,7 +43,13 @@ impl StoredGate {
             disk.sync_dir().map_err(LogError::from)?;
         }
         stored.disk = Some(disk);
-        stored.store_ledger().and_then(|()| stored.sync_note()).map_err(LogError::from)?;
+        match stored.store_ledger() {
+            // No peer knows the new hold, and a corrected program must be able to start.
+            Err(error) if error.is_no_space() && options.consents => {
+                return Self::open(stored.disk, GateOptions { consents: false, ..options });
+            }
+            outcome => outcome.and_then(|()| stored.sync_note()).map_err(LogError::from)?,
+        }
         Ok(stored)
     }
 

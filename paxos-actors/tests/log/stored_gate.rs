@@ -33,7 +33,7 @@ fn open(machine: &Machine, run: u64) -> Result<StoredGate, OpenError> {
 
 fn admit(stored: &mut StoredGate, slot: Slot) -> Result<GateDecision, DiskError> {
     let configurations = Configurations::genesis(identity().genesis);
-    stored.update(|gate| gate.admit(slot, FrameworkVersion::V4, &configurations))
+    stored.admit(slot, FrameworkVersion::V4, &configurations)
 }
 
 fn complete(stored: &mut StoredGate, slot: Slot) -> Result<(), DiskError> {
@@ -161,13 +161,30 @@ fn a_replica_with_a_full_disk_continues_without_a_note_until_it_has_space() {
 }
 
 #[test]
-fn a_hold_waits_for_space() {
+fn without_space_for_a_hold_the_replica_runs_the_slot() {
     let machine = Machine::blank();
     fail_twice(&machine, &mut DropStage::Begun).unwrap();
     machine.at().faults.no_space = true;
-    assert!(matches!(open(&machine, 3), Err(OpenError::Log(_))));
+    let mut stored = open(&machine, 3).unwrap();
+    assert_eq!(admit(&mut stored, BAD.slot).unwrap(), GateDecision::Run);
+    complete(&mut stored, BAD.slot).unwrap();
     machine.at().faults.no_space = false;
-    check_promises(&machine, DropStage::Held);
+    assert!(!could_hold(&machine, BAD.slot));
+}
+
+#[test]
+fn a_replica_follows_a_verdict_only_when_it_has_space_to_store_it() {
+    let machine = Machine::blank();
+    fail_twice(&machine, &mut DropStage::Begun).unwrap();
+    let mut stored = open(&machine, 3).unwrap();
+    let verdict = DropEntry::Verdict { slot: BAD.slot, round: 0, drops: Some(BAD.index) };
+    let value = batch(0, ExtendedEntry::Drops(verdict).encode());
+    stored.update(|gate| gate.on_chosen(BAD.slot.next(), &value)).unwrap();
+    machine.at().faults.no_space = true;
+    assert_eq!(admit(&mut stored, BAD.slot).unwrap(), GateDecision::Wait);
+    machine.at().faults.no_space = false;
+    assert_eq!(admit(&mut stored, BAD.slot).unwrap(), GateDecision::RunWatched);
+    check_promises(&machine, DropStage::FollowedVerdict);
 }
 
 #[test]
