@@ -104,8 +104,10 @@ async fn stop(mut child: Child) -> anyhow::Result<Exit> {
     if let Some(id) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
         kill_process(id, Signal::TERM).ok();
     }
-    child.wait().await?;
-    Ok(Exit::Done)
+    let status = child.wait().await?;
+    // A child that is still starting has no handlers, so the signal itself ends it.
+    let signals = [Signal::TERM, Signal::INT, Signal::HUP].map(|signal| Some(signal.as_raw()));
+    Ok(if signals.contains(&status.signal()) { Exit::Done } else { exit_of(status).0 })
 }
 
 /// The exit code for this end of the child, and whether a command can have caused it.
