@@ -9,6 +9,9 @@ use super::ApplyActor;
 /// For this long the next slots gather in the mailbox. A first reader can wait as long.
 const GATHER_TIME: Duration = Duration::from_millis(4);
 
+/// Timers run only when the mailbox is empty, so a pause is left out after this many.
+const PAUSES_MAX: u32 = 8;
+
 /// After a query or a request for events, each slot is applied at once for this long.
 const READERS_STAY: Duration = Duration::from_secs(60);
 
@@ -26,12 +29,18 @@ impl ApplyActor {
     }
 
     /// A timer of the actor would not help: each message would still wake the thread.
-    pub(super) fn gather_slots(&self) {
+    pub(super) fn gather_slots(&mut self) {
         let router = &self.router;
         let gathers = router.backpressure.apply_queue().bytes() == 0
             && router.upkeep.status().leader.is_some_and(|leader| leader.node != router.me)
             && self.gathers_from.is_some_and(|from| from <= router.clock.now());
-        if gathers {
+        if !gathers {
+            return;
+        }
+        if self.pauses == PAUSES_MAX {
+            self.pauses = 0;
+        } else {
+            self.pauses += 1;
             thread::sleep(GATHER_TIME);
         }
     }

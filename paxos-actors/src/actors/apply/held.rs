@@ -7,8 +7,8 @@ use paxos_core::Effect;
 use crate::runtime::backpressure::QueueBytes;
 use crate::runtime::messages::effect_size;
 
-/// During a hold, this many bytes may wait besides the limit of the queue. The verdict follows
-/// them, and the learner of a full queue would not receive it.
+/// This many bytes may wait for a verdict or a seal besides the limit of the queue. That entry
+/// follows them, and the learner of a full queue would not receive it.
 const HOLD_ALLOWANCE: usize = 256 << 20;
 
 #[derive(Default)]
@@ -40,8 +40,9 @@ impl HeldEffects {
         Some(effect)
     }
 
-    pub(super) fn count_in(&mut self, queue: &QueueBytes, is_hold: bool) {
-        let counted = if is_hold { self.bytes.saturating_sub(HOLD_ALLOWANCE) } else { self.bytes };
+    pub(super) fn count_in(&mut self, queue: &QueueBytes, awaits_entry: bool) {
+        let counted =
+            if awaits_entry { self.bytes.saturating_sub(HOLD_ALLOWANCE) } else { self.bytes };
         if counted != self.counted {
             queue.add(counted);
             queue.remove(std::mem::replace(&mut self.counted, counted));

@@ -63,6 +63,8 @@ pub(crate) struct ApplyActor {
     will_poll: bool,
     /// From when on a follower lets slots gather; `None`: never.
     gathers_from: Option<Time>,
+    /// The pauses for that since the last one that was left out.
+    pauses: u32,
     waiting: BTreeMap<Slot, Vec<QueryGroup>>,
     /// Whether a timer will answer the queries that the store has postponed.
     will_answer: bool,
@@ -110,6 +112,7 @@ impl ApplyActor {
             drops: Arc::default(),
             will_poll: false,
             gathers_from: None,
+            pauses: 0,
             waiting: BTreeMap::new(),
             will_answer: false,
             watches,
@@ -375,7 +378,8 @@ impl ApplyActor {
             self.held.push(effect);
             self.perform_held(&mut batches)?;
         }
-        self.held.count_in(self.router.backpressure.apply_queue(), self.runner.gate().holds());
+        let awaits_entry = self.runner.gate().holds() || self.drops.wait.is_some();
+        self.held.count_in(self.router.backpressure.apply_queue(), awaits_entry);
         if self.replica.key_limits() != key_limits {
             self.report_keys();
         }
