@@ -7,6 +7,7 @@ use std::fs;
 
 use paxos_actors::{Client, ClientError, OnDisk, StateMachine, Watched};
 use paxos_core::encoding::marks;
+use paxos_core::internal::CommandPlace;
 use paxos_core::{
     Encoding, IdempotencyKey, LeaseChange, Membership, NodeId, Operation, Outcome, Position,
     ReadLevel, Slot, TopicFilter,
@@ -101,7 +102,7 @@ fn calls(membership: Box<Membership>) -> [(Call, OpenTo); 12] {
     ]
 }
 
-fn extended_calls() -> [(ExtendedCall, OpenTo); 9] {
+fn extended_calls() -> [(ExtendedCall, OpenTo); 10] {
     let log = serde_json::from_str(r#"{"next": 1, "epochs": []}"#).unwrap();
     [
         (ExtendedCall::CompareHistory(log), Admins),
@@ -112,6 +113,7 @@ fn extended_calls() -> [(ExtendedCall, OpenTo); 9] {
         (ExtendedCall::ChangeLease(LeaseChange::Follow), Admins),
         (ExtendedCall::ChangeKeyLimits(Default::default()), Admins),
         (ExtendedCall::ReadLog(Default::default()), Admins),
+        (ExtendedCall::ReadFailure { place: CommandPlace::first_in(Slot(1)), offset: 0 }, Admins),
         (ExtendedCall::ReportBackup(Default::default()), Admins),
     ]
 }
