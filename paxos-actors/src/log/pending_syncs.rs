@@ -1,10 +1,8 @@
 //! The syncs and commits of a node that have begun and not ended, on any thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-use parking_lot::Mutex;
 
 /// The pending syncs. Clones share them, and each thread adds and removes only its own.
 #[derive(Clone, Debug, Default)]
@@ -29,17 +27,21 @@ pub(crate) struct SyncAges(BTreeMap<u64, Duration>);
 
 impl PendingSyncs {
     pub(crate) fn begin(&self) -> PendingSync {
-        let mut numbers = self.0.lock();
+        let mut numbers = self.lock();
         numbers.last += 1;
         let number = numbers.last;
         numbers.pending.insert(number);
         PendingSync { all: self.clone(), number }
     }
+
+    fn lock(&self) -> MutexGuard<'_, SyncNumbers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Drop for PendingSync {
     fn drop(&mut self) {
-        self.all.0.lock().pending.remove(&self.number);
+        self.all.lock().pending.remove(&self.number);
     }
 }
 
@@ -47,7 +49,7 @@ impl SyncAges {
     /// Adds a step of time, and returns the age of the oldest sync. A clock would also count a
     /// pause of the whole process.
     pub(crate) fn advance(&mut self, syncs: &PendingSyncs, step: Duration) -> Duration {
-        let pending = syncs.0.lock().pending.clone();
+        let pending = syncs.lock().pending.clone();
         self.0.retain(|number, _| pending.contains(number));
         for number in pending {
             *self.0.entry(number).or_default() += step;
