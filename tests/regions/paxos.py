@@ -20,6 +20,7 @@ class HostedCluster(Cluster):
     """A cluster at the addresses of hosts, instead of free ones on loopback."""
 
     def __init__(self, binary: Path, folder: Path, nodes: range) -> None:
+        self.wrappers: dict[int, list[str]] = {}
         self.binary, self.folder, self.nodes = str(binary), folder, nodes
         self.file = folder / "cluster.toml"
         self.addresses = [f"{address(node)}:{PORT}" for node in nodes]
