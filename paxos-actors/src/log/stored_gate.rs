@@ -181,7 +181,7 @@ impl StoredGate {
         self.remove_note_if_full(outcome)
     }
 
-    /// A node with a full disk goes on. Its next start finds no note, and so trusts none.
+    /// A node with a full disk continues. Its next start finds no note, and so trusts none.
     fn remove_note_if_full(&mut self, outcome: Result<(), DiskError>) -> Result<(), DiskError> {
         match (outcome, &mut self.disk) {
             (Err(error), Some(disk)) if error.is_no_space() => {
