@@ -71,6 +71,22 @@ fn a_successor_whose_disk_has_stalled_leaves_the_campaign_to_its_peers() {
 }
 
 #[test]
+fn a_stalled_leader_pauses_its_proposals_only_for_a_successor_that_it_hears() {
+    for can_lead in [false, true] {
+        let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
+        let ballot = Ballot { node: ME, ..LEADER };
+        receive(&mut role, 1, ME.0, Message::Local(LocalMessage::Elected { ballot }));
+        // Node 3 is silent.
+        let heartbeat = Heartbeat { can_lead, ..heartbeat(1) };
+        receive(&mut role, 2, 2, Message::Election(ElectionMessage::Heartbeat(heartbeat)));
+        let effects = receive(&mut role, 3, ME.0, Message::Local(disk(DiskCondition::Stalled)));
+        let pauses = messages(effects)
+            .any(|message| matches!(message, Message::Local(LocalMessage::PauseProposals { .. })));
+        assert_eq!(pauses, can_lead);
+    }
+}
+
+#[test]
 fn a_removed_node_gets_heartbeats_until_its_removal_has_settled() {
     let history = vec![(Slot(1), voters(3)), (Slot(9), voters(3).without(NodeId(3)).unwrap())];
     let mut table = PeerTable::new(ME, Configurations::try_from(history).unwrap(), SECOND);

@@ -494,7 +494,8 @@ impl Election {
             LocalMessage::DiskCondition { condition } => {
                 self.disk = condition;
                 // The driver repeats the message, so a transfer that fails is followed by another.
-                if condition != DiskCondition::Healthy {
+                // One without a reachable successor would only pause the entries that end a hold.
+                if self.defers_to_working_disk() {
                     self.begin_transfer(now, None, out);
                 }
             }
