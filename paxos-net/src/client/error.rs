@@ -19,7 +19,8 @@ pub enum ClientError {
     /// [call limit](crate::Client::with_call_limit) does not wait for it.
     #[error(
         "the cluster was busy until the deadline, or the call limit is reached: send fewer \
-         requests at once, or allow more time"
+         requests at once, or allow more time. If this lasts, `status` shows what the nodes \
+         wait for"
     )]
     Busy,
     /// The command, or the answer to a query, is too long.
