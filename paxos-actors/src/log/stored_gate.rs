@@ -92,6 +92,11 @@ impl StoredGate {
         &self.gate
     }
 
+    /// Whether the disk has had no space for the changed ledger.
+    pub fn lacks_space(&self) -> bool {
+        self.is_ledger_due
+    }
+
     /// [`DropGate::admit`]. The replica also waits while the disk has no space for the ledger.
     ///
     /// # Errors

@@ -99,7 +99,9 @@ fn stall(router: &Router) -> Option<(Symptom, String)> {
 }
 
 fn space(router: &Router) -> Option<(Symptom, String)> {
-    let (symptom, text) = if router.backpressure.log_space() > DiskSpace::Enough {
+    let (symptom, text) = if drop_status(&router.upkeep.status()).lacks_space {
+        (Symptom::DiskFull, "its disk has no space for the file `drops`, so it runs no commands")
+    } else if router.backpressure.log_space() > DiskSpace::Enough {
         (Symptom::DiskFull, "its disk is full, so its log cannot grow")
     } else if router.backpressure.database_space() == DiskSpace::Full {
         (Symptom::DiskFull, "its disk is full, so its database cannot commit")

@@ -74,13 +74,13 @@ impl UpkeepHandle {
 
     /// Whether the replica may not run its next slot, because a command may be dropped.
     pub(crate) fn awaits_slot(&self) -> bool {
-        drop_status(&self.status()).wait.is_some()
+        drop_status(&self.status()).awaits_slot()
     }
 
     /// Whether the replica awaits a slot, or is in a call that does not return.
     pub(crate) fn is_replica_stuck(&self) -> bool {
         let status = self.status();
-        status.is_blocked || drop_status(&status).wait.is_some()
+        status.is_blocked || drop_status(&status).awaits_slot()
     }
 
     /// The link with the longest timeout.

@@ -22,12 +22,21 @@ pub enum DropOutput {
 /// The drops of a replica, and its present wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropStatus {
-    /// While it is set, the node completes no commands, and another one should lead.
+    /// The replica waits for its peers.
     pub wait: Option<SlotWait>,
+    /// The replica waits until its disk has space for the ledger.
+    pub lacks_space: bool,
     /// The number of dropped commands in the applied slots.
     pub count: u64,
     /// The newest of them, oldest first.
     pub recent: Vec<DropRecord>,
+}
+
+impl DropStatus {
+    /// Whether the replica may not run its next slot. Another node should lead then.
+    pub fn awaits_slot(&self) -> bool {
+        self.wait.is_some() || self.lacks_space
+    }
 }
 
 /// A replica holds a slot, or has waited for seconds that another replica completes it.

@@ -184,7 +184,7 @@ impl Upkeep {
         if reports {
             self.report(readings, out);
         }
-        self.condition.awaits_slot = self.status.drops.wait.is_some();
+        self.condition.awaits_slot = self.status.drops.awaits_slot();
         self.condition.update(readings, reports, out);
         if std::mem::replace(&mut self.status.is_blocked, self.condition.is_blocked())
             != self.status.is_blocked
@@ -383,7 +383,7 @@ impl Upkeep {
         let is_due = self.first_batch_at.take_if(|at| *at <= readings.now).is_some();
         if is_due && self.leads_under().is_some() && self.status.first_batch.is_none() {
             self.first_batch_at = Some(readings.now.after(FIRST_BATCH_TIMEOUT));
-            if !readings.is_log_full && self.status.drops.wait.is_none() {
+            if !readings.is_log_full && !self.status.drops.awaits_slot() {
                 out.push(UpkeepEffect::Local(Duty::FirstBatch.propose(Bytes::new())));
             }
         }

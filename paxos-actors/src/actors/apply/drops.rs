@@ -34,6 +34,10 @@ impl ApplyActor {
                 self.publish_drops(DropStatus { wait, ..DropStatus::clone(&self.drops) });
             }
         }
+        let lacks_space = self.held.first().is_some() && self.runner.stored().lacks_space();
+        if lacks_space != self.drops.lacks_space {
+            self.publish_drops(DropStatus { lacks_space, ..DropStatus::clone(&self.drops) });
+        }
         Ok(())
     }
 
@@ -47,7 +51,8 @@ impl ApplyActor {
         if let Some(state) = &self.router.actors.state {
             state.snapshot_drops.do_send(AppliedDrops(history.places().to_vec()));
         }
-        self.publish_drops(DropStatus { wait: None, count, recent: history.recent().to_vec() });
+        let recent = history.recent().to_vec();
+        self.publish_drops(DropStatus { count, recent, ..DropStatus::default() });
     }
 
     fn publish_drops(&mut self, status: DropStatus) {
