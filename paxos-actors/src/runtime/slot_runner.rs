@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use paxos_core::internal::{CommandPlace, DropGate, GateDecision, GateOptions};
+use paxos_core::internal::{CommandPlace, DropGate, GateDecision, GateOptions, SlotAttempt};
 use paxos_core::{Applied, Slot, Value};
 use paxos_net::FailedCommand;
 
@@ -18,6 +18,8 @@ pub(crate) struct SlotRunner {
     reports: FailureReports,
     /// Whether the slot that was admitted last is watched.
     is_watched: bool,
+    /// This run has logged a hold, and is not past its slot yet.
+    has_logged_hold: bool,
     /// An earlier run has logged the drops below this slot.
     replays_below: Slot,
 }
@@ -30,7 +32,7 @@ impl SlotRunner {
         let reports = FailureReports::new(disk.as_ref().and_then(|disk| disk.for_replica()));
         let stored = StoredGate::open(disk, options)?;
         let replays_below = stored.gate().note().completed_below;
-        Ok(SlotRunner { stored, reports, is_watched: false, replays_below })
+        Ok(SlotRunner { stored, reports, is_watched: false, has_logged_hold: false, replays_below })
     }
 
     pub(crate) fn gate(&self) -> &DropGate {
@@ -48,7 +50,9 @@ impl SlotRunner {
     /// The replica continues with this stored or fetched state.
     pub(crate) fn on_state(&mut self, replica: &dyn AnyReplica) -> Result<(), ApplyError> {
         let drops = replica.drop_history().places().iter().copied();
-        Ok(self.stored.update(|gate| gate.on_state(replica.next(), drops))?)
+        self.stored.update(|gate| gate.on_state(replica.next(), drops))?;
+        self.report_end_of_hold();
+        Ok(())
     }
 
     /// Whether the replica may run its next slot, which has this value.
@@ -68,13 +72,6 @@ impl SlotRunner {
             return Ok(false);
         }
         for place in self.gate().ledger().drops_in(slot, slot.next()) {
-            if slot >= self.replays_below {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    slot = slot.0, index = place.index,
-                    "the cluster has dropped a command at which every replica had failed"
-                );
-            }
             replica.plan_drops(&[place]);
         }
         self.is_watched = decision == GateDecision::RunWatched;
@@ -113,20 +110,46 @@ impl SlotRunner {
 
     /// Invariant: this precedes every reply, answer, event, commit and snapshot with the slot.
     pub(crate) fn complete(&mut self, slot: Slot) -> Result<(), ApplyError> {
-        Ok(self.stored.update(|gate| gate.on_completed(slot))?)
+        self.stored.update(|gate| gate.on_completed(slot))?;
+        if slot >= self.replays_below {
+            self.report_drops(slot);
+        }
+        self.report_end_of_hold();
+        Ok(())
+    }
+
+    /// Only for a completed slot: one with a second bad command begins several times.
+    fn report_drops(&self, slot: Slot) {
+        for place in self.gate().ledger().drops_in(slot, slot.next()) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                slot = slot.0, index = place.index,
+                "the cluster has dropped a command at which every replica had failed"
+            );
+        }
+    }
+
+    fn report_end_of_hold(&mut self) {
+        if std::mem::take(&mut self.has_logged_hold) {
+            tracing::info!(target: LOG_TARGET, "this node is past the failed slot, and resumes");
+        }
     }
 
     /// After an abort or a kill, the failed run has left no report.
     fn report_hold(&mut self, replica: &dyn AnyReplica, value: &Value) {
-        let Some(index) = self.gate().ledger().attempt.and_then(|attempt| attempt.blamed) else {
+        let Some(SlotAttempt { round, blamed: Some(index), .. }) = self.gate().ledger().attempt
+        else {
             return;
         };
         let slot = replica.next();
         tracing::warn!(
             target: LOG_TARGET,
             slot = slot.0, index,
-            "this node has failed in a command, and waits until the other replicas have tried it"
+            "this node has failed in a command, and waits until the other replicas have tried it. \
+             Without a verdict, it asks for a retry in {} s",
+            self.gate().hold_time(round).as_secs()
         );
+        self.has_logged_hold = true;
         if self.reports.read(CommandPlace { slot, index }).is_none()
             && let Some(command) = replica.command_in(value, index)
         {

@@ -282,6 +282,16 @@ impl DropGate {
         (self.holds() || is_long).then(|| waiting.describe())
     }
 
+    /// Every hold ends with a retry after this time: the failure may have been local, or of an
+    /// earlier program.
+    pub fn hold_time(&self, round: u32) -> Duration {
+        if self.has_old_hold {
+            self.options.retry_after
+        } else {
+            doubled(self.options.retry_after * FIRST_HOLD_FACTOR, round)
+        }
+    }
+
     /// The log on disk may lack a verdict that the ledger has, so the round never decreases.
     fn follow_verdicts(&mut self, slot: Slot) -> SlotAttempt {
         let round = self.verdicts.round(slot);
@@ -320,15 +330,6 @@ impl DropGate {
         self.note.doubtful_below.is_none()
             && self.options.consents
             && framework >= FrameworkVersion::V4
-    }
-
-    /// Every hold ends with a retry: the failure may have been local, or of an earlier program.
-    fn hold_time(&self, round: u32) -> Duration {
-        if self.has_old_hold {
-            self.options.retry_after
-        } else {
-            doubled(self.options.retry_after * FIRST_HOLD_FACTOR, round)
-        }
     }
 
     fn completed_from(&self, first: Slot) -> DropMessage {
