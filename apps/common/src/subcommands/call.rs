@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use clap::Args;
 use paxos_actors::http::{BODY_MAX, parse_json, to_json};
 use paxos_core::{IdempotencyKey, StateMachine};
+use paxos_net::ClientError;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -57,7 +58,7 @@ impl RunCommand {
         let text = read(&self.json)?;
         let command: S::Command = decode(&text, "command")?;
         let reply = self.common.with_client(async |client| match &self.idempotency_key {
-            None => Ok(client.execute_as::<S>(&command).await?),
+            None => client.execute_as::<S>(&command).await.map_err(advise_key),
             Some(key) => {
                 let key = IdempotencyKey::new(key, normalized(&text)?.as_bytes());
                 Ok(client.execute_once_as::<S>(key, &command).await?)
@@ -79,6 +80,16 @@ impl RunQuery {
         print_read(output, &text, &Answered { answer: read.answer }, read.source)?;
         Ok(Exit::Done)
     }
+}
+
+/// The client advises a repeat with the request id, which `command` does not take.
+fn advise_key(error: ClientError) -> anyhow::Error {
+    let ClientError::Unknown { why, .. } = &error else { return error.into() };
+    let text = format!(
+        "outcome unknown ({why}): the command may have run or may yet run, so a repeat may run it \
+         twice. A repeat is safe only if the first call has had the same --idempotency-key"
+    );
+    Fault::new(Exit::of_code(error.exit_code()), text).into()
 }
 
 /// The argument, or stdin for `-`.
