@@ -1,9 +1,13 @@
 //! `backup --commands`: lists the commands of a period.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use jiff::SignedDuration;
 use paxos_actors::LoggedCommand;
+use paxos_core::internal::{
+    CommandPlace, LoggedVerdicts, drops_in_snapshot, original_snapshot, original_value,
+};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::{Slot, StateMachine};
 use serde::Serialize;
@@ -21,6 +25,8 @@ struct CommandLine<'a> {
     at: DatedSlot,
     #[serde(flatten)]
     command: &'a LoggedCommand,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    dropped: bool,
 }
 
 /// Both limits belong to the period. After a bad file, the list continues at the next base.
@@ -34,6 +40,7 @@ pub(super) fn list_commands<S: StateMachine>(
         output.message("warning: the backup has no base yet, and so no commands");
     }
     let slots = slots_of(folder, from, until, output);
+    let drops = drops_below(folder, Slot(slots.end), output)?;
     let mut next = first_base(folder, slots.start);
     let mut problems = Vec::new();
     while let Some(&end) = folder.bases.range(next..).next() {
@@ -57,7 +64,7 @@ pub(super) fn list_commands<S: StateMachine>(
                 "warning: the backup begins after {base}: earlier commands are not listed"
             ));
         }
-        let Some(problem) = print::<S>(&mut walk, &slots, output)? else { break };
+        let Some(problem) = print::<S>(&mut walk, &slots, &drops, output)? else { break };
         problems.push(problem);
         next = walk.cursor.next_slot().next();
     }
@@ -109,10 +116,43 @@ fn first_base(folder: &BackupFolder, slot: u64) -> Slot {
     ends.rfind(|end| folder.read_base(*end).is_ok()).unwrap_or(Slot::FIRST)
 }
 
+/// At least the drops below `end`. A base lists all drops before it. Those of later slots need the
+/// rest of the log, because a verdict follows its slot.
+fn drops_below(
+    folder: &BackupFolder,
+    end: Slot,
+    output: &Output,
+) -> anyhow::Result<BTreeSet<CommandPlace>> {
+    let mut bases = folder.bases.range(end..).chain(folder.bases.range(..end).rev());
+    let Some((cursor, base)) = bases.find_map(|base| folder.read_base(*base).ok()) else {
+        return Ok(BTreeSet::new());
+    };
+    let mut drops = BTreeSet::from_iter(drops_in_snapshot(&original_snapshot(base.content.state))?);
+    let first = cursor.next_slot();
+    if first >= end {
+        return Ok(drops);
+    }
+    let mut verdicts = LoggedVerdicts::default();
+    let mut walk = LogWalk::new(folder, cursor);
+    while let Ok(Some(value)) = walk.advance() {
+        verdicts.add(&original_value(&value));
+    }
+    let reached = walk.cursor.next_slot();
+    // The list itself reports a problem within its period.
+    if reached >= end
+        && let Err(problem) = walk.advance()
+    {
+        output.message(format_args!("warning: {problem}. A dropped command may lack its mark"));
+    }
+    drops.extend((first.0..reached.0).flat_map(|slot| verdicts.drops_in(Slot(slot))));
+    Ok(drops)
+}
+
 /// Returns the problem that has ended the walk early, if any.
 fn print<S: StateMachine>(
     walk: &mut LogWalk<'_>,
     slots: &Range<u64>,
+    drops: &BTreeSet<CommandPlace>,
     output: &Output,
 ) -> anyhow::Result<Option<String>> {
     while walk.cursor.next_slot().0 < slots.end {
@@ -121,7 +161,11 @@ fn print<S: StateMachine>(
         match passed {
             Ok(Some(value)) if slots.contains(&at.slot) => {
                 for command in &LoggedCommand::all_in::<S>(&value) {
-                    output.result(format_args!("{at} {command}"), &CommandLine { at, command })?;
+                    let place = CommandPlace { slot: Slot(at.slot), index: command.index };
+                    let dropped = drops.contains(&place);
+                    let mark = if dropped { "dropped " } else { "" };
+                    let line = CommandLine { at, command, dropped };
+                    output.result(format_args!("{at} {mark}{command}"), &line)?;
                 }
             }
             Ok(Some(_)) => {}
