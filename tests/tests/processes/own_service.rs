@@ -80,6 +80,8 @@ fn a_panic_in_apply_names_its_command_and_a_corrected_program_loses_nothing() {
     let _nodes = ["1", "2", "3"].map(|node| serve_corrected(&cluster, node));
     assert_eq!(run(&cluster, STORE), 3);
     assert_eq!(run(&cluster, DIVIDE_BY_ZERO), 2, "the first division has run once");
+    let drops = cluster.run_as_admin(&["drops", "list", "-o", "json"]);
+    assert!(drops.assert_ok().contains(r#""count":0"#), "{drops:?}");
     until("all is well", || cluster.run(&["status", "--check"]).ok());
 }
 

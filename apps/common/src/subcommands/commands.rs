@@ -240,7 +240,8 @@ impl ClusterCommand {
 }
 
 /// Further commands for any service. An app flattens them beside [`ClusterCommand`], which cannot
-/// grow because programs match on all its variants.
+/// grow because programs match on all its variants. For `drops`, it adds a variant with
+/// [`DropsCommand`](crate::drops::DropsCommand).
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum ExtendedCommand {

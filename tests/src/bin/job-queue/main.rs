@@ -11,6 +11,7 @@ use clap::{Parser, Subcommand};
 use paxos_actors::http::Routes;
 use paxos_actors::{Context, Encoding, Preset, RestoreError, StateMachine};
 use paxos_app::commands::ClusterCommand;
+use paxos_app::drops::DropsCommand;
 use paxos_app::exit::Exit;
 use paxos_app::options::Common;
 use paxos_app::output::Output;
@@ -50,6 +51,8 @@ enum Action {
     },
     #[command(flatten)]
     Cluster(Box<ClusterCommand>),
+    /// Show the commands at which the replicas have failed
+    Drops(DropsCommand),
 }
 
 /// The first program.
@@ -118,6 +121,7 @@ fn main() -> ExitCode {
             output.result(reply, &json!({ "reply": reply }))?;
             Ok(Exit::Done)
         }),
+        Action::Drops(command) => command.run(&output),
         Action::Cluster(command) => {
             logging::start(&output, command.log_level());
             let run = if corrected {
