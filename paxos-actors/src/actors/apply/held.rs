@@ -49,3 +49,33 @@ impl HeldEffects {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use paxos_core::{Slot, Value};
+
+    use super::*;
+
+    #[test]
+    fn only_a_wait_for_an_entry_has_the_allowance() {
+        let queue = QueueBytes::default();
+        let counted = |held: &mut HeldEffects, awaits_entry| {
+            held.count_in(&queue, awaits_entry);
+            queue.bytes()
+        };
+        let effect = || Effect::Apply { slot: Slot::FIRST, value: Value::Noop };
+        let size = effect_size(&effect());
+        let mut held = HeldEffects { bytes: HOLD_ALLOWANCE - size, ..HeldEffects::default() };
+        held.push(effect());
+        assert_eq!(counted(&mut held, true), 0);
+        held.push(effect());
+        assert_eq!(counted(&mut held, true), size);
+        assert_eq!(counted(&mut held, false), HOLD_ALLOWANCE + size);
+        held.pop();
+        assert_eq!(counted(&mut held, true), 0);
+
+        held.push(Effect::Restore { next: Slot(9) });
+        held.pop();
+        assert_eq!(counted(&mut held, false), 0);
+    }
+}
