@@ -1,6 +1,7 @@
 /* Loaded before the C library: changes the clock and delays the disk of one process. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -22,20 +23,29 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-/* Whether the hang file exists, and its text is a part of the path of the open file. */
-static int hangs(const char *hang_file, int synced) {
+/* Whether the control file exists, and its text is a part of the path of the open file. */
+static int selects(const char *control_file, int file) {
     char part[256] = "", link[64], path[4096] = "";
-    FILE *text = fopen(hang_file, "r");
+    FILE *text = fopen(control_file, "r");
     if (!text) return 0;
     size_t length = fread(part, 1, sizeof part - 1, text);
     fclose(text);
-    snprintf(link, sizeof link, "/proc/self/fd/%d", synced);
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     return length == 0 || (readlink(link, path, sizeof path - 1) > 0 && strstr(path, part));
 }
 
 static void hang(int synced) {
     const char *file = getenv("TEST_HANG_FILE");
-    while (file && hangs(file, synced)) usleep(20000);
+    while (file && selects(file, synced)) usleep(20000);
+}
+
+int ftruncate64(int file, off64_t length) {
+    static int (*real)(int, off64_t);
+    if (!real) real = dlsym(RTLD_NEXT, "ftruncate64");
+    const char *full_file = getenv("TEST_FULL_FILE");
+    if (!full_file || !selects(full_file, file)) return real(file, length);
+    errno = ENOSPC;
+    return -1;
 }
 
 int fsync(int file) {

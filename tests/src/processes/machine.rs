@@ -21,6 +21,8 @@ pub struct Machine {
     /// No sync of a node returns while its [`hang_file`](super::Cluster::hang_file) exists.
     /// A text in that file restricts this to the paths that contain it.
     pub can_hang: bool,
+    /// Likewise, its [`full_file`](super::Cluster::full_file) leaves no space to resize a file.
+    pub can_fill: bool,
 }
 
 impl Machine {

@@ -52,7 +52,7 @@ pub fn stop(cluster: &Cluster, follower: Process) -> u64 {
     slot
 }
 
-fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
+pub fn commands(cluster: &Cluster, options: &[&str]) -> Vec<Value> {
     let folder = folder(cluster);
     let line = ["backup", "--commands", path_text(&folder), "-o", "json"];
     let output = cluster.run(&[&line, options].concat());

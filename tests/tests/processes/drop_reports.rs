@@ -9,7 +9,9 @@ use paxos_core::{IdempotencyKey, NodeId, Slot};
 use paxos_net::internal::read_failure;
 use paxos_net::protocol::Refused;
 use paxos_net::{Client, ClientConfig, ClientError};
+use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::FAILING;
+use paxos_tests::processes::output::run;
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{Cluster, FailingCluster, until};
 use serde_json::{Value, json};
@@ -143,6 +145,19 @@ fn an_admin_reads_a_command_beyond_a_frame_from_the_only_node_that_has_it() {
 }
 
 #[test]
+fn an_unknown_outcome_of_command_names_an_option_that_it_has() {
+    let mut nodes = FailingCluster::started("memory");
+    nodes.kill(3);
+    let command = json!(incr("panic")).to_string();
+    let output = until("the command is sent", || {
+        let output = nodes.cluster.run(&["command", &command, "--timeout", "2s"]);
+        output.stderr.contains("outcome unknown").then_some(output)
+    });
+    output.assert_error(69, &["--idempotency-key"]);
+    assert!(!output.stderr.contains("request id"), "{output:?}");
+}
+
+#[test]
 fn a_wait_names_the_missing_replica_and_ends_with_an_error_over_http() {
     let mut nodes = FailingCluster::started("memory");
     nodes.kill(3);
@@ -169,6 +184,11 @@ fn a_wait_names_the_missing_replica_and_ends_with_an_error_over_http() {
     });
     await_answer(cluster, "/readyz", &["HTTP/1.1 503", "waits for node 3"]);
     await_answer(cluster, "/metrics", &["\npaxos_awaits_verdict 1"]);
+    until("a query points to the status", || {
+        let line = ["get", "hits", "--read", "stale", "--timeout", "1s"];
+        let file = cluster.file();
+        run([&line[..], &["--cluster", path_text(&file)]].concat()).stderr.find("`status` shows")
+    });
 
     // Without a quorum, no retry interrupts the hold.
     nodes.kill(2);

@@ -1,6 +1,6 @@
 //! A cluster drops a command at which every replica fails, and no other one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -13,6 +13,7 @@ use paxos_tests::processes::cluster::path_text;
 use paxos_tests::processes::failing::{CORRECTED, FAILING, HOLDS};
 use paxos_tests::processes::wait::TIMEOUT;
 use paxos_tests::processes::{FailingCluster, Load, Machine, Process, until};
+use rustix::process::Signal;
 
 use crate::backup_faults::files;
 use crate::backup_follow;
@@ -40,6 +41,13 @@ fn assert_everywhere(nodes: &FailingCluster, name: &str, value: u64) {
 
 fn exits(nodes: &FailingCluster) -> [usize; 3] {
     [1, 2, 3].map(|node| nodes.node(node).exits())
+}
+
+/// The ends of the lines in which a node has logged drops. They name the slot and the index.
+fn drop_lines(nodes: &FailingCluster, node: u64) -> Vec<String> {
+    let log = nodes.node(node).log();
+    let ends = log.lines().filter_map(|line| line.split_once("has dropped a command at which"));
+    ends.map(|(_, end)| end.to_owned()).collect()
 }
 
 /// The slot in which node 1 has failed at this counter.
@@ -104,6 +112,9 @@ fn drop_two_of_a_batch(store: &str, [first, second]: [&str; 2]) {
             assert_everywhere(&nodes, name, reply.unwrap_or(0));
         }
         assert_eq!(exits(&nodes), after_outage, "a repeat has run");
+        // The slot has begun several times after its first drop.
+        let lines = drop_lines(&nodes, 1);
+        assert_eq!(lines.len(), BTreeSet::from_iter(&lines).len(), "{lines:?}");
 
         let slot = failed_slot(&nodes, first);
         let mut is_shared = failed_slot(&nodes, second) == slot;
@@ -159,6 +170,24 @@ fn assert_restored_without_it(store: &str, from: &Path, options: &[&str], hits: 
     assert_eq!(["panic", "hits"].map(|name| restored.value_at(1, name)), [0, hits], "{line:?}");
 }
 
+/// `backup --commands` marks one command, which is in this slot.
+#[track_caller]
+fn assert_marked(nodes: &FailingCluster, options: &[&str], slot: &str) {
+    let commands = backup_follow::commands(&nodes.cluster, options);
+    let marked = commands.iter().filter(|command| command["dropped"] == true);
+    assert_eq!(Vec::from_iter(marked.map(|command| command["slot"].to_string())), [slot]);
+}
+
+fn add_base(nodes: &FailingCluster) {
+    let folder = backup_follow::folder(&nodes.cluster);
+    let follower = backup_follow::follow(&nodes.cluster, &["--base-every", "1s"]);
+    until("the backup has a second base", || {
+        nodes.counter(&["incr", "probe"]).assert_ok();
+        (files(&folder, "snap").len() > 1).then_some(())
+    });
+    backup_follow::stop(&nodes.cluster, follower);
+}
+
 fn the_verdict_lasts_in_backups(store: &str) {
     let mut nodes = FailingCluster::started(store);
     let follower = backup_follow::follow(&nodes.cluster, &[]);
@@ -172,6 +201,8 @@ fn the_verdict_lasts_in_backups(store: &str) {
     let folder = backup_follow::folder(&nodes.cluster);
     assert_restored_without_it(store, &folder, &[], 2);
     assert_restored_without_it(store, &folder, &before_verdict, 1);
+    assert_marked(&nodes, &[], &slot);
+    assert_marked(&nodes, &before_verdict, &slot);
 
     nodes.cluster.await_caught_up();
     nodes.kill(3);
@@ -182,21 +213,21 @@ fn the_verdict_lasts_in_backups(store: &str) {
     assert_restored_without_it(store, &file, &[], 2);
 
     // Now a later base has the drop, and the log is not searched.
-    let follower = backup_follow::follow(&nodes.cluster, &["--base-every", "1s"]);
-    until("the backup has a second base", || {
-        nodes.counter(&["incr", "probe"]).assert_ok();
-        (files(&folder, "snap").len() > 1).then_some(())
-    });
-    backup_follow::stop(&nodes.cluster, follower);
+    add_base(&nodes);
     assert_restored_without_it(store, &folder, &before_verdict, 1);
+    assert_marked(&nodes, &[], &slot);
 }
 
 fn the_verdict_lasts_in_the_cluster(store: &str) {
     let mut nodes = FailingCluster::started(store);
     assert_dropped(&nodes, "panic");
     assert!(nodes.node(1).log().contains("the cluster can drop it"));
+    nodes.node(1).await_log("it asks for a retry in 30 s");
+    nodes.node(1).await_log("is past the failed slot, and resumes");
+    assert_eq!(drop_lines(&nodes, 1).len(), 1);
     nodes.start_all(CORRECTED);
     assert_everywhere(&nodes, "panic", 0);
+    assert!(drop_lines(&nodes, 1).is_empty(), "a replay has logged the drop");
 
     nodes.start(3, CORRECTED, &["--rejoin"]);
     nodes.await_serving();
@@ -239,6 +270,55 @@ fn hold_without_node_3(nodes: &FailingCluster) -> Process {
     nodes.await_hold(1);
     nodes.await_hold(2);
     client
+}
+
+#[test]
+fn a_later_base_replaces_a_verdict_in_a_gap_of_a_backup() {
+    let mut nodes = FailingCluster::started("memory");
+    nodes.kill(3);
+    let folder = backup_follow::folder(&nodes.cluster);
+    let list = ["backup", "--commands", path_text(&folder)];
+    let follower = backup_follow::follow(&nodes.cluster, &[]);
+    let client = hold_without_node_3(&nodes);
+    until("the backup has the command", || nodes.cluster.run(&list).stdout.find("panic"));
+    follower.signal(Signal::TERM);
+    follower.wait().assert_failed(143);
+    nodes.start(3, FAILING, &[]);
+    client.wait().assert_error(1, &[DROPPED]);
+
+    // Each run closes its file, so the second one has the verdict.
+    backup_follow::stop(&nodes.cluster, backup_follow::follow(&nodes.cluster, &[]));
+    add_base(&nodes);
+    fs::remove_file(&files(&folder, "slots")[1]).unwrap();
+    let slot = failed_slot(&nodes, "panic").0.to_string();
+    let before_gap = ["--until", &slot];
+    assert_restored_without_it("memory", &folder, &before_gap, 0);
+    assert_marked(&nodes, &before_gap, &slot);
+
+    for base in &files(&folder, "snap")[1..] {
+        fs::remove_file(base).unwrap();
+    }
+    let listed = nodes.cluster.run(&[&list[..], &before_gap].concat());
+    assert!(!listed.assert_ok().contains("dropped"), "{listed:?}");
+    assert!(listed.stderr.contains("may lack its mark"), "{listed:?}");
+}
+
+#[test]
+fn the_status_shows_a_replica_that_has_no_space_for_a_verdict() {
+    let mut nodes = FailingCluster::create("memory", &["init"]);
+    nodes.cluster.set_machine(1, Machine { can_fill: true, ..Machine::default() });
+    nodes.start_all(FAILING);
+    nodes.await_serving();
+    nodes.kill(3);
+    let client = hold_without_node_3(&nodes);
+    fs::write(nodes.cluster.full_file(1), "/data/drops").unwrap();
+    nodes.start(3, FAILING, &[]);
+    let status = || nodes.cluster.run(&["status", "--check"]);
+    until("the status names the file", || status().stdout.find("no space for the file `drops`"));
+    client.wait().assert_error(1, &[DROPPED]);
+    fs::remove_file(nodes.cluster.full_file(1)).unwrap();
+    assert_everywhere(&nodes, "panic", 0);
+    until("all is well", || status().ok());
 }
 
 #[test]
