@@ -163,8 +163,7 @@ impl Graph {
                 state.runner,
                 state.held,
                 router.clone(),
-            )
-            .with_own_thread(has_threads);
+            );
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());

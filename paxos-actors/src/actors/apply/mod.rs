@@ -2,7 +2,6 @@
 //! that a slow service does not delay the roles.
 
 mod drops;
-mod gathering;
 mod held;
 mod queries;
 mod topic_index;
@@ -61,10 +60,6 @@ pub(crate) struct ApplyActor {
     drops: Arc<DropStatus>,
     /// Whether a timer will poll the gate.
     will_poll: bool,
-    /// From when on a follower lets slots gather; `None`: never.
-    gathers_from: Option<Time>,
-    /// The pauses for that since the last one that was left out.
-    pauses: u32,
     waiting: BTreeMap<Slot, Vec<QueryGroup>>,
     /// Whether a timer will answer the queries that the store has postponed.
     will_answer: bool,
@@ -111,8 +106,6 @@ impl ApplyActor {
             held,
             drops: Arc::default(),
             will_poll: false,
-            gathers_from: None,
-            pauses: 0,
             waiting: BTreeMap::new(),
             will_answer: false,
             watches,
@@ -181,7 +174,6 @@ impl ApplyActor {
                 return self.query(QueryGroup::anonymous(request), context);
             }
             ApplyInput::Watch(request) => {
-                self.expect_readers();
                 return self.serve_watchers(|watches, rule| watches.watch(request, rule));
             }
             ApplyInput::RejectWatchers(why) => {
@@ -505,11 +497,7 @@ impl Handler<ApplyInput> for ApplyActor {
         if matches!(input, ApplyInput::Shutdown) {
             return self.shut_down(context);
         }
-        let has_slots = matches!(input, ApplyInput::Effects(_));
         self.on_message(input.size(), context, |actor, context| actor.on_input(input, context));
-        if has_slots {
-            self.gather_slots();
-        }
     }
 }
 

@@ -19,7 +19,6 @@ impl ApplyActor {
         group: QueryGroup,
         context: &mut Context<Self>,
     ) -> Result<(), ApplyError> {
-        self.expect_readers();
         if group.next <= self.replica.next() {
             return self.answer_all(vec![group], context);
         }
