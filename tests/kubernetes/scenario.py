@@ -8,7 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from images import FIRST, SECOND, build_images
+from images import FAILING, FIRST, SECOND, build_images
 from load import read_counter, under_load
 from machines import resource, start_control_plane, start_machine, succeeds, wait
 from nodes import Failed, info, require
@@ -49,7 +49,7 @@ def wait_for_backup(mark):
 
 
 def start_cluster():
-    archives = build_images("bin/counter")
+    archives = build_images("bin/counter", "bin/disk-counter")
     start_control_plane()
     for number in (1, 2):
         start_machine(number, archives)
@@ -120,6 +120,24 @@ def restore():
     return f"a new cluster has all {value} increments"
 
 
+def drop_a_command():
+    shell("""kubectl delete statefulset/counter deployment/counter-admin --cascade=foreground
+             kubectl delete persistentvolumeclaim -l app=counter
+             kubectl delete secret counter counter-admin
+             rm -r my-cluster""")
+    shell(INIT.replace("counter init", "disk-counter init") + STORE_SECRETS + START, IMAGE=FAILING)
+    shell(START_ADMIN, IMAGE=FIRST)
+    wait_for_health()
+    began = time.monotonic()
+    answer = shell(f"{COUNTER} incr panic --timeout 5m 2>&1 || true")
+    answered = time.monotonic() - began
+    require("dropped" in answer, f"the command was not dropped: {answer}")
+    wait("three pods are ready", lambda: len(ready_pods()) == 3)
+    ready = time.monotonic() - began
+    require(shell(f"{COUNTER} get panic") == "0", "the dropped command has had an effect")
+    return f"its caller waited {answered:.0f} s, and all pods were ready after {ready:.0f} s"
+
+
 def report(text):
     info(f"{time.strftime('%T')} {text}")
 
@@ -135,6 +153,7 @@ def main():
             report(f"{step.__name__.replace('_', ' ')}: {under_load(step)}")
         set_a_priority()
         report(f"restore: {restore()}")
+        report(f"drop a command: {drop_a_command()}")
     except Failed as failed:
         report(failed)
         succeeds("kubectl describe pods >logs/pods; cp -r machine-*/var/log/pods/* logs")
