@@ -87,6 +87,24 @@ fn a_stalled_leader_pauses_its_proposals_only_for_a_successor_that_it_hears() {
 }
 
 #[test]
+fn a_node_follows_the_lower_ballot_of_a_quorum_unless_its_acceptor_rejects_it() {
+    let former = Ballot { round: 7, node: NodeId(3), incarnation: 1 };
+    for (has_promised, expected) in [(false, Some(LEADER)), (true, None)] {
+        let mut role = Election::new(ME, 1, ElectionOptions::default(), genesis(), 1, Time(0));
+        if has_promised {
+            let promised = LocalMessage::BallotPromised { ballot: former };
+            receive(&mut role, 1, ME.0, Message::Local(promised));
+        }
+        let claims = [(3, Some(former)), (3, None), (2, Some(LEADER))];
+        for (sequence, (from, leading)) in (1..).zip(claims) {
+            let heartbeat = Heartbeat { sequence, leading, leader: leading, ..heartbeat(1) };
+            receive(&mut role, 1, from, Message::Election(ElectionMessage::Heartbeat(heartbeat)));
+        }
+        assert_eq!(role.leader(), expected);
+    }
+}
+
+#[test]
 fn a_removed_node_gets_heartbeats_until_its_removal_has_settled() {
     let history = vec![(Slot(1), voters(3)), (Slot(9), voters(3).without(NodeId(3)).unwrap())];
     let mut table = PeerTable::new(ME, Configurations::try_from(history).unwrap(), SECOND);

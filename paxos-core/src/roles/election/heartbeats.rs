@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::detector::Detector;
 use super::successor::Transfer;
 use super::{Election, Stage};
-use crate::base::ids::{NodeId, Time};
+use crate::base::ids::{Ballot, NodeId, Time};
 use crate::protocol::effect::{Effect, LeaderChange};
 use crate::protocol::local::{DiskCondition, LocalMessage};
 use crate::protocol::message::{ElectionMessage, Heartbeat};
@@ -79,7 +79,7 @@ impl Election {
         let claim = heartbeat.leading.filter(|ballot| {
             ballot.is_within_reach_of(self.highest_ballot.round)
                 && ballot.node == from
-                && *ballot >= self.highest_ballot
+                && (*ballot >= self.highest_ballot || self.leads_despite_lower_ballot(*ballot))
         });
         // A deposed leader that still claims to lead does not count as alive: otherwise every node
         // would wait for it.
@@ -106,6 +106,14 @@ impl Election {
         if self.leader == Some(ballot) {
             self.join_beat(now, from, out);
         }
+    }
+
+    /// New acceptors do not know the ballots of earlier leaders, and can elect a lower one. Only a
+    /// `Nack` makes that leader raise its ballot, so a node that sends none must follow it.
+    fn leads_despite_lower_ballot(&self, ballot: Ballot) -> bool {
+        let sends_nack =
+            self.promised > ballot && self.peers.membership().quorums.contains(self.me);
+        self.leader.is_none() && !sends_nack && self.peers.quorum_follows(self.now, ballot)
     }
 
     /// If the leader reports that it no longer leads, this node does not wait for a suspicion. It

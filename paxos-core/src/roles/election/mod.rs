@@ -69,6 +69,9 @@ pub struct Election {
     leader: Option<Ballot>,
     /// The highest ballot seen. Claims to lead under a lower one are ignored.
     highest_ballot: Ballot,
+    /// The highest ballot that the acceptor of this node has promised in this run.
+    #[serde(default)]
+    promised: Ballot,
     /// The last ballot that this node gave up. Local messages can overtake each other, so the
     /// message that it was elected may arrive later.
     given_up: Ballot,
@@ -153,6 +156,7 @@ impl Election {
             stage: Stage::Following,
             leader: None,
             highest_ballot: Ballot::ZERO,
+            promised: Ballot::ZERO,
             given_up: Ballot::ZERO,
             ready: Ballot::ZERO,
             campaign_at: now,
@@ -500,6 +504,7 @@ impl Election {
                 }
             }
             LocalMessage::BallotPromised { ballot } => {
+                self.promised = self.promised.max(ballot);
                 self.highest_ballot = self.highest_ballot.max(ballot);
                 if ballot.node != self.me {
                     let pause = self.campaign_time() * self.backoff();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{NodeId, Slot, Time};
+use crate::base::ids::{Ballot, NodeId, Slot, Time};
 use crate::cluster::evidence::{ClusterEvidence, NodeCondition};
 use crate::cluster::membership::{Configurations, Membership};
 use crate::cluster::status::Status;
@@ -62,6 +62,8 @@ struct LastHeartbeat {
     sent: Time,
     mark: (u64, u64),
     has_leader: bool,
+    #[serde(default)]
+    leader: Option<Ballot>,
     can_lead: bool,
     full: bool,
     service_version: u32,
@@ -113,6 +115,7 @@ impl PeerTable {
             sent: heartbeat.sent,
             mark,
             has_leader: heartbeat.leader.is_some(),
+            leader: heartbeat.leader,
             can_lead: heartbeat.can_lead,
             full: heartbeat.full,
             service_version: heartbeat.service_version,
@@ -256,6 +259,13 @@ impl PeerTable {
     pub fn quorum_has_no_leader(&self, now: Time) -> bool {
         let agreeing = self.recent(now, |last_heartbeat| !last_heartbeat.has_leader);
         self.membership().quorums.is_phase1(&agreeing)
+    }
+
+    /// Whether a phase 2 quorum follows this ballot, as far as recent heartbeats say. This node is
+    /// counted.
+    pub(super) fn quorum_follows(&self, now: Time, ballot: Ballot) -> bool {
+        let followers = self.recent(now, |last_heartbeat| last_heartbeat.leader == Some(ballot));
+        self.membership().quorums.is_phase2(&followers)
     }
 
     /// What this node knows about an election of another node by the time `by`. `promises`: the
