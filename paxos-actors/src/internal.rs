@@ -13,3 +13,12 @@ pub use crate::node::transfer::{
     write_plain_file,
 };
 pub use crate::runtime::service::panics::set_abort_writer;
+
+/// Computations take no virtual time. A node that starts with this clock needs this long to encode
+/// a large live state.
+pub fn set_encoding_time(
+    clock: &mut crate::runtime::clock::RuntimeClock,
+    time: std::time::Duration,
+) {
+    clock.encoding_time = time;
+}

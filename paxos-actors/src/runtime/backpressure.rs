@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use paxos_core::{AcceptorMessage, LearnerMessage, Message, RoleKind};
+use paxos_core::{AcceptorMessage, LearnerMessage, Message, RoleKind, Time};
 
 use crate::log::DiskSpace;
+use crate::runtime::clock::Clock;
 
 /// Maximum number of bytes that may wait for the log. Beyond this limit, the node drops messages
 /// that would add records, including its own, and its gateway holds back commands.
@@ -40,6 +41,7 @@ pub(crate) struct Backpressure {
     apply_queue: QueueBytes,
     unsaved: AtomicU64,
     answering: AtomicU64,
+    encoding_until: AtomicU64,
     log_space: AtomicU8,
     database_space: AtomicU8,
     is_quorum_full: AtomicBool,
@@ -84,6 +86,19 @@ impl Backpressure {
 
     pub(crate) fn answering(&self) -> u64 {
         self.answering.load(Ordering::Relaxed)
+    }
+
+    /// The apply actor begins to encode a large live state, and answers no query meanwhile.
+    pub(crate) fn begin_encoding(&self) {
+        self.encoding_until.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    pub(crate) fn end_encoding(&self, clock: &Clock) {
+        self.encoding_until.store(clock.now().after(clock.encoding_time()).0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn encoding_until(&self) -> Time {
+        Time(self.encoding_until.load(Ordering::Relaxed))
     }
 
     /// The log has measured its space.
@@ -197,7 +212,7 @@ fn space_in(number: &AtomicU8) -> DiskSpace {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Ballot, Batch, NodeId, Slot, Time, Value, receivers};
+    use paxos_core::{Ballot, Batch, NodeId, Slot, Value, receivers};
 
     use super::*;
 

@@ -53,6 +53,14 @@ impl Clock {
     pub fn is_paused(&self) -> bool {
         matches!(self, Clock::Runtime(clock) if clock.is_paused())
     }
+
+    /// The virtual time that the encoding of a large live state takes.
+    pub(crate) fn encoding_time(&self) -> Duration {
+        match self {
+            Clock::Machine => Duration::ZERO,
+            Clock::Runtime(clock) => clock.encoding_time,
+        }
+    }
 }
 
 /// A clock that follows the runtime's clock at its own rate, and can jump ahead. Clones share the
@@ -65,6 +73,7 @@ pub struct RuntimeClock {
     ahead: Arc<AtomicU64>,
     /// The end of the node's pause, in microseconds of the runtime since `since`.
     paused_until: Arc<AtomicU64>,
+    pub(crate) encoding_time: Duration,
 }
 
 impl RuntimeClock {
@@ -72,7 +81,13 @@ impl RuntimeClock {
     /// the runtime. The minimum rate is 1.
     pub fn new(since: Instant, rate: u64) -> Self {
         let (ahead, paused_until) = Default::default();
-        RuntimeClock { since, rate: rate.max(1), ahead, paused_until }
+        RuntimeClock {
+            since,
+            rate: rate.max(1),
+            ahead,
+            paused_until,
+            encoding_time: Duration::ZERO,
+        }
     }
 
     /// Pauses the node: no timer of its roles fires for this time. The clock itself continues.

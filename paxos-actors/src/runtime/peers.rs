@@ -102,6 +102,12 @@ impl Peers {
         self.service_version
     }
 
+    /// Whether the program of a peer supports the same highest version, by its last heartbeat.
+    pub(crate) fn has_same_service(&self, peer: NodeId) -> bool {
+        let heartbeats = self.heartbeats.lock();
+        heartbeats.get(&peer).is_some_and(|last| last.service_version == self.service_version)
+    }
+
     /// Whether this node needs an acceptor that its process does not host.
     pub(crate) fn is_promoted(&self) -> bool {
         !self.hosted.suits(self.me, &self.memberships.lock().learned.configurations)

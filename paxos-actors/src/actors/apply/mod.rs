@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, WrapFuture};
 use paxos_core::encoding::marks;
 use paxos_core::internal::DropStatus;
 use paxos_core::upkeep::{AppliedSlots, UpkeepInput};
@@ -160,6 +160,16 @@ impl ApplyActor {
             if self.report_at.is_some_and(|at| at <= self.router.clock.now()) {
                 self.send_delayed_reports();
             }
+            self.spend_encoding_time(context);
+        }
+    }
+
+    /// In virtual time, an encoding returns at once. The actor then pauses for its duration.
+    fn spend_encoding_time(&self, context: &mut Context<Self>) {
+        let clock = &self.router.clock;
+        let until = self.router.backpressure.encoding_until();
+        if !clock.encoding_time().is_zero() && clock.now() < until {
+            context.wait(tokio::time::sleep(clock.until(until)).into_actor(self));
         }
     }
 

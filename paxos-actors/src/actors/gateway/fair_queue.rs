@@ -239,6 +239,7 @@ mod tests {
             deadline: Time(0),
             admission: AdmissionKind::Ordinary,
             may_be_logged: false,
+            stays_local: false,
         }
     }
 

@@ -193,6 +193,7 @@ impl GatewayActor {
         self.request_table.set_log_capacity(now, capacity);
         let is_short = self.router.backpressure.database_space() >= DiskSpace::Short;
         self.request_table.refuse_additions(is_short.then_some(self.adds_data));
+        self.request_table.set_encoding(now, now < self.router.backpressure.encoding_until());
         if self.router.forks.has_stopped() {
             self.request_table.stop_serving();
         }

@@ -50,6 +50,8 @@ pub(super) struct Pending {
     pub(super) admission: AdmissionKind,
     /// The request may have been logged, although its outcome is not known here.
     pub(super) may_be_logged: bool,
+    /// The leader has refused to answer this read in the place of this node.
+    pub(super) stays_local: bool,
 }
 
 impl Pending {

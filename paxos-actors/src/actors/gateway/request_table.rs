@@ -3,10 +3,12 @@
 //! A request within the `quota` waits in the `queues`. Once a leader is known, it moves to one of
 //! `batches`, `reads`, `relays` and `transfers`. It leaves that part with its response, or returns
 //! to the queues. Each part owns its state; the table moves requests between the parts and creates
-//! the actions. A membership change or a transfer also has to pass the `guard`.
+//! the actions. A membership change or a transfer also has to pass the `guard`. During a
+//! snapshot, the `detour` moves the reads of a follower to the `relays`.
 
 mod batch_delay;
 mod batches;
+mod detour;
 mod freshness;
 mod guard;
 mod leader_evidence;
@@ -42,6 +44,7 @@ use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::messages::{AppliedBatch, PooledAnswer, QueryGroup, WatchRequest};
 use batch_delay::BatchDelay;
 use batches::Batches;
+use detour::Detour;
 use freshness::Freshness;
 use guard::ChangeProbe;
 pub(super) use leader_evidence::LeaderEvidence;
@@ -106,6 +109,7 @@ pub struct RequestTable {
     /// `None` unless the driver reports its turns.
     batch_delay: Option<BatchDelay>,
     reads: Reads,
+    detour: Detour,
     freshness: Freshness,
     relays: Relays,
     transfers: Transfers,
@@ -136,6 +140,7 @@ impl RequestTable {
             proposals: ProposalBuilder::new(options.batch_bytes, options.leader_timeout),
             batches: Batches::new(options.batches_in_flight, options.batch_bytes),
             reads: Reads::new(options.reads_in_flight),
+            detour: Detour::default(),
             freshness: Freshness::default(),
             relays: Relays::default(),
             transfers: Transfers::default(),
@@ -318,7 +323,7 @@ impl RequestTable {
                 self.queues.requeue(self.reads.take(ticket));
             }
             Effect::ReadReady { ticket, next, level } => {
-                self.on_confirmation(ticket, next, level);
+                self.on_confirmation(now, ticket, next, level);
                 self.unsent = Some(now);
             }
             Effect::LeaderChanged(change) => self.on_leader_change(now, &change),
@@ -329,6 +334,7 @@ impl RequestTable {
     /// Every slot below `next` is applied, including these batches of this gateway.
     pub fn applied(&mut self, now: Time, applied: Vec<AppliedBatch>, next: Slot) {
         self.freshness.applied(next);
+        self.detour.on_applied(now, next);
         for AppliedBatch { origin, outcomes } in applied {
             let requests = self.batches.take_applied(now, origin.number, self.queues.commands());
             // One more for the proposal that follows.
@@ -487,6 +493,7 @@ impl RequestTable {
             deadline,
             admission: AdmissionKind::Ordinary,
             may_be_logged: false,
+            stays_local: false,
         };
         pending.recognise_rejoin();
         match pending.call {
@@ -629,13 +636,15 @@ impl RequestTable {
     /// Groups the queued reads of each level, so that one confirmation serves all of them.
     fn start_reads(&mut self, now: Time, leader: NodeId) {
         let asked_node = (leader != self.me).then_some(leader);
+        let has_detour = self.detour.leads_to(leader);
         for level in [ReadLevel::Linearizable, ReadLevel::Lease] {
             let needs_round = level == ReadLevel::Linearizable && leader == self.me;
             if !self.reads.has_room(level) || (needs_round && self.reads.waits_for_round()) {
                 continue;
             }
-            let requests =
-                self.queues.remove_queries(|pending| reads::level(pending) == Some(level));
+            let requests = self.queues.remove_queries(|pending| {
+                reads::level(pending) == Some(level) && !(has_detour && detour::may_relay(pending))
+            });
             if !requests.is_empty() {
                 let ticket = self.next_ticket();
                 self.reads.add_group(now, ticket, level, asked_node, requests);
@@ -653,13 +662,15 @@ impl RequestTable {
         });
     }
 
-    /// Relays the waiting requests to the leader; reads only if this node has no state. Admins must
-    /// ask the leader themselves. Requests that a peer relayed here are refused. Otherwise, two
-    /// gateways that each take the other for the leader would relay them back and forth.
+    /// Relays the waiting requests to the leader; reads only if this node has no state, or on a
+    /// detour. Admins must ask the leader themselves. Requests that a peer relayed here are
+    /// refused. Otherwise, two gateways that each take the other for the leader would relay them
+    /// back and forth.
     fn relay(&mut self, now: Time, leader: NodeId) {
         let is_stateless = self.remote_replicas.is_some();
-        let queries =
+        let mut queries =
             self.queues.remove_queries(|pending| is_stateless || transfers::is_transfer(pending));
+        queries.extend(self.take_for_detour(leader));
         let commands = self.queues.commands().take_for_relay(|| self.relays.large_bytes());
         let mut builder = RelayBuilder::default();
         for pending in commands.into_iter().chain(queries).chain(self.queues.take_changes()) {
@@ -681,19 +692,21 @@ impl RequestTable {
 
     /// Another gateway has answered a relayed request, or a request for a read index.
     fn on_response(&mut self, now: Time, response: ClientResponse) {
-        let ClientResponse { id, response, .. } = response;
+        let ClientResponse { id, leader, response } = response;
         if let Some(sent) = self.relays.large_sent_at(id) {
             self.queues.commands().record_large_commit(now.since(sent));
         }
         if let Some(pending) = self.relays.take_answered(id) {
-            if relays::should_retry(now, &pending, &response) {
+            if self.is_on_detour(&pending) {
+                self.on_detour_response(now, pending, leader, response);
+            } else if relays::should_retry(now, &pending, &response) {
                 self.relays.pause(now);
                 self.queues.requeue(vec![pending]);
             } else {
                 self.finish(pending, response);
             }
         } else if let Response::Index { next, level } = response {
-            self.on_confirmation(id, next, level);
+            self.on_confirmation(now, id, next, level);
         } else if self.reads.awaits_index(id) {
             self.relays.pause(now);
             self.queues.requeue(self.reads.take(id));
@@ -702,7 +715,8 @@ impl RequestTable {
 
     /// Reads are confirmed: a state that has applied every slot below `next` contains everything
     /// that was acknowledged before the question was asked.
-    fn on_confirmation(&mut self, ticket: u64, next: Slot, level: ReadLevel) {
+    fn on_confirmation(&mut self, now: Time, ticket: u64, next: Slot, level: ReadLevel) {
+        self.detour.on_read_index(now, next);
         if let Some(asked) = self.freshness.asked_at(ticket) {
             return self.freshness.record(next, asked);
         }

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use paxos_core::{Measurements, Time};
+use paxos_core::{FrameworkVersion, Measurements, NodeId, RoleKind, Time};
 
 use super::GatewayActor;
 use crate::actors::deadline::DeadlineTimer;
+use crate::runtime::router::Router;
 use crate::runtime::upkeep::LinksMeasured;
 
 /// How often the gateway looks for expired requests, while some wait or no node leads.
@@ -47,6 +48,7 @@ impl GatewayActor {
             self.request_table.state_machine_blocked(now);
         }
         self.guard_requests(now);
+        self.request_table.redirect_reads(now, |leader| may_answer_reads(&self.router, leader));
         self.request_table.tick(now);
     }
 
@@ -90,6 +92,17 @@ impl Handler<LinksMeasured> for GatewayActor {
             self.run_actions(context);
         }
     }
+}
+
+/// Whether the leader may answer reads in the place of this node.
+fn may_answer_reads(router: &Router, leader: NodeId) -> bool {
+    // Users send long queries to a read replica so that they delay no command.
+    let is_read_replica = !router.actors.roles.contains_key(&RoleKind::Proposer);
+    // Earlier releases have no rule for access, and relay no large answers.
+    let knows_rules = router.upkeep.status().required >= FrameworkVersion::V3;
+    // Another version of the service can have other answers and another rule.
+    let has_same_service = router.peers.get().is_some_and(|peers| peers.has_same_service(leader));
+    !is_read_replica && knows_rules && has_same_service
 }
 
 /// Whether this measurement is the nearest one to `due`. If so, `due` moves on.

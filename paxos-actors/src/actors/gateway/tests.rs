@@ -27,6 +27,7 @@ use sum::Sum;
 
 mod admission;
 mod alone;
+mod detour;
 mod large_commands;
 mod log_capacity;
 mod reads;

@@ -38,7 +38,13 @@ impl MemoryStore {
         if is_excused {
             self.router.upkeep.become_idle();
         }
+        if !is_small {
+            self.router.backpressure.begin_encoding();
+        }
         let state = replica.verify_encoding().ok().map(|()| replica.snapshot());
+        if !is_small {
+            self.router.backpressure.end_encoding(&self.router.clock);
+        }
         if is_excused {
             self.router.upkeep.begin_step();
         }

@@ -77,6 +77,13 @@ impl VirtualCluster {
         Some(Box::new(move || *next_stall.lock() = Some(duration)))
     }
 
+    /// Nodes that start from now on need this long to encode a large live state.
+    pub fn set_encoding_time(&mut self, time: Duration) {
+        for machine in self.nodes.values_mut() {
+            paxos_actors::internal::set_encoding_time(&mut machine.clock, time);
+        }
+    }
+
     /// Fills the disk of a node, or frees its space. Returns whether this changed anything.
     pub fn fill_disk(&mut self, node: NodeId, full: bool) -> bool {
         let Some(machine) = self.nodes.get(&node).filter(|machine| !machine.damaged) else {
