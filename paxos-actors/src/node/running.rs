@@ -333,7 +333,7 @@ impl RunningNode {
             }
             http.stop().await;
         }
-        actors.router.begin_orderly_stop().await;
+        actors.router.stop.begin();
         if let Some(client) = client {
             client.close().await;
         }

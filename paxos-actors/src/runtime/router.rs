@@ -16,7 +16,6 @@ use paxos_core::{
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use crate::runtime::backpressure::{Backpressure, LogCapacity};
 use crate::runtime::backups::KnownBackups;
@@ -33,9 +32,6 @@ use crate::runtime::messages::{
 use crate::runtime::peers::Peers;
 use crate::runtime::snapshot_status::{ExportStatus, SnapshotStatus};
 use crate::runtime::upkeep::{ExtendedRoleInput, ForUpkeep, StoreLease, UpkeepHandle};
-
-/// A stop waits this long for the apply actor to reach the end of its mailbox.
-const LAST_INPUTS_MAX: Duration = Duration::from_millis(500);
 
 /// Decoders are recursive. This is the stack of the main thread, which restores the state.
 pub(crate) const STACK_BYTES: usize = 8 << 20;
@@ -304,17 +300,6 @@ impl Router {
         // A record first waits for the write in progress.
         let least = 2 * self.gauges.steady_write_time() + self.upkeep.slowest_link().timeout();
         self.gauges.commit_time().max(least)
-    }
-
-    /// From now on, the apply actor drops its inputs. First it gets a moment for those that it has.
-    /// A fetched snapshot can promote its node, which would otherwise import it again at its start.
-    pub(crate) async fn begin_orderly_stop(&self) {
-        if let Some(state) = &self.actors.state
-            && !self.stop.has_begun()
-        {
-            timeout(LAST_INPUTS_MAX, state.apply.send(ApplyInput::Effects(Vec::new()))).await.ok();
-        }
-        self.stop.begin();
     }
 
     /// Stops all actors. Each one completes its queue, and the log comes last, so that it writes

@@ -138,6 +138,36 @@ fn a_new_voter_imports_once_although_its_snapshot_makes_it_restart() {
 }
 
 #[test]
+fn a_start_uses_the_import_of_the_last_run_only_if_it_is_complete_and_intact() {
+    // With the default intervals, the export is the last commit.
+    let mut cluster = Cluster::with_http(PROGRAM, &["init"]);
+    cluster.start_all();
+    incr_often(&cluster, 0..3);
+    cluster.run_as_admin(&["snapshot", "now"]).assert_ok();
+    let data = cluster.node_folder(1).join("data");
+    let export = fs::read_dir(data.join("snapshots")).unwrap().next().unwrap().unwrap();
+    let name = export.file_name().into_string().unwrap();
+    let end: u64 = name.trim_matches(|letter: char| !letter.is_ascii_digit()).parse().unwrap();
+
+    for (suffix, is_damaged, expected) in [
+        ("", false, "importing this node's export"),
+        ("-complete", false, "continuing with the import"),
+        ("-complete", true, "importing this node's export"),
+    ] {
+        cluster.kill(1);
+        let import = data.join(format!("database.tmp-{end}{suffix}"));
+        fs::rename(database(&cluster, 1), &import).unwrap();
+        if is_damaged {
+            fs::write(import.join("store.redb"), [7; 9000]).unwrap();
+        }
+        cluster.start(1);
+        await_hits(&cluster, 1, 3);
+        until(expected, || cluster.node(1).stderr().contains(expected).then_some(()));
+        assert!(!import.exists());
+    }
+}
+
+#[test]
 fn a_backup_restores_the_database_and_calls_the_hook() {
     let old = started();
     incr_often(&old, 0..30);

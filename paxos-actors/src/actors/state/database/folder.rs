@@ -27,6 +27,9 @@ pub(crate) const LIVE: &str = "database";
 /// because an export is stored before its import replaces the live database.
 const TEMPORARY: &str = "database.tmp-";
 
+/// The name of an import ends with this while all of it is durable.
+const COMPLETE: &str = "-complete";
+
 /// A complete conversion of the live database, which has to take its place.
 pub(crate) const CONVERTED: &str = "database.converted";
 
@@ -86,7 +89,8 @@ impl DatabaseFolder {
             return Err(DatabaseError::Linked { path }.into());
         }
         self.stays_outdated.store(!has_switched, Ordering::Relaxed);
-        let completed = self.remove_temporary().and_then(|()| self.complete_conversion());
+        let exported = snapshots.stored().last().map(|newest| newest.end);
+        let completed = self.remove_temporary(exported).and_then(|()| self.complete_conversion());
         completed.map_err(|error| self.failed(error))?;
         let is_missing = matches!(path.try_exists(), Ok(false));
         let opened = self.open_live(trimmed);
@@ -96,15 +100,13 @@ impl DatabaseFolder {
             position.as_deref().map(|position| head_of(self.cluster, position).ok_or_else(foreign));
         let mut replica = service.recover(head.transpose()?, genesis.clone())?;
         database_of(&mut *replica).attach(database);
-        let is_newer = |end: &Slot| *end > replica.next() && *end >= trimmed;
-        if let Some(end) = snapshots.stored().last().map(|newest| newest.end).filter(is_newer) {
-            let SnapshotContent { state, export_offset, .. } = snapshots.content(end)?;
-            tracing::warn!(%end, "the database is missing or old, importing this node's export");
-            let mut imported = service.recover(Some(&state), genesis.clone())?;
-            let offset =
-                export_offset.ok_or_else(|| RestoreError("it has no export".to_owned()))?;
-            self.import(&mut *imported, &mut snapshots.reader(end, offset))?;
-            self.replace(&mut replica, imported)?;
+        if let Some(end) = exported {
+            if end > replica.next() && end >= trimmed {
+                let imported = self.import_stored(service, snapshots, end, genesis.clone())?;
+                self.replace(&mut replica, imported)?;
+            } else {
+                self.discard(end);
+            }
         }
         if replica.next() < trimmed {
             if is_missing {
@@ -169,16 +171,19 @@ impl DatabaseFolder {
         replica: &mut dyn AnyReplica,
         export: &mut dyn BufRead,
     ) -> Result<(), DatabaseError> {
-        let path = self.imported(replica.next());
+        let end = replica.next();
+        let path = self.importing(end);
         let version = version_of(replica);
         let mut import = || {
-            remove(&path)?;
+            self.remove_import(end)?;
             database_of(replica).attach(self.open(&path)?.0);
             database_of(replica).import(version, export)?;
             let position = applied_position_of(self.cluster, &replica.snapshot());
             database_of(replica).commit(&position)?;
             database_of(replica).close();
-            sync(&path)
+            sync(&path)?;
+            fs::rename(&path, self.imported(end))?;
+            sync(&self.data)
         };
         let imported = import();
         database_of(replica).close();
@@ -209,7 +214,7 @@ impl DatabaseFolder {
     /// Removes an import that has failed, or that the log has overtaken.
     /// The next start removes what remains.
     pub(crate) fn discard(&self, end: Slot) {
-        remove(&self.imported(end)).ok();
+        self.remove_import(end).ok();
     }
 
     /// Whether the disk has more than the reserve for commits and the log.
@@ -249,6 +254,32 @@ impl DatabaseFolder {
 
     pub(crate) fn failed_in(&self, place: &str, error: &io::Error) -> DatabaseError {
         self.failed(io::Error::new(error.kind(), format!("in {place}: {error}")))
+    }
+
+    /// The replica of a stored export. The last run may have imported it already, because a
+    /// snapshot that promotes a node also restarts it.
+    fn import_stored(
+        &self,
+        service: &AnyService,
+        snapshots: &mut Snapshots,
+        end: Slot,
+        genesis: Configurations,
+    ) -> Result<BoxedReplica, StartError> {
+        if self.imported(end).is_dir()
+            && let Ok((_, Some(position))) = self.open(&self.imported(end))
+            && let Some(head) = head_of(self.cluster, &position)
+            && let Ok(imported) = service.recover(Some(head), genesis.clone())
+            && imported.next() == end
+        {
+            tracing::info!(%end, "continuing with the import of the last run");
+            return Ok(imported);
+        }
+        let SnapshotContent { state, export_offset, .. } = snapshots.content(end)?;
+        tracing::warn!(%end, "the database is missing or old, importing this node's export");
+        let mut imported = service.recover(Some(&state), genesis)?;
+        let offset = export_offset.ok_or_else(|| RestoreError("it has no export".to_owned()))?;
+        self.import(&mut *imported, &mut snapshots.reader(end, offset))?;
+        Ok(imported)
     }
 
     /// From now on, the node stops if another program removes or replaces the live database.
@@ -331,8 +362,24 @@ impl DatabaseFolder {
         Ok(())
     }
 
-    fn imported(&self, end: Slot) -> PathBuf {
+    fn importing(&self, end: Slot) -> PathBuf {
         self.data.join(format!("{TEMPORARY}{}", end.0))
+    }
+
+    fn imported(&self, end: Slot) -> PathBuf {
+        self.data.join(format!("{TEMPORARY}{}{COMPLETE}", end.0))
+    }
+
+    /// Invariant: a complete import loses its name before it loses a file.
+    fn remove_import(&self, end: Slot) -> io::Result<()> {
+        let importing = self.importing(end);
+        remove(&importing)?;
+        if self.imported(end).try_exists()? {
+            fs::rename(self.imported(end), &importing)?;
+            sync(&self.data)?;
+            remove(&importing)?;
+        }
+        Ok(())
     }
 
     /// Opens the live database, or creates it.
@@ -346,8 +393,9 @@ impl DatabaseFolder {
             // The whole log is applied, so data without an applied position would get its commands
             // twice.
             drop(database);
-            fs::rename(&path, self.data.join(format!("{TEMPORARY}old")))?;
-            self.remove_temporary()?;
+            let old = self.data.join(format!("{TEMPORARY}old"));
+            fs::rename(&path, &old)?;
+            remove(&old)?;
         }
         // It gets its name when it is complete, because half of a database may not open.
         let new = self.data.join(format!("{TEMPORARY}new"));
@@ -366,10 +414,14 @@ impl DatabaseFolder {
         Ok(opened)
     }
 
-    fn remove_temporary(&self) -> io::Result<()> {
+    /// Keeps a complete import of the export with this end.
+    fn remove_temporary(&self, exported: Option<Slot>) -> io::Result<()> {
+        let kept = exported.map(|end| self.imported(end));
         for entry in fs::read_dir(&self.data)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
+            if entry.file_name().to_string_lossy().starts_with(TEMPORARY)
+                && Some(entry.path()) != kept
+            {
                 remove(&entry.path())?;
             }
         }
