@@ -214,8 +214,8 @@ impl<S: KvService> DiskStateMachine for KvStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
-    /// For the stored export, the next one, and a compaction.
-    const SPARE_COPIES: u64 = 3;
+    /// For an export and a compaction.
+    const SPARE_COPIES: u64 = 2;
     type Config = KvConfig;
     type View = KvView;
     type Command = S::Command;

@@ -162,8 +162,8 @@ impl<S: SqlService> DiskStateMachine for SqlStore<S> {
     const NAME: &'static str = S::NAME;
     const VERSION: u32 = S::VERSION;
     const ENCODING: Encoding = S::ENCODING;
-    /// For the stored export, the next one, and the write-ahead log meanwhile.
-    const SPARE_COPIES: u64 = 3;
+    /// For an export, and the write-ahead log meanwhile.
+    const SPARE_COPIES: u64 = 2;
     const HAS_PLAIN_FILES: bool = true;
     type Config = SqlConfig;
     type View = SqlView;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use actix::{Message, Recipient};
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_core::internal::CommandPlace;
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{
@@ -42,6 +42,9 @@ pub(crate) trait SnapshotKind: Send + Sync {
 
     /// Whether this request for a chunk is answered from a stored file.
     fn admits_read(&self, read: &SnapshotInput) -> bool;
+
+    /// A peer or a client has got a chunk of a stored file.
+    fn on_chunk_sent(&self, _is_last: bool) {}
 
     /// Stores the received file from which `replica` was decoded. Returns false if the file has to
     /// be fetched again.
@@ -106,6 +109,11 @@ impl SnapshotStore {
             unsaved: Vec::new(),
             drops: Vec::new(),
         }
+    }
+
+    /// No chunk is sent while the result lives.
+    pub(super) fn files(&self) -> MutexGuard<'_, Snapshots> {
+        self.snapshots.lock()
     }
 
     /// Stores a file with the head of a replica and the export of its database.

@@ -467,6 +467,24 @@ impl Snapshots {
         }
     }
 
+    /// Removes the snapshots that end at this slot or before it, and returns their size. The caller
+    /// must have another durable state of those slots.
+    pub(crate) fn remove_through(&mut self, end: Slot) -> Result<u64, SnapshotError> {
+        let removed: Vec<_> = self.stored.extract_if(.., |stored| stored.end <= end).collect();
+        for snapshot in &removed {
+            self.remove_file(snapshot.end)?;
+        }
+        Ok(removed.iter().map(|snapshot| snapshot.bytes).sum())
+    }
+
+    fn remove_file(&mut self, end: Slot) -> Result<(), DiskError> {
+        match self.disk.remove(&name_of(end)) {
+            // An operator may have deleted it to free space.
+            Err(error) if error.source.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
     fn publish(&mut self, from: &str, manifest: Manifest) -> Result<(), SnapshotError> {
         self.disk.sync(from)?;
         self.disk.rename(from, &name_of(manifest.end))?;
@@ -485,11 +503,7 @@ impl Snapshots {
             self.stored.drain(..surplus).partition(|old| Some(old.end) == read);
         self.stored.splice(..0, stay);
         for old in old.into_iter().chain(damaged) {
-            match self.disk.remove(&name_of(old.end)) {
-                // An operator may have deleted it to free space.
-                Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => {}
-                removed => removed?,
-            }
+            self.remove_file(old.end)?;
         }
         let newest = self.stored.last().map(|newest| newest.end);
         let passed = |partial: &mut Partial| Some(partial.manifest().end) <= newest;

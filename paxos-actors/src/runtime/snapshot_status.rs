@@ -38,6 +38,16 @@ pub(crate) struct ExportStatus {
     pub(crate) end: Slot,
     /// The size of that export.
     pub(crate) bytes: u64,
+    /// The first slot after the oldest export on disk, which may be damaged.
+    pub(crate) oldest_end: Option<Slot>,
+    /// The live database has every slot below this one durably.
+    pub(crate) durable_end: Slot,
+    /// How many removals of exports the snapshot store has completed.
+    pub(crate) removals: u64,
+    /// When an export was last offered as new, or a chunk of one was sent.
+    pub(crate) used_at: Time,
+    /// Whether further chunks follow the one that was sent last.
+    pub(crate) is_partly_sent: bool,
     /// When the last export has found the disk full, unless a later one has succeeded.
     pub(crate) failed_at: Option<Time>,
     /// When a peer or a client has last asked for a chunk.

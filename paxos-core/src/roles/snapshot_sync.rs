@@ -280,6 +280,16 @@ impl SnapshotSync {
         }
     }
 
+    /// The driver may have removed an export that it no longer offers. Its commit stays.
+    fn on_exports(&mut self, exports: &[Manifest]) {
+        for stored in &mut self.stored {
+            if self.exports.contains(stored) && !exports.contains(stored) {
+                *stored = Manifest::unexported(stored.end);
+            }
+        }
+        self.exports = exports.to_vec();
+    }
+
     /// Sends a chunk of the requested snapshot, or the first chunk of the newest one.
     fn on_fetch_chunk(&mut self, to: NodeId, end: Slot, offset: u64, out: &mut Vec<Effect>) {
         let Some(newest) = self.newest() else { return };
@@ -479,7 +489,7 @@ impl Role for SnapshotSync {
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
         match input {
             ExtendedInput::Measured(measured) => self.on_measured(now, measured),
-            ExtendedInput::Exports(exports) => self.exports.clone_from(exports),
+            ExtendedInput::Exports(exports) => self.on_exports(exports),
             _ => {}
         }
     }

@@ -88,6 +88,7 @@ impl ChunkSender {
         let read = self.snapshots.lock().read_chunk(&snapshot, offset, bytes)?;
         self.repair_if_damaged(&mut self.snapshots.lock());
         if let Some(chunk) = read {
+            self.kind.on_chunk_sent(offset.saturating_add(chunk.len() as u64) >= snapshot.bytes);
             let bytes = Bytes::from(chunk);
             let chunk = SnapshotMessage::Chunk { snapshot, offset, bytes };
             let message = Message::Snapshot(chunk);
@@ -116,6 +117,8 @@ impl ChunkSender {
             let read =
                 snapshots.read_for_backup(&snapshot, offset, CHUNK_BYTES, caller.replies.version());
             if let Some((snapshot, chunk)) = read? {
+                self.kind
+                    .on_chunk_sent(offset.saturating_add(chunk.len() as u64) >= snapshot.bytes);
                 response = Response::SnapshotChunk { snapshot, bytes: Bytes::from(chunk) };
             }
         }

@@ -13,6 +13,7 @@ use paxos_core::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::removals::is_being_copied;
 use super::retention::Retention;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, SnapshotRequest};
@@ -31,11 +32,17 @@ pub(crate) enum ExportInput {
     PeerWaits(NodeId, Manifest),
     /// A peer or a client has asked for a chunk.
     Served,
+    /// A peer or a client has got a chunk.
+    ChunkSent {
+        is_last: bool,
+    },
+    /// The snapshot store has removed the exports that the apply actor has named.
+    Removed,
     /// The newest export is damaged.
     Damaged,
     /// The commit of every slot below this one is durable.
     Committed(Slot),
-    /// The files have changed, by an own export or by the import of a fetched one.
+    /// The files have changed, by an own export, a removal, or the import of a fetched one.
     Stored {
         files: Vec<Manifest>,
         fetched: Option<Restored>,
@@ -67,6 +74,11 @@ impl ExportActor {
         status: watch::Sender<ExportStatus>,
         router: SharedRouter,
     ) -> Self {
+        status.send_modify(|status| {
+            status.oldest_end = retention.oldest_export().map(|oldest| oldest.end);
+            status.durable_end = retention.durable_end();
+            status.used_at = router.clock.now();
+        });
         let mut actor = ExportActor { retention, offered: Vec::new(), status, router };
         actor.publish_files();
         actor.update_offer();
@@ -92,6 +104,17 @@ impl ExportActor {
             to,
             message: Message::Snapshot(wait),
         }]);
+    }
+
+    fn on_stored(&mut self, files: &[Manifest], fetched: Option<Restored>) {
+        if let Some(restored) = &fetched {
+            self.retention.add(restored.next);
+        }
+        self.status.send_modify(|status| status.oldest_end = files.first().map(|file| file.end));
+        self.set_files(files);
+        if let Some(restored) = fetched {
+            self.router.send_local(LocalMessage::Restored(restored));
+        }
     }
 
     fn set_files(&mut self, files: &[Manifest]) {
@@ -141,24 +164,31 @@ impl Handler<ExportInput> for ExportActor {
             ExportInput::Request(SnapshotRequest::UpdateOffer) => self.update_offer(),
             ExportInput::PeerWaits(peer, snapshot) => self.request_for_peer(peer, snapshot),
             ExportInput::Served => self.status.send_modify(|status| status.served_at = Some(now)),
+            ExportInput::ChunkSent { is_last } => self.status.send_modify(|status| {
+                status.used_at = now;
+                status.is_partly_sent = !is_last;
+            }),
+            ExportInput::Removed => self.status.send_modify(|status| status.removals += 1),
             ExportInput::Damaged => {
                 self.set_files(&[]);
                 self.request_export();
             }
             ExportInput::Committed(end) => {
                 self.retention.add(end);
-                self.status.send_modify(|status| status.committed_at = Some(Instant::now()));
+                self.status.send_modify(|status| {
+                    status.committed_at = Some(Instant::now());
+                    status.durable_end = status.durable_end.max(end);
+                });
                 self.router.send_local(self.retention.stored());
             }
-            ExportInput::Stored { files, fetched: None } => self.set_files(&files),
-            ExportInput::Stored { files, fetched: Some(restored) } => {
-                self.retention.add(restored.next);
-                self.set_files(&files);
-                self.router.send_local(LocalMessage::Restored(restored));
-            }
+            ExportInput::Stored { files, fetched } => self.on_stored(&files, fetched),
             ExportInput::Answered { requests, has_space } => self.status.send_modify(|status| {
                 status.answered = status.answered.max(requests);
                 status.failed_at = (!has_space).then_some(now);
+                if has_space {
+                    status.is_partly_sent = is_being_copied(status, now);
+                    status.used_at = now;
+                }
             }),
             ExportInput::ViewEnded { number, head_bytes } => {
                 self.status.send_modify(|status| status.ended_view = number);

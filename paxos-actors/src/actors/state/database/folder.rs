@@ -222,6 +222,10 @@ impl DatabaseFolder {
         self.has_space_for(0)
     }
 
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
+        self.space(bytes) == DiskSpace::Enough
+    }
+
     /// The disk is short if it lacks `needed` bytes besides the reserve, and full if half of the
     /// reserve is gone too.
     pub(crate) fn space(&self, needed: u64) -> DiskSpace {
@@ -294,10 +298,6 @@ impl DatabaseFolder {
             self.own.add_of_database(&folder)
         });
         watched.map_err(|error| self.failed(error))
-    }
-
-    fn has_space_for(&self, bytes: u64) -> bool {
-        self.space(bytes) == DiskSpace::Enough
     }
 
     /// Replaces an outdated database by a new one with the same data. If that cannot be made, the

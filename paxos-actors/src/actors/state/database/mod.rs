@@ -7,6 +7,7 @@ pub(crate) mod commits;
 pub(crate) mod exports;
 pub(crate) mod folder;
 mod query_pool;
+mod removals;
 pub(crate) mod retention;
 pub(crate) mod transfer;
 pub(crate) mod views;
@@ -18,6 +19,7 @@ use actix::Recipient;
 use paxos_core::{Slot, SnapshotSchedule, Time};
 
 use self::commits::Committer;
+use self::exports::ExportInput;
 use self::folder::database_of;
 use self::query_pool::{QueryPool, ReadState};
 use self::views::ViewLender;
@@ -82,6 +84,7 @@ impl StateStore for DatabaseStore {
     }
 
     fn maintain(&mut self, replica: &mut dyn AnyReplica) -> Result<(), ApplyError> {
+        self.views.remove_unused_exports();
         Ok(self.committer.watch_space(replica, &self.router)?)
     }
 
@@ -129,7 +132,9 @@ impl StateStore for DatabaseStore {
             pool.close();
         }
         self.views.recall();
-        Ok(self.committer.replace(live, fetched)?)
+        self.committer.replace(live, fetched)?;
+        self.views.export_actor().do_send(ExportInput::Committed(live.next()));
+        Ok(())
     }
 
     fn discard(&self, end: Slot) {

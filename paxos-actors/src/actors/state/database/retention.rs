@@ -38,6 +38,15 @@ impl Retention {
         self.files = files.to_vec();
     }
 
+    /// The first slot after the last commit or fetched export; 0 if there is none.
+    pub(crate) fn durable_end(&self) -> Slot {
+        self.commits.back().copied().unwrap_or(Slot(0))
+    }
+
+    pub(crate) fn oldest_export(&self) -> Option<&Manifest> {
+        self.files.first()
+    }
+
     /// The first slot after the newest export; 0 if there is none.
     pub(crate) fn exported_end(&self) -> Slot {
         self.files.last().map_or(Slot(0), |newest| newest.end)

@@ -114,6 +114,22 @@ impl DatabaseTransfer {
         self.exports.do_send(ExportInput::ViewEnded { number: lent.number, head_bytes });
         Ok(())
     }
+
+    /// Invariant: an export stays until the live database has its slots durably, because a fetched
+    /// one allows a trim before that.
+    pub(super) fn remove_exports(
+        &self,
+        snapshots: &mut Snapshots,
+        through: Slot,
+    ) -> Result<(), SnapshotError> {
+        let through = through.min(self.router.exports.borrow().durable_end);
+        let bytes = snapshots.remove_through(through)?;
+        if bytes > 0 {
+            tracing::info!(target: LOG_TARGET, bytes, "removed unused exports");
+            self.on_stored(snapshots.stored().to_vec(), None);
+        }
+        Ok(())
+    }
 }
 
 impl SnapshotKind for DatabaseTransfer {
@@ -140,6 +156,10 @@ impl SnapshotKind for DatabaseTransfer {
         true
     }
 
+    fn on_chunk_sent(&self, is_last: bool) {
+        self.exports.do_send(ExportInput::ChunkSent { is_last });
+    }
+
     /// Creates the database of the replica. After a failed import the live database still works.
     fn store_received(
         &self,
@@ -149,6 +169,8 @@ impl SnapshotKind for DatabaseTransfer {
     ) -> Result<bool, Failure> {
         let DatabaseTransfer { folder, router, .. } = self;
         let end = replica.next();
+        // The disk may have room only for both databases and the received file.
+        self.remove_exports(snapshots, end)?;
         tracing::info!(target: LOG_TARGET, %end, "importing a snapshot");
         let total = snapshots.partial().map_or(0, |(snapshot, _)| snapshot.bytes);
         let file =

@@ -8,9 +8,12 @@ use bytes::Bytes;
 use paxos_core::Slot;
 
 use super::exports::ExportInput;
+use super::removals::{ExportRoom, unused_through};
 use super::transfer::{DatabaseTransfer, LentView, ViewUse};
 use crate::actors::snapshot_store::StoreJob;
 use crate::database::View;
+use crate::log::DiskSpace;
+use crate::runtime::snapshot_status::ExportStatus;
 
 /// A transfer has ended after this time without a request. A comparison would hold it up.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -24,11 +27,13 @@ pub(crate) struct ViewLender {
     count: u64,
     /// The requests that were answered without an export. The status shows that only later.
     answered: u64,
+    /// The number of removals so far. The files in the status are outdated until it shows as many.
+    removals: u64,
 }
 
 impl ViewLender {
     pub(crate) fn new(transfer: DatabaseTransfer, snapshot_store: Recipient<StoreJob>) -> Self {
-        ViewLender { transfer, snapshot_store, lent: None, count: 0, answered: 0 }
+        ViewLender { transfer, snapshot_store, lent: None, count: 0, answered: 0, removals: 0 }
     }
 
     /// The purpose of a view of every slot below `next`, if one is due.
@@ -36,12 +41,13 @@ impl ViewLender {
         let router = &self.transfer.router;
         let status = *router.exports.borrow();
         self.lent.take_if(|lent| lent.number <= status.ended_view);
-        if self.lent.is_some() {
+        if self.lent.is_some() || status.removals < self.removals {
             return None;
         }
         if status.is_pending() && self.answered < status.requested {
             if next > status.end.max(Slot::FIRST) {
-                return Some(ViewUse::Export { requests: status.requested });
+                let export = ViewUse::Export { requests: status.requested };
+                return self.make_room(&status).then_some(export);
             }
             self.answer(status.requested, true);
             // A database can be damaged after its export, without any command.
@@ -50,6 +56,18 @@ impl ViewLender {
         let compares = is_comparison_due
             && status.served_at.is_none_or(|at| at.after(TRANSFER_PAUSE_MAX) < router.clock.now());
         compares.then_some(ViewUse::Comparison)
+    }
+
+    /// Call it once a second.
+    pub(super) fn remove_unused_exports(&mut self) {
+        let router = &self.transfer.router;
+        let status = *router.exports.borrow();
+        let is_short = router.backpressure.database_space() == DiskSpace::Short;
+        if status.removals == self.removals
+            && let Some(through) = unused_through(&status, router.clock.now(), is_short)
+        {
+            self.remove_exports(through);
+        }
     }
 
     /// The disk has no room for the commit of a further export. A running export ends first.
@@ -89,6 +107,30 @@ impl ViewLender {
 
     pub(super) fn export_actor(&self) -> Recipient<ExportInput> {
         self.transfer.exports.clone()
+    }
+
+    /// Returns whether an export can begin. The stored one stays until then if the disk has room
+    /// for the new one and for a compaction.
+    fn make_room(&mut self, status: &ExportStatus) -> bool {
+        let DatabaseTransfer { folder, router, .. } = &self.transfer;
+        let room = ExportRoom::of(status, router.clock.now());
+        if room == ExportRoom::Borrow || folder.has_space_for(2 * folder.bytes()) {
+            return true;
+        }
+        if room == ExportRoom::RemoveStored {
+            self.remove_exports(status.durable_end);
+        }
+        false
+    }
+
+    fn remove_exports(&mut self, through: Slot) {
+        self.removals += 1;
+        let transfer = self.transfer.clone();
+        self.snapshot_store.do_send(StoreJob(Box::new(move |store| {
+            transfer.remove_exports(&mut store.files(), through)?;
+            transfer.exports.do_send(ExportInput::Removed);
+            Ok(())
+        })));
     }
 
     fn answer(&mut self, requests: u64, has_space: bool) {
