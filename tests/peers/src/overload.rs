@@ -1,7 +1,7 @@
 //! Offers the counter twice its capacity. Calls arrive whether or not earlier ones have ended.
 //!
 //! Each round measures the capacity, and then offers a quarter of it, twice of it, and a quarter
-//! again.
+//! again, for long enough that the backlog can drain.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -22,6 +22,13 @@ use crate::service;
 
 /// The normal load is the capacity divided by this.
 const NORMAL_DIVISOR: f64 = 4.0;
+
+/// The overload is the capacity times this.
+const OVERLOAD_FACTOR: f64 = 2.0;
+
+/// The recovery is observed this many times as long as the overload. At full speed, the backlog
+/// drains in 4/3 of the time of the overload.
+const RECOVERY_FACTOR: u32 = 5;
 
 /// The recovery is observed in steps of this length.
 const STEP: Duration = Duration::from_millis(50);
@@ -87,6 +94,11 @@ impl Overload {
         }
         let column = |index| median(rows.iter().map(|row: &Vec<f64>| row[index]).collect());
         print("median", &Vec::from_iter((0..rows[0].len()).map(column)));
+        let drain = duration.mul_f64((OVERLOAD_FACTOR - 1.0) / (1.0 - 1.0 / NORMAL_DIVISOR));
+        println!(
+            "If all calls wait, the backlog needs {drain:.1?} at full speed. Observed: {:.1?}.",
+            RECOVERY_FACTOR * duration
+        );
         Ok(())
     }
 
@@ -122,9 +134,9 @@ impl Overload {
             calls: JoinSet::new(),
         };
         let before = arrivals.offer(capacity / NORMAL_DIVISOR, duration / 4).await?;
-        let during = arrivals.offer(2.0 * capacity, duration).await?;
+        let during = arrivals.offer(OVERLOAD_FACTOR * capacity, duration).await?;
         let mut after = Vec::new();
-        for _ in 0..duration.as_millis() / STEP.as_millis() {
+        for _ in 0..(RECOVERY_FACTOR * duration).as_millis() / STEP.as_millis() {
             after.push(arrivals.offer(capacity / NORMAL_DIVISOR, STEP).await?);
         }
         arrivals.calls.join_all().await;
