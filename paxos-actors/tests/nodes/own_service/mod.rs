@@ -13,5 +13,6 @@ mod panics_and_hangs;
 mod replays;
 mod restores;
 mod short_calls;
+mod slow_snapshots;
 mod timers;
 mod upgrades;
