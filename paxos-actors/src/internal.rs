@@ -6,7 +6,9 @@ pub use crate::database::reader::limit_of_rule;
 #[cfg(feature = "http")]
 pub use crate::http::{event_id::reprint_event_id, token::tokens_in};
 pub use crate::log::error::LOST_DATA_ADVICE;
+pub use crate::log::evicted::EvictedLog;
 pub use crate::log::stored_gate::StoredGate;
+pub use crate::log::writer::{evicted_log, open_log};
 pub use crate::node::rejoin::Rejoin;
 pub use crate::node::transfer::{
     TrialFailure, convert_state, has_database, read_plain_file, try_import, uses_database,

@@ -5,6 +5,7 @@
 //! checks whether writes make progress and reports the condition of the disk to the election role,
 //! which then transfers leadership to another node. The router limits the queue meanwhile.
 
+mod promises;
 mod queue;
 mod reads;
 
@@ -18,8 +19,10 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, SpawnHandle};
 use paxos_core::upkeep::UpkeepInput;
 use paxos_core::{DiskCondition, LocalMessage, Message, Record, Synced};
 
+use self::promises::PromiseReads;
 use self::queue::{Job, Queue, SyncGroup};
 use self::reads::SegmentReads;
+use crate::log::writer::evicted_log;
 use crate::log::{DirectoryLock, DiskSpace, Log, LogError};
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::backups::StoreBackups;
@@ -63,6 +66,8 @@ pub struct LogActor {
     writer: Writer,
     /// `None` if the disk cannot be read beside the writer.
     reads: Option<SegmentReads>,
+    /// `None` if the acceptor evicts no votes.
+    promises: Option<PromiseReads>,
     router: SharedRouter,
     progress: Progress,
     /// Records of chosen slots that wait for the next job; see [`LINGER`].
@@ -121,6 +126,8 @@ impl LogActor {
         let has_thread = matches!(writes, Writes::Thread);
         let reads = log.chosen_reader().map(|disk| SegmentReads::new(disk, has_thread, &router));
         let reads = reads.transpose()?;
+        let promises = evicted_log(&log).map(|log| PromiseReads::new(log, has_thread, &router));
+        let promises = promises.transpose()?;
         let mut queue = Queue::new(log, router.clone(), progress.done.clone());
         let writer = match writes {
             Writes::Delayed(delay) => {
@@ -141,6 +148,7 @@ impl LogActor {
         Ok(LogActor {
             writer,
             reads,
+            promises,
             router,
             progress,
             lingering: Vec::new(),
@@ -519,6 +527,7 @@ pub(crate) mod tests {
                 extended_roles: BTreeMap::new(),
                 log: nobody.clone().recipient(),
                 lease_store: nobody.clone().recipient(),
+                votes: nobody.clone().recipient(),
                 state: None,
                 gateway: nobody.recipient(),
             },

@@ -8,7 +8,7 @@ use paxos_core::{Effect, Envelope, ExtendedEffect, Input, Role, RoleKind};
 
 use super::deadline::DeadlineTimer;
 use crate::log::LogReaderId;
-use crate::runtime::chosen_log::{ReadChosen, ReadSegments, SegmentValues};
+use crate::runtime::chosen_log::{ReadChosen, ReadSegments, ReadVotes, SegmentValues};
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{
@@ -66,12 +66,14 @@ impl RoleActor {
                 _ => for_gateway.push(effect),
             }
         }
+        let mut vote_reads = Vec::new();
         while let Some(effect) = self.role.poll_extended() {
             match effect {
                 ExtendedEffect::StoreLease(lease) => {
                     self.router.actors.lease_store.do_send(StoreLease(lease))
                 }
                 ExtendedEffect::ReadLog(fetch) => self.read_log(fetch),
+                ExtendedEffect::ReadVotes(fetch) => vote_reads.push(ReadVotes(fetch)),
                 ExtendedEffect::Beat { punctual } => {
                     self.router.upkeep.mailbox.do_send(ForUpkeep::Beat { punctual })
                 }
@@ -87,6 +89,10 @@ impl RoleActor {
         }
         if !writes.is_empty() {
             self.router.actors.log.do_send(LogInput::Persist(writes));
+        }
+        // Invariant: the log gets the record of a promise before the request for its votes.
+        for read in vote_reads {
+            self.router.actors.votes.do_send(read);
         }
         if !for_state_machine.is_empty() {
             self.router.send_to_state_machine(ApplyInput::Effects(for_state_machine));

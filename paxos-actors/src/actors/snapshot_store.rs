@@ -3,6 +3,7 @@
 
 pub(crate) mod actor;
 mod chunks;
+mod replay;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use paxos_core::{
 };
 
 use self::chunks::ChunkSender;
+use crate::log::evicted::EvictedLog;
 use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots};
 use crate::runtime::failure::Failure;
 use crate::runtime::health::SERVICE_REASON;
@@ -84,6 +86,8 @@ pub(crate) struct SnapshotStore {
     fetching: Option<Slot>,
     /// The values of snapshots that could not be decoded. The next snapshot needs them.
     unsaved: Vec<(Slot, Value)>,
+    /// It has the values that the schedule has evicted.
+    log: Option<EvictedLog>,
     /// The commands that the live replica has left out.
     drops: Vec<CommandPlace>,
 }
@@ -107,6 +111,7 @@ impl SnapshotStore {
             router,
             fetching: None,
             unsaved: Vec::new(),
+            log: None,
             drops: Vec::new(),
         }
     }
@@ -194,7 +199,12 @@ impl SnapshotStore {
                     (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
                 drop(previous);
                 replica.plan_drops(&self.drops);
-                replica.apply_missing(&values)?;
+                if !self.replay(&mut *replica, &values)? {
+                    self.unsaved = values;
+                    let bytes = self.snapshots.lock().bytes();
+                    self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
+                    return Ok(());
+                }
                 encoding = replica.verify_encoding();
                 (replica.next(), replica.into_snapshot())
             }

@@ -73,6 +73,9 @@ pub struct NodeSettings {
     /// The node keeps this many bytes of trimmed log on disk for peers that catch up, if the disk
     /// has room. Default: half the size of the state, and all that a running transfer needs.
     pub catch_up_bytes: Option<u64>,
+    /// About this many bytes of the newest votes and values stay in memory. The node reads older
+    /// ones from its log. Default: 32 MiB.
+    pub log_memory_bytes: Option<usize>,
 }
 
 /// How a node determines the timers that wait for the network.

@@ -6,6 +6,7 @@ mod listener;
 mod parts;
 mod recovery;
 mod stores;
+mod unapplied;
 mod wiring;
 
 use std::net::SocketAddr;

@@ -98,5 +98,6 @@ fn roles<'a>(config: &GraphConfig, run: &'a Run) -> RoleAssembly<'a> {
         incarnation: run.incarnation,
         hosted: run.hosted,
         genesis: &run.genesis,
+        memory_bytes: run.memory_bytes,
     }
 }

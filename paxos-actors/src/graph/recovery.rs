@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use paxos_core::internal::GateOptions;
+use paxos_core::internal::{GateOptions, is_evicted};
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, Effect, EventBufferOptions, ForkCheck,
     FrameworkVersion, HostedRoles, Learner, LearnerOptions, LocalMessage, Membership,
@@ -10,11 +10,13 @@ use paxos_core::{
 };
 
 use super::GraphConfig;
+use super::unapplied::UnappliedValues;
 use crate::actors::apply::watches::{WatchOptions, Watches};
 use crate::actors::state::database::commits::Committer;
 use crate::actors::state::database::retention::Retention;
 use crate::config::start_error::StartError;
 use crate::database::progress::report_progress;
+use crate::log::writer::{evicted_log, open_log};
 use crate::log::{Disk, DiskSpace, Log, Snapshots};
 use crate::runtime::service::{ApplyError, BoxedReplica};
 use crate::runtime::slot_runner::SlotRunner;
@@ -28,6 +30,9 @@ const HASHED_AT_START_MAX: usize = 16 << 20;
 /// The default of the setting `commit_bytes`.
 const COMMIT_BYTES: u64 = 1 << 20;
 
+/// The default of the setting `log_memory_bytes`.
+const LOG_MEMORY_BYTES: usize = 32 << 20;
+
 /// What the data directory says about this run of a node.
 pub(super) struct Run {
     pub(super) incarnation: u64,
@@ -37,6 +42,8 @@ pub(super) struct Run {
     pub(super) membership: MembershipStatus,
     /// The content of the log.
     pub(super) recovered: Recovered,
+    /// The bytes of old values that a role keeps in memory; `None`: all.
+    pub(super) memory_bytes: Option<usize>,
     /// The length of leases that the acceptor has stored, if any.
     pub(super) lease: Option<Duration>,
     /// The first slot that is not applied.
@@ -62,7 +69,9 @@ pub(super) fn recover(
     let GraphConfig { service, cluster, me, settings, .. } = config;
     service.check_runs(&cluster.service, cluster.service_version)?;
     let for_replica = log.for_replica();
-    let (log, recovered, identity) = Log::open(log, cluster.cluster, *me, cluster.log.clone())?;
+    let memory_bytes = settings.log_memory_bytes.unwrap_or(LOG_MEMORY_BYTES);
+    let (log, recovered, identity) =
+        open_log(log, cluster.cluster, *me, cluster.log.clone(), Some(memory_bytes))?;
     if !identity.role.learns() || log.chosen_reader().is_none() {
         log.retained().fix_size(0);
     } else if let Some(bytes) = settings.catch_up_bytes {
@@ -83,7 +92,7 @@ pub(super) fn recover(
             configurations.clone(),
             &forks,
             &mut divergence,
-            log.version() >= FrameworkVersion::V3,
+            &log,
         )
     };
     let state = identity.role.learns().then(recover).transpose()?;
@@ -100,6 +109,7 @@ pub(super) fn recover(
         genesis,
         membership,
         recovered,
+        memory_bytes: evicted_log(&log).map(|log| log.memory_bytes()),
         lease: log.lease(),
         next,
         divergence,
@@ -147,10 +157,11 @@ impl State {
         genesis: Configurations,
         forks: &ForkCheck,
         divergence: &mut DivergenceCheck,
-        has_switched: bool,
+        log: &Log,
     ) -> Result<Self, StartError> {
         let GraphConfig { service, cluster, me, database: folder, .. } = config;
         let me = *me;
+        let has_switched = log.version() >= FrameworkVersion::V3;
         let options = &cluster.snapshots;
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
@@ -164,13 +175,25 @@ impl State {
         divergence.on_restored(replica.log_digest());
         let restored = replica.restored();
         let next = restored.next;
-        let learner = Learner::recover(me, LearnerOptions::default(), restored, recovered);
+        let mut learner = Learner::recover(me, LearnerOptions::default(), restored, recovered);
+        let on_disk = if is_evicted(recovered) { evicted_log(log) } else { None };
+        let mut unapplied = UnappliedValues { first: next, on_disk };
+        runner.on_state(&*replica)?;
+        unapplied.learn(&mut learner, |slot, value| {
+            if forks.replays(slot) {
+                runner
+                    .stored()
+                    .update(|gate| gate.on_chosen(slot, value))
+                    .map_err(ApplyError::Disk)?;
+            }
+            Ok(())
+        })?;
         service.check_runs(service.name, learner.configurations().newest().1.service_version)?;
         let log_bytes = replica.log_bytes().unwrap_or(0);
         let database = folder.clone().map(|folder| {
             let commit_bytes = config.settings.commit_bytes.unwrap_or(COMMIT_BYTES);
             let committer = Committer::new(folder, commit_bytes, options.every_bytes, log_bytes);
-            (committer, retention(config, &snapshots, &learner, next))
+            (committer, retention(config, &snapshots, unapplied.start_of_log(&learner), next))
         });
         let (mut committer, retention) = database.unzip();
         let newest_bytes = if folder.is_some() { 0 } else { snapshots.bytes() };
@@ -183,17 +206,16 @@ impl State {
             .as_ref()
             .is_some_and(|committer| committer.folder.space(0) == DiskSpace::Full);
         let mut held = Vec::new();
-        let chosen = || learner.chosen(next).take_while(|(slot, _)| forks.replays(*slot));
-        runner.on_state(&*replica)?;
-        for (slot, value) in chosen() {
-            runner.stored().update(|gate| gate.on_chosen(slot, value)).map_err(ApplyError::Disk)?;
-        }
-        for (slot, value) in chosen() {
+        let evicted = evicted_log(log);
+        unapplied.replay(&learner, |slot, value| {
+            if !forks.replays(slot) {
+                return Ok(());
+            }
             let lacks_room = is_full
                 && committer.as_ref().is_some_and(|committer| committer.is_at_limit(&*replica));
             if lacks_room || !held.is_empty() || !runner.admit(&mut *replica, value)? {
                 held.push(Effect::Apply { slot, value: value.clone() });
-                continue;
+                return Ok(());
             }
             let Applied { outcomes, events, .. } =
                 runner.run(&mut *replica, slot, value, || false)?;
@@ -206,13 +228,17 @@ impl State {
             watches.add(slot, &events);
             snapshot_schedule.add(slot, value, replica.configurations());
             snapshot_schedule.align(replica.log_bytes());
+            if let Some(evicted) = &evicted {
+                evicted.evict_from(&mut snapshot_schedule);
+            }
             divergence.on_applied(replica.log_digest());
             if let Some(committer) = committer.as_mut()
                 && !is_full
             {
                 is_full = !committer.commit_if_wanted(&mut *replica)?;
             }
-        }
+            Ok(())
+        })?;
         if let Some(conflict) = replica.type_conflict() {
             return Err(StartError::Types(conflict));
         }
@@ -283,16 +309,10 @@ fn restore_newest(
     Ok(replica)
 }
 
-/// Keeps the log that the learner has below the commit before slot `next`.
-fn retention(
-    config: &GraphConfig,
-    snapshots: &Snapshots,
-    learner: &Learner,
-    next: Slot,
-) -> Retention {
+/// Keeps the log from slot `first` on, below the commit before slot `next`.
+fn retention(config: &GraphConfig, snapshots: &Snapshots, first: Slot, next: Slot) -> Retention {
     let mut retention = Retention::new(config.cluster.snapshots.keep);
     retention.set_files(snapshots.stored());
-    let first = learner.chosen(Slot::FIRST).next().map_or(next, |(slot, _)| slot.min(next));
     for end in [first, next] {
         if end > Slot::FIRST {
             retention.add(end);

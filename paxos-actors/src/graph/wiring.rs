@@ -45,6 +45,7 @@ use crate::actors::snapshot_store::actor::SnapshotStoreActor;
 use crate::actors::state::StoreRules;
 use crate::actors::upkeep::UpkeepActor;
 use crate::config::start_error::StartError;
+use crate::log::writer::evicted_log;
 use crate::log::{OpenError, RetainedLog};
 use crate::runtime::backpressure::Backpressure;
 use crate::runtime::backups::KnownBackups;
@@ -125,6 +126,8 @@ impl Graph {
         }
 
         // Log
+        let log_for_snapshots = evicted_log(&log);
+        let log_for_apply = evicted_log(&log);
         let log = LogActor::new(log, lock, writes, router.clone()).map_err(&no_thread)?;
 
         // State, with the two roles that feed it. A witness has none of this.
@@ -153,7 +156,8 @@ impl Graph {
                 run.first_configurations(),
                 Addr::new(mailboxes.apply.sender()).recipient(),
                 router.clone(),
-            );
+            )
+            .with_log(log_for_snapshots);
             let store = SnapshotStoreActor::new(store, has_threads).map_err(&no_thread)?;
             let apply = ApplyActor::new(
                 state.replica,
@@ -163,7 +167,8 @@ impl Graph {
                 state.runner,
                 state.held,
                 router.clone(),
-            );
+            )
+            .with_log(log_for_apply);
             thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());
@@ -284,6 +289,7 @@ impl Mailboxes {
                 .collect(),
             log: self.log.address().recipient(),
             lease_store: self.log.address().recipient(),
+            votes: self.log.address().recipient(),
             state: run.hosted.learns.then(|| StateActors {
                 apply: apply.clone().recipient(),
                 drops: apply.clone().recipient(),

@@ -1,7 +1,7 @@
 //! The durable log of a node. It stores promises and accepted values, and syncs them before any
 //! message that depends on them is sent. It is not a general store: records are appended in
-//! *groups* (batches that are written and synced together), read once when the node starts, and
-//! trimmed at the beginning.
+//! *groups* (batches that are written and synced together), read when the node starts or needs
+//! old values, and trimmed at the beginning.
 //!
 //! [`format()`] creates a data directory and [`Log::open`] reads it. [`Log::append`] writes one
 //! group and syncs it. [`Log::idle`] marks the last group as synced when there is nothing else to
@@ -20,6 +20,7 @@ mod directory;
 mod disk;
 pub(crate) mod drop_files;
 pub(crate) mod error;
+pub(crate) mod evicted;
 mod frame;
 mod identity;
 mod inspection;
@@ -36,13 +37,14 @@ mod retained;
 mod salvage;
 mod segment;
 mod segment_report;
+mod slot_index;
 mod snapshot_content;
 mod snapshot_file;
 mod snapshots;
 mod staging;
 pub(crate) mod stored_gate;
 mod system;
-mod writer;
+pub(crate) mod writer;
 
 pub(crate) use checksum::FrameKey;
 pub use chosen_reader::ChosenReader;

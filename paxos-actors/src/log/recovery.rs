@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use paxos_core::internal::evict_recovered;
 use paxos_core::{Record, Recovered, Slot};
 
 use super::checksum::{Checksum, KEYED_VERSION};
@@ -16,12 +17,14 @@ use super::read_times::{ReadTimes, timed};
 use super::salvage::hidden_release;
 use super::segment::{self, Extent, FRAMES_FROM};
 use super::segment_report::{LocatedRecord, SegmentReport};
+use super::slot_index::SlotIndex;
 
 /// The result of reading a log.
 #[derive(Debug)]
 pub(super) struct Found {
     /// The state recovered from all records.
     pub(super) recovered: Recovered,
+    pub(super) slots: Option<SlotIndex>,
     /// The first segment of the log.
     pub(super) first: u32,
     /// The number of the last group.
@@ -54,19 +57,25 @@ pub(super) struct Tail {
     pub(super) unmarked: usize,
 }
 
-/// Reads the log.
+/// Reads the log. With an index to fill, it keeps the values only if all of them fit into memory.
 ///
 /// Marks determine the end of the log. An unreadable frame is damage if any frame or seal marks it
 /// as synced. Otherwise it is a torn tail, and no message that left this node depends on it or on a
 /// later frame.
-pub(super) fn read(disk: &mut dyn Disk, checksum: &Checksum) -> Result<Found, OpenError> {
+pub(super) fn read(
+    disk: &mut dyn Disk,
+    checksum: &Checksum,
+    slots: Option<SlotIndex>,
+) -> Result<Found, OpenError> {
     let mut reader = Reader::new(disk, checksum, false)?;
+    reader.slots = slots;
     while reader.segment(disk)?.is_some() {}
     let unmarked = reader.unmarked.front().map_or(reader.end, |(_, offset)| *offset);
     reader.bytes[reader.end..].fill(0);
     let Reader { last, bytes, end, .. } = reader;
     Ok(Found {
         recovered: reader.recovered,
+        slots: reader.slots,
         first: reader.first,
         group: reader.group,
         tail: Tail { segment: last, bytes, end, unmarked },
@@ -151,6 +160,7 @@ pub(super) struct Reader {
     bytes: Vec<u8>,
     end: usize,
     pub(super) recovered: Recovered,
+    slots: Option<SlotIndex>,
     /// The last group; 0 before the first one.
     pub(super) group: u64,
     /// The highest mark so far.
@@ -197,6 +207,7 @@ impl Reader {
             bytes,
             end: 0,
             recovered: Recovered::default(),
+            slots: None,
             group: 0,
             mark: 0,
             unmarked: VecDeque::new(),
@@ -310,7 +321,7 @@ impl Reader {
 
     fn frame(
         &mut self,
-        &CheckedFrame { offset, header, .. }: &CheckedFrame<'_>,
+        &CheckedFrame { offset, header, body }: &CheckedFrame<'_>,
         records: Result<Vec<Record>, FrameError>,
         report: &mut SegmentReport,
     ) -> Result<(), FrameError> {
@@ -328,6 +339,9 @@ impl Reader {
             self.unmarked.pop_front();
         }
         report.frames += 1;
+        if let Some(slots) = &mut self.slots {
+            slots.add((report.number, offset as u64), (HEADER + body.len()) as u64, &records);
+        }
         for record in records {
             report.note(&record);
             if self.keep {
@@ -338,6 +352,9 @@ impl Reader {
                 });
             }
             self.recovered.absorb(record);
+        }
+        if self.slots.as_ref().is_some_and(SlotIndex::exceeds_memory) {
+            evict_recovered(&mut self.recovered);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use paxos_core::{NodeId, Slot};
 
 use super::segment::{self, Extent};
+use super::slot_index::SlotIndex;
 
 /// A hold ends after this time without a request or progress of its reader.
 const HOLD_TIME: Duration = Duration::from_secs(60);
@@ -61,6 +62,8 @@ struct Index {
     fixed_bytes: Option<u64>,
     state_bytes: u64,
     needed_bytes: u64,
+    /// `None` if memory has the whole untrimmed log.
+    slots: Option<SlotIndex>,
 }
 
 #[derive(Debug)]
@@ -162,8 +165,9 @@ impl RetainedLog {
         spares: &mut Vec<String>,
         first_of_log: u32,
         trimmed: Slot,
+        slots: Option<SlotIndex>,
     ) -> Self {
-        let mut index = Index { first: trimmed, trimmed, first_of_log, ..Index::default() };
+        let mut index = Index { first: trimmed, trimmed, first_of_log, slots, ..Index::default() };
         let mut oldest = first_of_log;
         for name in std::mem::take(spares).into_iter().rev() {
             match segment::parse_retained(&name) {
@@ -193,6 +197,10 @@ impl RetainedLog {
         let mut index = self.0.lock();
         let end = index.end_before(number).max(highest.next());
         index.segments.insert(number, IndexedSegment { end, bytes, renamed: None });
+    }
+
+    pub(super) fn with_slots<T>(&self, access: impl FnOnce(&mut SlotIndex) -> T) -> Option<T> {
+        self.0.lock().slots.as_mut().map(access)
     }
 
     pub(super) fn is_review_due(&self, trimmed: Slot, first_of_log: u32) -> bool {

@@ -10,11 +10,13 @@ use super::checksum::{Checksum, ChecksumSecret, FrameKey};
 use super::chosen_reader::ChosenReader;
 use super::disk::{Disk, DiskError, DiskOperation, Preparation};
 use super::error::{LogError, OpenError};
+use super::evicted::EvictedLog;
 use super::frame::{self, BODY_MAX, HEADER, Header};
 use super::identity::{self, DataIdentity, DirectoryState, StoredAncestry};
 use super::recovery::{self, Found};
 use super::retained::RetainedLog;
 use super::segment::{self, Extent, FRAMES_FROM, NEXT};
+use super::slot_index::SlotIndex;
 
 /// Segment sizes are multiples of this many bytes.
 const SEGMENT_GRAIN: u64 = 4096;
@@ -104,6 +106,8 @@ pub struct Log {
     /// Segments that no longer belong to the log and still have a file.
     released_files: VecDeque<u32>,
     retained: RetainedLog,
+    /// See [`open_log`].
+    memory_bytes: Option<usize>,
     buffer: Vec<u8>,
     failure: Option<String>,
 }
@@ -115,17 +119,12 @@ impl Log {
     /// # Errors
     /// See [`OpenError`].
     pub fn open(
-        mut disk: Box<dyn Disk + Send>,
+        disk: Box<dyn Disk + Send>,
         cluster: ClusterId,
         node: NodeId,
         options: LogOptions,
     ) -> Result<(Log, Recovered, DataIdentity), OpenError> {
-        let (identity, directory) = identity::read(disk.as_mut(), cluster, node)?;
-        let checksum = Checksum::new(cluster, node, directory.key.as_ref());
-        let found = recovery::read(disk.as_mut(), &checksum)?;
-        tracing::info!("read the log: {}", found.read_times);
-        let (log, recovered) = Log::resume(disk, identity.clone(), directory, options, found)?;
-        Ok((log, recovered, identity))
+        open_log(disk, cluster, node, options, None)
     }
 
     /// Appends the records of one group as one frame. After a crash either all of them exist or
@@ -289,6 +288,13 @@ impl Log {
         self.segment - self.first + 1
     }
 
+    /// The size of the segments in bytes, if the free space is less than twice that. A lagging
+    /// leader proposes all untrimmed slots again, which doubles them.
+    pub(crate) fn bytes_if_short_of_space(&self) -> Option<u64> {
+        let bytes = self.extents.range(self.first..).map(|(_, extent)| extent.bytes).sum();
+        (self.disk.free_bytes()? / 2 < bytes).then_some(bytes)
+    }
+
     /// The version whose format the data directory has.
     pub(crate) fn version(&self) -> FrameworkVersion {
         self.directory.version
@@ -397,6 +403,7 @@ impl Log {
             &mut found.spares,
             found.first,
             recovered.trimmed,
+            found.slots,
         );
         found.released.retain(|number| !found.extents.contains_key(number));
         found.released.extend(found.extents.range(..found.first).map(|(number, _)| number));
@@ -421,6 +428,7 @@ impl Log {
             full: false,
             released_files: found.released.into(),
             retained,
+            memory_bytes: None,
             buffer: Vec::new(),
             failure: None,
         };
@@ -493,7 +501,9 @@ impl Log {
         let header = Header { group: self.group, mark: self.synced, first: self.first };
         frame::finish(&mut self.buffer, &self.checksum, self.segment, self.end, header);
         self.disk.write_at(&self.name, self.end, &self.buffer)?;
-        self.end += self.buffer.len() as u64;
+        let bytes = self.buffer.len() as u64;
+        self.retained.with_slots(|slots| slots.add((self.segment, self.end), bytes, records));
+        self.end += bytes;
         let known = self.extents.entry(self.segment).or_default();
         known.highest = records.iter().filter_map(recovery::slot_of).fold(known.highest, Ord::max);
         self.retained.on_written(self.segment, *known);
@@ -667,6 +677,38 @@ impl Log {
     fn segment_bytes(&self) -> u64 {
         self.options.segment_bytes.max(1).next_multiple_of(SEGMENT_GRAIN)
     }
+}
+
+/// Like [`Log::open`], for roles that keep only `memory_bytes` of values in memory. A larger log is
+/// recovered without values. The limit has no effect on a disk without [`Disk::for_reading`].
+///
+/// # Errors
+/// See [`OpenError`].
+pub fn open_log(
+    mut disk: Box<dyn Disk + Send>,
+    cluster: ClusterId,
+    node: NodeId,
+    options: LogOptions,
+    memory_bytes: Option<usize>,
+) -> Result<(Log, Recovered, DataIdentity), OpenError> {
+    let memory_bytes = disk.for_reading().and(memory_bytes);
+    let slots = memory_bytes.map(|bytes| SlotIndex::new(bytes, options.segment_bytes));
+    let (identity, directory) = identity::read(disk.as_mut(), cluster, node)?;
+    let checksum = Checksum::new(cluster, node, directory.key.as_ref());
+    let found = recovery::read(disk.as_mut(), &checksum, slots)?;
+    tracing::info!("read the log: {}", found.read_times);
+    let (log, recovered) = Log::resume(disk, identity.clone(), directory, options, found)?;
+    Ok((Log { memory_bytes, ..log }, recovered, identity))
+}
+
+/// A reader of the values that leave memory; `None` if all must stay there.
+pub fn evicted_log(log: &Log) -> Option<EvictedLog> {
+    Some(EvictedLog {
+        memory_bytes: log.memory_bytes?,
+        disk: log.disk.for_reading()?,
+        checksum: log.checksum.clone(),
+        log: log.retained.clone(),
+    })
 }
 
 fn may_have_renamed(error: &DiskError) -> bool {

@@ -43,6 +43,7 @@ pub(crate) struct Backpressure {
     answering: AtomicU64,
     encoding_until: AtomicU64,
     log_space: AtomicU8,
+    large_log: AtomicU64,
     database_space: AtomicU8,
     is_quorum_full: AtomicBool,
 }
@@ -108,6 +109,15 @@ impl Backpressure {
 
     pub(crate) fn log_space(&self) -> DiskSpace {
         space_in(&self.log_space)
+    }
+
+    /// The log of a witness has this many bytes, and little room to grow.
+    pub(crate) fn set_large_log(&self, bytes: Option<u64>) {
+        self.large_log.store(bytes.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn large_log(&self) -> Option<u64> {
+        Some(self.large_log.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// The apply actor has measured the space of the database.

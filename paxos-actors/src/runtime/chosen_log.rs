@@ -1,6 +1,7 @@
 //! The chosen values of a node for its readers: new ones from the learner, old ones from disk.
 
 use actix::{Message, Recipient};
+use paxos_core::internal::VoteFetch;
 use paxos_core::{Ballot, NodeId, Role, Slot, Value};
 
 use crate::log::{LogReaderId, RetainedLog};
@@ -58,6 +59,11 @@ pub(crate) struct ReadSegments {
     pub(crate) bytes_max: usize,
     pub(crate) answer: Box<dyn FnOnce(SegmentValues) + Send>,
 }
+
+/// To the log, after the records of the promise.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReadVotes(pub(crate) VoteFetch);
 
 /// The values that the disk has; `None` if it is busy.
 pub(crate) type SegmentValues = Option<Vec<(Ballot, Value)>>;

@@ -45,7 +45,7 @@ pub(crate) fn details(router: &Router, service_version: u32) -> NodeDetails {
     let found = [
         fork,
         stall(router),
-        space(router),
+        space(router).or_else(|| large_log(router)),
         no_leader(router),
         rejoin(router),
         long_call(router),
@@ -111,6 +111,16 @@ fn space(router: &Router) -> Option<(Symptom, String)> {
         return None;
     };
     Some((symptom, format!("{text}: free some space")))
+}
+
+fn large_log(router: &Router) -> Option<(Symptom, String)> {
+    let text = format!(
+        "the log of this witness has {} MiB, and less than twice that is free on its disk. It is \
+         trimmed only when enough replicas have a snapshot: start or replace those that are down, \
+         or add space",
+        router.backpressure.large_log()?.div_ceil(1 << 20)
+    );
+    Some((Symptom::DiskShort, text))
 }
 
 fn lag(router: &Router) -> Option<HealthFinding> {

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::runtime::backpressure::{Backpressure, LogCapacity};
 use crate::runtime::backups::KnownBackups;
-use crate::runtime::chosen_log::ChosenLog;
+use crate::runtime::chosen_log::{ChosenLog, ReadVotes};
 use crate::runtime::clock::Clock;
 use crate::runtime::environment::{NodeStep, Observer};
 use crate::runtime::failure::Failure;
@@ -74,6 +74,7 @@ pub(crate) struct ActorAddresses {
     pub(crate) extended_roles: BTreeMap<RoleKind, Recipient<ExtendedRoleInput>>,
     pub(crate) log: Recipient<LogInput>,
     pub(crate) lease_store: Recipient<StoreLease>,
+    pub(crate) votes: Recipient<ReadVotes>,
     /// `None` on a witness.
     pub(crate) state: Option<StateActors>,
     pub(crate) gateway: Recipient<GatewayInput>,

@@ -23,6 +23,8 @@ struct NewestSnapshot {
     needs_repair: bool,
     /// It stays after the repair, because the disk may be failing.
     damaged_file: Option<PathBuf>,
+    /// The same for a file of the log that a snapshot has needed.
+    unreadable_log: Option<PathBuf>,
 }
 
 /// The commits and exports of a database. Only the export actor writes it.
@@ -105,6 +107,13 @@ impl SnapshotStatus {
         !std::mem::replace(&mut newest.needs_repair, true)
     }
 
+    /// The log after the newest snapshot is unreadable. Returns false if a repair was due already.
+    pub(crate) fn on_unreadable_log(&self, file: &Path) -> bool {
+        let mut newest = self.newest.lock();
+        newest.unreadable_log = Some(file.to_owned());
+        !std::mem::replace(&mut newest.needs_repair, true)
+    }
+
     /// Whether the next snapshot must come from the live state.
     pub(crate) fn needs_repair(&self) -> bool {
         self.newest.lock().needs_repair
@@ -112,6 +121,14 @@ impl SnapshotStatus {
 
     pub(crate) fn finding(&self) -> Option<(Symptom, String)> {
         let newest = self.newest.lock();
+        if let Some(file) = &newest.unreadable_log {
+            let text = format!(
+                "it could not read {} for a snapshot: check its disk, and keep the node running \
+                 until it has trimmed that part of its log",
+                file.display()
+            );
+            return Some((Symptom::SnapshotDamaged, text));
+        }
         let file = newest.damaged_file.as_ref()?;
         let state = if newest.needs_repair {
             "is damaged: keep the node running until it has saved a new one"

@@ -13,9 +13,11 @@ use crate::cluster::membership::Configurations;
 use crate::cluster::status::Status;
 use crate::protocol::local::{LocalMessage, ReadLevel};
 use crate::protocol::log_fetch::LogFetch;
+use crate::protocol::logged_slots::LoggedSlots;
 use crate::protocol::record::Record;
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
+use crate::protocol::vote_fetch::VoteFetch;
 
 #[doc(hidden)]
 pub use crate::compat::in_effect::*;
@@ -102,6 +104,9 @@ pub enum ExtendedInput {
     /// The time that the slowest node takes for a write to its log; zero if it is unknown. A
     /// promise waits for up to two writes, so campaigns get more time.
     WriteTime(Duration),
+    /// The learner may evict these values. Only for the drivers of this workspace.
+    #[doc(hidden)]
+    Logged(LoggedSlots),
 }
 
 /// The effects that were added after [`Effect`] was frozen.
@@ -130,6 +135,9 @@ pub enum ExtendedEffect {
         /// The time by the clock of the roles.
         at: Time,
     },
+    /// Answer a `Prepare` from the log on disk. Only the drivers of this workspace get it.
+    #[doc(hidden)]
+    ReadVotes(VoteFetch),
 }
 
 impl ExtendedEffect {

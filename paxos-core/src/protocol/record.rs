@@ -93,10 +93,11 @@ pub struct Synced {
 }
 
 impl Synced {
-    /// The synced state of a log with this promise, these votes and this trim point.
-    pub(crate) fn of<V>(promised: Ballot, accepted: &BTreeMap<Slot, V>, trimmed: Slot) -> Self {
+    /// The synced state of a log with this promise and these votes. The trimmed and the evicted
+    /// slots end before `removed`.
+    pub(crate) fn of<V>(promised: Ballot, accepted: &BTreeMap<Slot, V>, removed: Slot) -> Self {
         let next = accepted.last_key_value().map_or(Slot(0), |(slot, _)| slot.next());
-        Synced { promised, next: next.max(trimmed) }
+        Synced { promised, next: next.max(removed) }
     }
 
     /// Whether a log with this state contains everything that was reported earlier.
@@ -126,6 +127,20 @@ pub struct Recovered {
     /// For each slot that is not trimmed: the accepted value with the highest ballot.
     pub accepted: BTreeMap<Slot, (Ballot, Value)>,
     chosen_records: BTreeMap<Slot, (Ballot, Option<Value>)>,
+    /// After [`evict_recovered`]: the slot after the last vote.
+    pub(crate) evicted: Option<Slot>,
+}
+
+/// Removes all votes and chosen values from memory. The roles then need the log on disk for them.
+pub fn evict_recovered(recovered: &mut Recovered) {
+    recovered.evicted = Some(recovered.synced().next);
+    recovered.accepted.clear();
+    recovered.chosen_records.clear();
+}
+
+/// Whether [`evict_recovered`] has removed the values.
+pub fn is_evicted(recovered: &Recovered) -> bool {
+    recovered.evicted.is_some()
 }
 
 impl Recovered {
@@ -200,7 +215,8 @@ impl Recovered {
 
     /// How far the log is synced.
     pub fn synced(&self) -> Synced {
-        Synced::of(self.promised, &self.accepted, self.trimmed)
+        let removed = self.trimmed.max(self.evicted.unwrap_or(Slot(0)));
+        Synced::of(self.promised, &self.accepted, removed)
     }
 
     /// The chosen values of consecutive slots, starting at `first`. They end before the first slot

@@ -18,7 +18,9 @@ use crate::protocol::record::{Record, Recovered, Synced};
 use crate::protocol::round_id::RoundId;
 use crate::protocol::routing::{Envelope, Message};
 use crate::protocol::value::Value;
+use crate::protocol::vote_fetch::VoteFetch;
 use crate::roles::lease::GrantedLease;
+use crate::roles::vote_eviction::VoteEviction;
 
 /// Options of an acceptor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -62,7 +64,8 @@ impl Default for AcceptorOptions {
 /// `promised`.
 ///
 /// Invariant: a promise or a vote leaves only inside a [`Persist`], so it is sent after its record
-/// is synced.
+/// is synced. In a node of `paxos-actors`, old votes are *evicted* from memory. The driver then
+/// reads their page of a promise from the log, after the same sync.
 ///
 /// Invariant: each promise, vote and confirmation has its [life tag](Life::mark).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -74,6 +77,11 @@ pub struct Acceptor {
     promised: Ballot,
     trimmed: Slot,
     accepted: BTreeMap<Slot, (Ballot, Value)>,
+    #[serde(default)]
+    eviction: VoteEviction,
+    /// The page that the driver has to read.
+    #[serde(default)]
+    fetch: Option<VoteFetch>,
     lease: GrantedLease,
     /// The `Prepare` with the highest ballot that a lease has blocked. It is handled when the lease
     /// expires, as if the network had delayed it, unless the leader renews the lease first.
@@ -138,6 +146,8 @@ impl Acceptor {
             promised: recovered.promised,
             trimmed: recovered.trimmed,
             accepted: recovered.accepted.clone(),
+            eviction: VoteEviction::after(recovered.evicted.unwrap_or(Slot(0))),
+            fetch: None,
             lease,
             blocked: None,
             dropped: 0,
@@ -205,6 +215,9 @@ impl Acceptor {
                 self.promised = ballot;
                 self.lease.on_promise(ballot);
                 self.blocked = self.blocked.filter(|blocked| blocked.ballot > ballot);
+                if first.max(self.trimmed) < self.eviction.end() {
+                    return self.answer_from_log(first, record);
+                }
                 let promise = Message::Proposer(ProposerMessage::Promise(self.promise(first)));
                 self.answer(from, record, promise)
             }
@@ -217,7 +230,7 @@ impl Acceptor {
                 };
                 if record.is_some() {
                     self.promised = ballot;
-                    self.accepted.insert(slot, (ballot, value));
+                    self.eviction.insert(&mut self.accepted, slot, ballot, value);
                 }
                 let ballot = self.life.mark(ballot);
                 let vote = Message::Learner(LearnerMessage::Accepted { ballot, slot });
@@ -245,13 +258,28 @@ impl Acceptor {
             return AcceptorReply::Dropped;
         }
         self.trimmed = below;
-        self.accepted = self.accepted.split_off(&below);
+        self.eviction.trim(&mut self.accepted, below);
         AcceptorReply::After(Persist { records: vec![Record::Trimmed(below)], then: Vec::new() })
     }
 
     fn answer(&self, to: NodeId, record: Option<Record>, message: Message) -> AcceptorReply {
         let then = vec![Envelope { from: self.me, to, message }];
         AcceptorReply::After(Persist { records: record.into_iter().collect(), then })
+    }
+
+    /// Leaves the page that starts at slot `first` to the driver.
+    fn answer_from_log(&mut self, first: Slot, record: Option<Record>) -> AcceptorReply {
+        self.fetch = Some(VoteFetch {
+            ballot: self.promised,
+            me: self.me,
+            life: self.life,
+            first,
+            trimmed: self.trimmed,
+            end: self.synced().next,
+            values_max: self.options.page_values,
+            bytes_max: self.options.page_bytes,
+        });
+        AcceptorReply::After(Persist { records: record.into_iter().collect(), then: Vec::new() })
     }
 
     /// One page of the accepted values, starting at slot `first`.
@@ -276,7 +304,7 @@ impl Acceptor {
 
     /// How far the log reaches once all records created so far are synced.
     fn synced(&self) -> Synced {
-        Synced::of(self.promised, &self.accepted, self.trimmed)
+        Synced::of(self.promised, &self.accepted, self.trimmed.max(self.eviction.end()))
     }
 
     fn drop_invalid(&mut self) -> AcceptorReply {
@@ -290,6 +318,12 @@ impl Acceptor {
         self.alarms += 1;
         AcceptorReply::Dropped
     }
+}
+
+/// Lets an acceptor keep only its newest `bytes` of votes in memory. Its driver must perform each
+/// [`VoteFetch`].
+pub fn limit_votes(acceptor: &mut Acceptor, bytes: usize) {
+    acceptor.eviction.set_limit(&mut acceptor.accepted, bytes);
 }
 
 impl Role for Acceptor {
@@ -330,7 +364,8 @@ impl Role for Acceptor {
     }
 
     fn poll_extended(&mut self) -> Option<ExtendedEffect> {
-        self.lease.take_request().map(ExtendedEffect::StoreLease)
+        let read = self.fetch.take().map(ExtendedEffect::ReadVotes);
+        read.or_else(|| self.lease.take_request().map(ExtendedEffect::StoreLease))
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -6,7 +6,7 @@ use crate::base::ids::{NodeId, Time};
 use crate::cluster::membership::hosted_roles::HostedRoles;
 use crate::cluster::membership::{Configurations, Membership};
 use crate::protocol::record::Recovered;
-use crate::roles::acceptor::{Acceptor, AcceptorOptions};
+use crate::roles::acceptor::{Acceptor, AcceptorOptions, limit_votes};
 use crate::roles::election::{Election, ElectionOptions};
 use crate::roles::learner::Learner;
 use crate::roles::proposer::{Proposer, ProposerOptions};
@@ -22,6 +22,8 @@ pub struct RoleAssembly<'a> {
     pub hosted: HostedRoles,
     /// The first membership of its cluster.
     pub genesis: &'a Membership,
+    /// The bytes of old values that a role keeps in memory; `None`: all.
+    pub memory_bytes: Option<usize>,
 }
 
 impl RoleAssembly<'_> {
@@ -35,14 +37,19 @@ impl RoleAssembly<'_> {
     ) -> Acceptor {
         options.lease = self.genesis.lease;
         options.beside_replica = self.hosted.learns;
-        Acceptor::recover(self.me, options, recovered, now)
-            .with_stored_lease(stored_lease.unwrap_or(self.genesis.lease), now)
+        let mut acceptor = Acceptor::recover(self.me, options, recovered, now)
+            .with_stored_lease(stored_lease.unwrap_or(self.genesis.lease), now);
+        if let Some(bytes) = self.memory_bytes {
+            limit_votes(&mut acceptor, bytes);
+        }
+        acceptor
     }
 
     /// Only a node that can lead needs it.
     pub fn proposer(&self, options: ProposerOptions) -> Proposer {
         Proposer::new(self.me, self.incarnation, options, self.first_configurations())
             .with_early_batches()
+            .with_reported_bytes_max(self.memory_bytes)
     }
 
     /// `service_version` is the version of the service that the node offers.

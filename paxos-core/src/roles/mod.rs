@@ -59,3 +59,4 @@ pub mod learner;
 pub mod lease;
 pub mod proposer;
 pub mod snapshot_sync;
+mod vote_eviction;

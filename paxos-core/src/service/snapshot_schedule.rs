@@ -9,6 +9,7 @@
 
 use crate::base::ids::Slot;
 use crate::cluster::membership::Configurations;
+use crate::protocol::logged_slots::{LoggedSlots, memory_of};
 use crate::protocol::value::Value;
 
 /// Counted for each slot in addition to the size of its value, in bytes.
@@ -48,11 +49,15 @@ pub struct SnapshotSchedule {
     is_aligned: bool,
     /// The number of `values` up to the last such slot; 0 if there is none.
     regular: usize,
+    /// The part of `bytes` up to that slot.
+    regular_bytes: u64,
     /// How many intervals the log had passed at that slot, until the next snapshot is irregular.
     round: Option<u64>,
     /// Whether a snapshot of unknown size has replaced the state since the last own one.
     is_restored: bool,
     small_bytes: Option<u64>,
+    /// The memory of the values that were added since the last eviction.
+    new_memory: usize,
 }
 
 impl SnapshotSchedule {
@@ -70,9 +75,11 @@ impl SnapshotSchedule {
             wanted: false,
             is_aligned: false,
             regular: 0,
+            regular_bytes: 0,
             round: None,
             is_restored: false,
             small_bytes: Some(SMALL_BYTES),
+            new_memory: 0,
         }
     }
 
@@ -89,6 +96,7 @@ impl SnapshotSchedule {
     /// new ones have a snapshot of every slot before it.
     pub fn add(&mut self, slot: Slot, value: &Value, configurations: &Configurations) {
         self.bytes += bytes_of(value);
+        self.new_memory = self.new_memory.saturating_add(memory_of(value));
         self.values.push((slot, value.clone()));
         self.wanted |= configurations.newest().0 == slot.next();
     }
@@ -105,6 +113,7 @@ impl SnapshotSchedule {
         let interval = self.every_bytes << (self.newest_bytes / self.every_bytes).max(1).ilog2();
         if after / interval > after.saturating_sub(bytes_of(value)) / interval {
             self.regular = self.values.len();
+            self.regular_bytes = self.bytes;
             self.round = Some(after / interval);
         }
     }
@@ -139,8 +148,7 @@ impl SnapshotSchedule {
         };
         self.making = true;
         self.wanted &= !later.is_empty();
-        self.making_bytes =
-            self.bytes - later.iter().map(|(_, value)| bytes_of(value)).sum::<u64>();
+        self.making_bytes = if later.is_empty() { self.bytes } else { self.regular_bytes };
         self.bytes -= self.making_bytes;
         Some(std::mem::replace(&mut self.values, later))
     }
@@ -204,6 +212,28 @@ impl SnapshotSchedule {
             self.making_bytes = 0;
         }
     }
+}
+
+/// Removes old values that the log on disk has. [`SnapshotSchedule::due`] then returns values with
+/// gaps, but always the first and the last one. Call it after each slot.
+pub fn evict_scheduled(
+    schedule: &mut SnapshotSchedule,
+    memory_bytes: usize,
+    logged: impl FnOnce() -> LoggedSlots,
+) {
+    let SnapshotSchedule { values, regular, new_memory, .. } = schedule;
+    if !LoggedSlots::is_eviction_due(*new_memory, memory_bytes) {
+        return;
+    }
+    *new_memory = 0;
+    let Some(surplus) = logged().surplus(values.iter().map(|(slot, value)| (slot, value))) else {
+        return;
+    };
+    let (due, later) = values.split_at(*regular);
+    let ends = [due.first(), due.last(), later.first(), later.last()];
+    let ends @ [_, last_due, ..] = ends.map(|end| end.map(|(slot, _)| *slot));
+    values.retain(|(slot, _)| ends.contains(&Some(*slot)) || !surplus.contains(*slot));
+    *regular = values.partition_point(|(slot, _)| Some(*slot) <= last_due);
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ pub enum Symptom {
     DiskStalled,
     /// The log or the database has no space.
     DiskFull,
-    /// The database has too little space for more data.
+    /// The database, or the log of a witness, has too little space for more data.
     DiskShort,
     /// Writes to the log take over 50 ms on average.
     DiskSlow,

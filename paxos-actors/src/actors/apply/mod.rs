@@ -24,6 +24,7 @@ use crate::actors::apply::held::HeldEffects;
 use crate::actors::apply::watches::{WatchReply, WatchRule, Watches, send_replies};
 use crate::actors::snapshot_store::FetchedState;
 use crate::actors::state::StateStore;
+use crate::log::evicted::EvictedLog;
 use crate::runtime::backpressure::LogCapacity;
 use crate::runtime::environment::NodeStep;
 use crate::runtime::failure::Failure;
@@ -52,6 +53,8 @@ pub(crate) struct ApplyActor {
     store: Box<dyn StateStore>,
     replica: BoxedReplica,
     snapshot_schedule: SnapshotSchedule,
+    /// `None` if the schedule must keep all its values.
+    log: Option<EvictedLog>,
     /// The fetched states that the learner has not restored yet, by their first missing slot.
     fetched: BTreeMap<Slot, BoxedReplica>,
     runner: SlotRunner,
@@ -100,6 +103,7 @@ impl ApplyActor {
             advanced: (replica.time(), router.clock.now()),
             replica,
             snapshot_schedule,
+            log: None,
             store,
             fetched: BTreeMap::new(),
             runner,
@@ -114,6 +118,11 @@ impl ApplyActor {
             unreported: AppliedSlots::default(),
             router,
         }
+    }
+
+    pub(crate) fn with_log(mut self, log: Option<EvictedLog>) -> Self {
+        self.log = log;
+        self
     }
 
     /// Runs a step. After an error no later slot is applied, and no query reads a slot that is half
@@ -258,6 +267,9 @@ impl ApplyActor {
         self.router.gauges.count_commands(commands as u64);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         self.snapshot_schedule.align(self.replica.log_bytes());
+        if let Some(log) = &self.log {
+            log.evict_from(&mut self.snapshot_schedule);
+        }
         self.mark_replayed(&mut outcomes);
         let me = self.router.me;
         let run = self.router.incarnation;

@@ -1,5 +1,5 @@
-//! Limits the votes of a node that catches up. Its acceptor keeps them in memory until the replica
-//! has reached their slots, which can take an hour.
+//! Limits the votes of a node that catches up. Its log cannot trim them until the replica has
+//! reached their slots, which can take an hour.
 
 use paxos_core::{AcceptorMessage, Message, Slot};
 

@@ -12,7 +12,9 @@ use paxos_core::{Envelope, ExtendedInput, Fork, FrameworkVersion, Record, Value}
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{IDLE, LOG_TARGET};
+use super::{IDLE, LOG_TARGET, REVIEW_EVERY};
+use crate::log::evicted::EvictedLog;
+use crate::log::writer::evicted_log;
 use crate::log::{DiskSpace, Log, LogError};
 use crate::runtime::environment::NodeStep;
 use crate::runtime::router::SharedRouter;
@@ -42,6 +44,9 @@ pub(super) struct Job {
 /// The log and its pending jobs.
 pub(super) struct Queue {
     log: Log,
+    evicted: Option<EvictedLog>,
+    /// When a witness compares its log with the free space again.
+    measure_at: Instant,
     pub(super) router: SharedRouter,
     jobs: VecDeque<Job>,
     /// A group that could not be written because the disk is full. Later groups wait too, because
@@ -61,6 +66,8 @@ impl Queue {
     pub(super) fn new(log: Log, router: SharedRouter, done: Arc<AtomicU64>) -> Self {
         let jobs = VecDeque::new();
         Queue {
+            evicted: evicted_log(&log),
+            measure_at: Instant::now(),
             log,
             router,
             jobs,
@@ -152,7 +159,20 @@ impl Queue {
             tracing::info!(target: LOG_TARGET, segments, "removed trimmed segments from the log");
         }
         self.router.backpressure.set_log_space(self.log.space());
+        self.report_growth(begun);
         Ok(())
+    }
+
+    /// Lets a learner evict values. A witness has none, but cannot trim its log by itself.
+    fn report_growth(&mut self, now: Instant) {
+        if self.router.actors.state.is_some() {
+            if let Some(logged) = self.evicted.as_ref().and_then(EvictedLog::take_report) {
+                self.router.send_to_roles(ExtendedInput::Logged(logged));
+            }
+        } else if now >= self.measure_at {
+            self.measure_at = now + REVIEW_EVERY;
+            self.router.backpressure.set_large_log(self.log.bytes_if_short_of_space());
+        }
     }
 
     fn store_lease(&mut self) -> Result<(), LogError> {

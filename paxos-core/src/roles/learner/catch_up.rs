@@ -74,11 +74,14 @@ impl Learner {
         }
         let mut bytes = 0;
         let mut chosen = Vec::new();
-        let snapshot =
-            if first < self.chosen_from { self.snapshot_ends.get(&self.me).copied() } else { None };
-        if let Some(snapshot) = snapshot
-            && self.has_log_on_disk
-        {
+        let saved = self.snapshot_ends.get(&self.me).copied();
+        let snapshot = if first < self.chosen_from { saved } else { None };
+        let evicted = self.evicted_from(first);
+        if self.has_log_on_disk && (snapshot.is_some() || evicted > 0) {
+            if evicted > 0 {
+                // The log may lack the next slot, and a search for it would read all segments.
+                values_max = evicted.min(values_max as u64) as usize;
+            }
             let fetch = LogFetch {
                 peer: to,
                 first,
@@ -86,7 +89,7 @@ impl Learner {
                 bytes_max: self.options.fill_bytes,
                 me: self.me,
                 end: self.next,
-                snapshot,
+                snapshot: saved.unwrap_or(Slot(0)),
             };
             self.log_fetches.insert(to, fetch);
             return;
@@ -97,7 +100,7 @@ impl Learner {
         // `first` is the slot of the first value in the answer. It can be later than the requested
         // slot.
         let first = self.chosen.range(first..).next().map_or(first, |(slot, _)| *slot);
-        for (ballot, value) in self.chosen.range(first..).map(|(_, chosen)| chosen) {
+        for (ballot, value) in self.consecutive(first) {
             if bytes >= self.options.fill_bytes || chosen.len() >= values_max {
                 break;
             }

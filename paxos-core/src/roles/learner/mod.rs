@@ -71,7 +71,7 @@ pub struct Learner {
     next: Slot,
     clock: Time,
     chosen: BTreeMap<Slot, (Ballot, Value)>,
-    /// `chosen` contains the values from this slot on.
+    /// `chosen` contains the values from this slot on, except those that were evicted.
     chosen_from: Slot,
     /// On a node without an acceptor, the learner trims the log: all slots before this one are
     /// removed.
@@ -232,6 +232,14 @@ impl Learner {
         let configurations = self.configurations.clone();
         let settled = configurations.newest().0 <= self.settled;
         MembershipStatus { configurations, settled }
+    }
+
+    /// The chosen values from slot `first` on, up to the first one that memory lacks.
+    fn consecutive(&self, first: Slot) -> impl Iterator<Item = &(Ballot, Value)> {
+        let values = self.chosen.range(first..).zip(0..);
+        values.map_while(move |((slot, chosen), index)| {
+            (*slot == first.plus(index)).then_some(chosen)
+        })
     }
 
     /// The number of missing slots below the last one that is known to be chosen.
@@ -415,6 +423,15 @@ impl Learner {
     }
 }
 
+/// Lets a learner that was recovered without values pass its next slot. The value stays on disk.
+pub fn pass_logged(learner: &mut Learner, value: &Value) {
+    if let Some(changed) = after_value(&learner.configurations, learner.next, value) {
+        learner.configurations = changed;
+    }
+    learner.clock = learner.clock.max(value.stamp().unwrap_or_default());
+    learner.next = learner.next.next();
+}
+
 /// The memberships after the value of this slot; `None` if the value does not change them.
 fn after_value(known: &Configurations, slot: Slot, value: &Value) -> Option<Configurations> {
     let Value::Reconfigure(change) = value else { return None };
@@ -471,8 +488,10 @@ impl Role for Learner {
     }
 
     fn handle_extended(&mut self, now: Time, input: &ExtendedInput, _: &mut Vec<Effect>) {
-        if let ExtendedInput::Measured(measured) = input {
-            self.arrivals.on_measured(now, measured);
+        match input {
+            ExtendedInput::Measured(measured) => self.arrivals.on_measured(now, measured),
+            ExtendedInput::Logged(logged) if self.has_log_on_disk => self.evict(logged),
+            _ => {}
         }
     }
 
@@ -481,8 +500,7 @@ impl Role for Learner {
     }
 
     fn chosen_in_memory(&self, first: Slot) -> Option<(ChosenValues<'_>, Slot)> {
-        let has_first = first >= self.chosen_from;
-        let values = self.chosen(first).map_while(move |(_, value)| has_first.then_some(value));
+        let values = self.consecutive(first).map(|(_, value)| value);
         Some((Box::new(values), self.next))
     }
 

@@ -5,6 +5,7 @@ use crate::base::ids::{NodeId, Slot};
 use crate::cluster::membership::Membership;
 use crate::protocol::effect::{Effect, Persist};
 use crate::protocol::local::LocalMessage;
+use crate::protocol::logged_slots::LoggedSlots;
 use crate::protocol::record::Record;
 use crate::roles::learner::Learner;
 
@@ -30,6 +31,25 @@ impl Learner {
             out.push(Effect::Persist(Persist { records, then: Vec::new() }));
         }
         self.on_snapshots_changed(out);
+    }
+
+    /// Removes old values from memory.
+    ///
+    /// Invariant: each value from `chosen_from` on is in memory, or the log on disk has it.
+    pub(super) fn evict(&mut self, logged: &LoggedSlots) {
+        let values = self.chosen.iter().map(|(slot, (_, value))| (slot, value));
+        if let Some(surplus) = logged.surplus(values) {
+            self.chosen.retain(|slot, _| !surplus.contains(*slot));
+        }
+    }
+
+    /// The number of consecutive evicted slots from `first` on.
+    pub(super) fn evicted_from(&self, first: Slot) -> u64 {
+        if first < self.chosen_from {
+            return 0;
+        }
+        let end = self.chosen.range(first..).next().map_or(self.next, |(slot, _)| *slot);
+        end.0.saturating_sub(first.0)
     }
 
     /// A snapshot was added on some node, or the log has advanced.

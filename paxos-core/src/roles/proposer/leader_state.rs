@@ -169,6 +169,12 @@ impl LeaderState {
         self.promises.get(&acceptor).copied().unwrap_or(Some(self.first))
     }
 
+    /// The size of the reported values that still have to be proposed, in the slots below `end`.
+    pub(crate) fn reported_bytes(&self, end: Slot) -> usize {
+        let waiting = self.reported.range(self.next_to_propose.min(end)..end);
+        waiting.map(|(_, (_, value))| value.size()).sum()
+    }
+
     /// Whether a phase 1 quorum has promised, each acceptor with at least one page.
     pub(crate) fn is_promised(&self, quorums: &Quorums) -> bool {
         quorums.is_phase1(self.promises.keys())

@@ -120,6 +120,10 @@ pub struct Proposer {
     /// See [`ExtendedInput::AnnouncesDates`].
     #[serde(default)]
     announces_dates: bool,
+    /// A page of a promise is requested only if at most this many bytes of reported values wait
+    /// before it.
+    #[serde(default)]
+    reported_bytes_max: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -173,6 +177,7 @@ impl Proposer {
             lease: None,
             has_early_batches: false,
             announces_dates: false,
+            reported_bytes_max: None,
         }
     }
 
@@ -184,6 +189,10 @@ impl Proposer {
     /// Whether this node leads: a phase 1 quorum has promised its ballot.
     pub fn leads(&self) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.elected)
+    }
+
+    pub(crate) fn with_reported_bytes_max(self, reported_bytes_max: Option<usize>) -> Self {
+        Proposer { reported_bytes_max, ..self }
     }
 
     fn send(&self, to: NodeId, message: AcceptorMessage) -> Effect {
@@ -229,7 +238,9 @@ impl Proposer {
     fn ask_page(&self, acceptor: NodeId, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
         let limit = self.next.plus(2 * self.configurations.alpha());
-        if let Some(first) = leadership.next_page(acceptor).filter(|first| *first < limit) {
+        if let Some(first) = leadership.next_page(acceptor).filter(|first| *first < limit)
+            && self.reported_bytes_max.is_none_or(|max| leadership.reported_bytes(first) <= max)
+        {
             let ballot = leadership.ballot;
             let given_up = leadership.given_up;
             out.push(self.send(acceptor, AcceptorMessage::Prepare { ballot, first, given_up }));

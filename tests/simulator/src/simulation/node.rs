@@ -287,7 +287,7 @@ impl Running {
         let configurations =
             membership_status.as_ref().map_or_else(initial, |status| status.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
-        let roles = RoleAssembly { me, incarnation, hosted, genesis };
+        let roles = RoleAssembly { me, incarnation, hosted, genesis, memory_bytes: None };
         let retains = hosted.learns && host.release > FrameworkVersion::V1;
         let chosen_reader = plan.retains_for_state.filter(|_| retains).and_then(|bytes| {
             log.retained().set_state(bytes, 0);
