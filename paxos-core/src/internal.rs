@@ -6,9 +6,16 @@ pub use crate::drops::gate::{DropGate, GateDecision, GateOptions};
 pub use crate::drops::output::{DropOutput, DropStatus, SlotWait};
 pub use crate::drops::stored::{DropLedger, FoundNote, SlotAttempt, SlotNote};
 pub use crate::drops::verdicts::LoggedVerdicts;
+pub use crate::extension::digests::states_agree;
 pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
+pub use crate::protocol::log_page::{LogPage, value_of};
+pub use crate::protocol::logged_slots::{LoggedSlots, memory_of};
+pub use crate::protocol::record::{evict_recovered, is_evicted};
+pub use crate::protocol::vote_fetch::VoteFetch;
+pub use crate::roles::acceptor::limit_votes;
 pub use crate::roles::assembly::RoleAssembly;
+pub use crate::roles::learner::pass_logged;
 pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::LogClocks;
@@ -19,6 +26,11 @@ pub use crate::service::replica::history_mark::HistoryMark;
 pub use crate::service::replica::old_readers::{
     ConvertedStart, convert_start, convert_value, original_snapshot, original_value,
 };
+pub use crate::service::replica::streams::{
+    SnapshotEncoder, SnapshotSource, read_snapshot, replace_state, write_state,
+};
+pub use crate::service::snapshot_schedule::evict_scheduled;
+pub use crate::service::state_stream::read_state;
 pub use crate::upkeep::condition::BLOCKED_AFTER;
 pub use crate::upkeep::status::DateError;
 pub use crate::upkeep::status::drop_status;

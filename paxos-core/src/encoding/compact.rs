@@ -1,10 +1,15 @@
 //! The compact encoding: postcard.
 
+use std::io::{BufRead, Read};
+
+use postcard::Error::DeserializeUnexpectedEnd;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::borrowing::{self, NotedError};
 use super::guard::DecodeGuard;
+use super::stream::{DecoderInput, EncoderOutput};
 use super::survey::Survey;
 use super::{Encoding, EncodingError, marks};
 
@@ -49,6 +54,22 @@ pub(crate) fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Encod
     Ok(decode(bytes, usize::MAX)?.0)
 }
 
+/// Like [`encode_checked`], into a stream.
+pub(crate) fn write<T: Serialize>(
+    value: &T,
+    to: &mut EncoderOutput<'_>,
+) -> Result<(), EncodingError> {
+    postcard::to_io(value, to).map(drop).map_err(EncodingError::about::<T>)
+}
+
+/// Like [`decode_all`], from a stream. `None` also if the type must borrow.
+pub(crate) fn read<T: DeserializeOwned>(from: DecoderInput<'_>) -> Option<T> {
+    let guard = DecodeGuard::new(usize::MAX, &[]).with_copies();
+    let mut decoder = postcard::Deserializer::from_flavor(Streamed { from, part: Vec::new() });
+    let value = borrowing::unless_needed(|| T::deserialize(guard.around(&mut decoder)).ok())?;
+    decoder.finalize().ok()?.fill_buf().ok()?.is_empty().then_some(value)
+}
+
 /// Returns the value and the number of bytes after it.
 fn decode<T: DeserializeOwned>(
     bytes: &[u8],
@@ -64,7 +85,7 @@ fn decode<T: DeserializeOwned>(
         Err(_) if guard.was_too_deep() => {
             Err(EncodingError::about::<T>(EncodingError::too_deep(depth_max)))
         }
-        Err(postcard::Error::WontImplement) => {
+        Err(NotedError(postcard::Error::WontImplement)) => {
             let part = guard.failed_type().map(|name| format!(" in `{name}`")).unwrap_or_default();
             let form = format!("`serde_json::Value`, `tag`, `untagged` or `flatten`{part}");
             Err(EncodingError::about::<T>(EncodingError::needs_names(form)))
@@ -75,6 +96,51 @@ fn decode<T: DeserializeOwned>(
 
 fn foreign<T>(problem: String) -> EncodingError {
     EncodingError { is_foreign: true, ..EncodingError::about::<T>(problem) }
+}
+
+/// The input of the decoder. postcard's own one for readers needs a buffer of a fixed size.
+struct Streamed<'a> {
+    from: DecoderInput<'a>,
+    /// The last string, bytes or float.
+    part: Vec<u8>,
+}
+
+impl<'a> postcard::de_flavors::Flavor<'a> for Streamed<'a> {
+    type Remainder = DecoderInput<'a>;
+    type Source = DecoderInput<'a>;
+
+    #[inline]
+    fn pop(&mut self) -> postcard::Result<u8> {
+        let mut byte = [0];
+        self.from.read_exact(&mut byte).map_err(|_| DeserializeUnexpectedEnd)?;
+        Ok(byte[0])
+    }
+
+    #[inline]
+    fn size_hint(&self) -> Option<usize> {
+        usize::try_from(self.from.get_ref().limit() + self.from.buffer().len() as u64).ok()
+    }
+
+    fn try_take_n(&mut self, _: usize) -> postcard::Result<&'a [u8]> {
+        Err(postcard::Error::WontImplement)
+    }
+
+    #[inline]
+    fn try_take_n_temp<'b>(&'b mut self, count: usize) -> postcard::Result<&'b [u8]>
+    where
+        'a: 'b,
+    {
+        if self.size_hint().is_some_and(|left| count > left) {
+            return Err(DeserializeUnexpectedEnd);
+        }
+        self.part.resize(count, 0);
+        self.from.read_exact(&mut self.part).map_err(|_| DeserializeUnexpectedEnd)?;
+        Ok(&self.part)
+    }
+
+    fn finalize(self) -> postcard::Result<DecoderInput<'a>> {
+        Ok(self.from)
+    }
 }
 
 /// The output of the encoder.

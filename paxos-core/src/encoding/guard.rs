@@ -12,6 +12,7 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 
 use super::EncodingError;
+use super::borrowing::NotedError;
 use super::survey::WrappedNil;
 
 /// Values with up to this many levels need no check of the stack.
@@ -36,6 +37,7 @@ fn grow_stack_for(visit: &mut dyn FnMut()) {
 pub(super) struct DecodeGuard<'a, 'de> {
     depth: Cell<usize>,
     depth_max: usize,
+    copies: bool,
     was_too_deep: Cell<bool>,
     failed_type: Cell<Option<&'static str>>,
     nils: Cell<u64>,
@@ -67,6 +69,12 @@ impl<'a, 'de> DecodeGuard<'a, 'de> {
     #[inline]
     pub(super) fn new(depth_max: usize, wrapped_nils: &'a [WrappedNil]) -> Self {
         DecodeGuard { depth_max, wrapped_nils: Cell::new(wrapped_nils), ..Self::default() }
+    }
+
+    /// The same guard for a decoder that fails if it is asked to lend a string or bytes. Most types
+    /// that ask for that also accept a copy.
+    pub(super) fn with_copies(self) -> Self {
+        DecodeGuard { copies: true, ..self }
     }
 
     pub(super) fn around<T>(&self, inner: T) -> Guarded<'_, 'a, 'de, T> {
@@ -137,23 +145,37 @@ macro_rules! forward {
         where
             V: Visitor<'de>,
         {
-            self.inner.$method($($argument,)* self.guard.around(visitor))
+            self.inner.$method($($argument,)* self.guard.around(visitor)).map_err(NotedError)
         }
     )*};
 }
 
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, '_, 'de, D> {
-    type Error = D::Error;
+    type Error = NotedError<D::Error>;
 
     forward! {
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_f32() deserialize_f64() deserialize_bool() deserialize_char()
-        deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
+        deserialize_string() deserialize_byte_buf()
         deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
         deserialize_identifier() deserialize_newtype_struct(name: Name)
         deserialize_tuple(length: usize) deserialize_tuple_struct(name: Name, length: usize)
         deserialize_struct(name: Name, fields: Names) deserialize_enum(name: Name, variants: Names)
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        if self.guard.copies {
+            return self.deserialize_string(visitor);
+        }
+        self.inner.deserialize_str(self.guard.around(visitor)).map_err(NotedError)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        if self.guard.copies {
+            return self.deserialize_byte_buf(visitor);
+        }
+        self.inner.deserialize_bytes(self.guard.around(visitor)).map_err(NotedError)
     }
 
     /// It is no nil, so the visitor is not guarded.
@@ -161,19 +183,20 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, '_, 'de, D> {
         self,
         name: Name,
         visitor: V,
-    ) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_unit_struct(name, visitor)
+    ) -> Result<V::Value, Self::Error> {
+        self.inner.deserialize_unit_struct(name, visitor).map_err(NotedError)
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
         self.guard.seen.update(|seen| Seen { has_buffered: true, ..seen });
-        self.inner.deserialize_any(self.guard.around(visitor))
+        self.inner.deserialize_any(self.guard.around(visitor)).map_err(NotedError)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
         let last = self.guard.text.get();
         let before = self.guard.seen();
-        let value = self.inner.deserialize_ignored_any(self.guard.around(visitor))?;
+        let value =
+            self.inner.deserialize_ignored_any(self.guard.around(visitor)).map_err(NotedError)?;
         let mut seen = Seen { content: self.guard.seen().content, ..before };
         seen.ignored = Ignored { count: seen.ignored.count + 1, last };
         if seen.content > before.content {
@@ -203,7 +226,8 @@ macro_rules! leaves {
 macro_rules! levels {
     ($($method:ident($access:ident))*) => {$(
         fn $method<A: $access<'de>>(self, parts: A) -> Result<V::Value, A::Error> {
-            self.guard.descend(1, || self.inner.$method(self.guard.around(parts)))
+            let visit = || self.inner.$method(self.guard.around(parts));
+            self.guard.descend(1, visit).map_err(NotedError::into_inner)
         }
     )*};
 }
@@ -234,7 +258,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, '_, 'de, V> {
         visit_i8(i8) visit_i16(i16) visit_i32(i32) visit_i64(i64) visit_i128(i128)
         visit_u8(u8) visit_u16(u16) visit_u32(u32) visit_u64(u64) visit_u128(u128)
         visit_f32(f32) visit_f64(f64) visit_bool(bool) visit_char(char)
-        visit_str(&str) visit_bytes(&[u8]) visit_borrowed_bytes(&'de [u8])
+        visit_borrowed_bytes(&'de [u8])
     }
 
     levels! {
@@ -243,6 +267,16 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, '_, 'de, V> {
 
     nils! { visit_none visit_unit }
 
+    fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
+        self.guard.count(!text.is_empty());
+        self.inner.visit_str(text).map_err(NotedError::into_inner)
+    }
+
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<V::Value, E> {
+        self.guard.count(!bytes.is_empty());
+        self.inner.visit_bytes(bytes).map_err(NotedError::into_inner)
+    }
+
     fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<V::Value, E> {
         self.guard.count(!text.is_empty());
         self.guard.text.set(text);
@@ -250,7 +284,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, '_, 'de, V> {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, part: D) -> Result<V::Value, D::Error> {
-        self.inner.visit_newtype_struct(self.guard.around(part))
+        self.inner.visit_newtype_struct(self.guard.around(part)).map_err(NotedError::into_inner)
     }
 }
 
@@ -258,7 +292,8 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Guarded<'_, '_, 'de,
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, decoder: D) -> Result<S::Value, D::Error> {
-        let value = self.inner.deserialize(self.guard.around(decoder));
+        let value =
+            self.inner.deserialize(self.guard.around(decoder)).map_err(NotedError::into_inner);
         if value.is_err() {
             self.guard.failed_type.update(|inner| inner.or(Some(type_name::<S::Value>())));
         }
@@ -267,13 +302,13 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Guarded<'_, '_, 'de,
 }
 
 impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Guarded<'_, '_, 'de, A> {
-    type Error = A::Error;
+    type Error = NotedError<A::Error>;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
-    ) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_element_seed(self.guard.around(seed))
+    ) -> Result<Option<S::Value>, Self::Error> {
+        self.inner.next_element_seed(self.guard.around(seed)).map_err(NotedError)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -282,20 +317,23 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Guarded<'_, '_, 'de, A> {
 }
 
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Guarded<'_, '_, 'de, A> {
-    type Error = A::Error;
+    type Error = NotedError<A::Error>;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
-    ) -> Result<Option<S::Value>, A::Error> {
+    ) -> Result<Option<S::Value>, Self::Error> {
         let content = self.guard.seen.get().content;
-        let key = self.inner.next_key_seed(self.guard.around(seed));
+        let key = self.inner.next_key_seed(self.guard.around(seed)).map_err(NotedError);
         self.guard.seen.update(|seen| Seen { content, ..seen });
         key
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.next_value_seed(self.guard.around(seed))
+    fn next_value_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<S::Value, Self::Error> {
+        self.inner.next_value_seed(self.guard.around(seed)).map_err(NotedError)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -304,27 +342,30 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Guarded<'_, '_, 'de, A> {
 }
 
 impl<'g, 'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Guarded<'g, 'a, 'de, A> {
-    type Error = A::Error;
+    type Error = NotedError<A::Error>;
     type Variant = Guarded<'g, 'a, 'de, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
-    ) -> Result<(S::Value, Self::Variant), A::Error> {
-        let (name, variant) = self.inner.variant_seed(seed)?;
+    ) -> Result<(S::Value, Self::Variant), Self::Error> {
+        let (name, variant) = self.inner.variant_seed(seed).map_err(NotedError)?;
         Ok((name, self.guard.around(variant)))
     }
 }
 
 impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Guarded<'_, '_, 'de, A> {
-    type Error = A::Error;
+    type Error = NotedError<A::Error>;
 
-    fn unit_variant(self) -> Result<(), A::Error> {
-        self.inner.unit_variant()
+    fn unit_variant(self) -> Result<(), Self::Error> {
+        self.inner.unit_variant().map_err(NotedError)
     }
 
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(self.guard.around(seed))
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<S::Value, Self::Error> {
+        self.inner.newtype_variant_seed(self.guard.around(seed)).map_err(NotedError)
     }
 
     forward! { tuple_variant(length: usize) struct_variant(fields: Names) }

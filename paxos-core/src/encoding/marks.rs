@@ -7,6 +7,9 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 
+/// The length of each prefix.
+pub(crate) const BYTES: u64 = FAILURE.len() as u64;
+
 pub(super) const SELF_DESCRIBING: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x81";
 const FAILURE: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x82";
 const REPLAYED: [u8; 10] = *b"\xc1\xe7\x9d\xb3\xf5\x8a\xd6\xa9\xec\x83";

@@ -3,12 +3,14 @@
 //! serde can encode values that a format cannot decode, or decodes as other values. The functions
 //! here return an error for those, which names the type.
 
+mod borrowing;
 pub(crate) mod compact;
 mod guard;
 pub(crate) mod layout;
 pub mod marks;
 mod probe;
 pub(crate) mod self_describing;
+pub(crate) mod stream;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;

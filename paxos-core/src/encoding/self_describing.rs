@@ -3,18 +3,23 @@
 //! Values take their human-readable form. serde buffers the content of `tag`, `untagged` and
 //! `flatten`, and expects that form there.
 
+use std::io::Write;
+
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::guard::{DecodeGuard, Ignored, Seen};
+use super::stream::{DecoderInput, EncoderOutput};
 use super::survey::{Survey, WrappedNil};
-use super::{DEPTH_MAX, Encoding, EncodingError, marks};
+use super::{DEPTH_MAX, Encoding, EncodingError, borrowing, marks};
 
 /// The maximum nesting of a state, a reply, an answer or an event.
 pub(crate) const STATE_DEPTH_MAX: usize = 2 * DEPTH_MAX;
 
 /// A variant with fields is one level for the encoder, and two for the decoder.
 const DECODED_DEPTH_MAX: usize = 2 * STATE_DEPTH_MAX + 1;
+
+type Header = ([u8; 10], Vec<WrappedNil>);
 
 pub(crate) fn encode<T: Serialize + ?Sized>(
     value: &T,
@@ -30,10 +35,29 @@ pub(crate) fn encode_checked<T: Serialize + ?Sized>(
     let header = (marks::SELF_DESCRIBING, &survey.wrapped_nils);
     let mut bytes =
         postcard::to_extend(&header, Vec::with_capacity(64)).map_err(EncodingError::new)?;
-    let mut encoder =
-        rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
-    value.serialize(&mut encoder).map_err(EncodingError::about::<T>)?;
+    write_body(value, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Like [`encode_checked`], into a stream.
+pub(crate) fn write<T: Serialize>(
+    value: &T,
+    survey: &Survey,
+    to: &mut EncoderOutput<'_>,
+) -> Result<(), EncodingError> {
+    let header = (marks::SELF_DESCRIBING, &survey.wrapped_nils);
+    write_body(value, postcard::to_io(&header, to).map_err(EncodingError::new)?)
+}
+
+/// Like [`decode_all`], from a stream. `None` also if the type must borrow, or ignores any field.
+pub(crate) fn read<T: DeserializeOwned>(from: DecoderInput<'_>) -> Option<T> {
+    let (value, seen) = borrowing::unless_needed(|| decode_stream(from))?;
+    (seen.ignored.count == 0).then_some(value)
+}
+
+/// The content that [`check_nothing_dropped`] compares.
+pub(crate) fn read_content(from: DecoderInput<'_>) -> Option<u64> {
+    Some(decode_stream::<IgnoredAny>(from)?.1.content)
 }
 
 pub(crate) fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
@@ -95,12 +119,25 @@ fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     depth_max: usize,
 ) -> Result<(T, Seen<'_>), EncodingError> {
-    let ((_, nils), body) = postcard::take_from_bytes::<([u8; 10], Vec<WrappedNil>)>(bytes)
-        .map_err(EncodingError::about::<T>)?;
+    let ((_, nils), body) =
+        postcard::take_from_bytes::<Header>(bytes).map_err(EncodingError::about::<T>)?;
     let guard = DecodeGuard::new(depth_max, &nils);
     let mut decoder = rmp_serde::Deserializer::from_read_ref(body).with_human_readable();
     let value = T::deserialize(guard.around(&mut decoder)).map_err(EncodingError::about::<T>)?;
     Ok((value, guard.seen()))
+}
+
+fn decode_stream<T: DeserializeOwned>(from: DecoderInput<'_>) -> Option<(T, Seen<'static>)> {
+    let ((_, nils), (body, _)) = postcard::from_io::<Header, _>((from, &mut [])).ok()?;
+    let guard = DecodeGuard::new(DECODED_DEPTH_MAX, &nils);
+    let mut decoder = rmp_serde::Deserializer::new(body).with_human_readable();
+    let value = T::deserialize(guard.around(&mut decoder)).ok()?;
+    Some((value, guard.seen()))
+}
+
+fn write_body<T: Serialize + ?Sized>(value: &T, to: impl Write) -> Result<(), EncodingError> {
+    let mut encoder = rmp_serde::Serializer::new(to).with_struct_map().with_human_readable();
+    value.serialize(&mut encoder).map_err(EncodingError::about::<T>)
 }
 
 fn unknown<T>(field: Option<&str>) -> EncodingError {

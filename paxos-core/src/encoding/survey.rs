@@ -32,6 +32,9 @@ pub(crate) struct WrappedNil {
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) hash: ContentHash,
+    /// It comes with the hash: the numbers and strings in the self-describing encoding that are not
+    /// zero or empty, without the keys of maps. The decoder counts the same.
+    pub(crate) content: u64,
     pub(super) wrapped_nils: Vec<WrappedNil>,
 }
 
@@ -159,6 +162,14 @@ impl<const HASHES: bool> Walk<HASHES> {
         }
     }
 
+    fn leaf(&mut self, number: u64, has_content: bool) -> Result<(), Stop> {
+        self.add(number);
+        if HASHES {
+            self.survey.content += u64::from(has_content);
+        }
+        Ok(())
+    }
+
     fn descend<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<(), Stop> {
         if self.depth == self.depth_max {
             return Err(Stop(EncodingError::too_deep(self.depth_max).into()));
@@ -210,12 +221,15 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
     numbers! {
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32)
-        serialize_bool(bool) serialize_char(char)
+        serialize_bool(bool)
+    }
+
+    fn serialize_char(self, character: char) -> Result<(), Stop> {
+        self.leaf(character.into(), true)
     }
 
     fn serialize_u64(self, number: u64) -> Result<(), Stop> {
-        self.add(number);
-        Ok(())
+        self.leaf(number, number != 0)
     }
 
     fn serialize_u128(self, number: u128) -> Result<(), Stop> {
@@ -232,7 +246,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
 
     fn serialize_f64(self, number: f64) -> Result<(), Stop> {
         // The bits of a NaN depend on the processor.
-        self.serialize_u64(if number.is_nan() { u64::MAX } else { number.to_bits() })
+        self.leaf(if number.is_nan() { u64::MAX } else { number.to_bits() }, number != 0.0)
     }
 
     fn serialize_str(self, text: &str) -> Result<(), Stop> {
@@ -240,7 +254,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Stop> {
-        self.serialize_u64(if HASHES { XxHash3_64::oneshot(bytes) } else { 0 })
+        self.leaf(if HASHES { XxHash3_64::oneshot(bytes) } else { 0 }, !bytes.is_empty())
     }
 
     fn serialize_none(self) -> Result<(), Stop> {
@@ -252,7 +266,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
             self.survey.wrapped_nils.push(WrappedNil { index: self.nils, somes: self.somes });
         }
         self.nils += 1;
-        self.serialize_u64(u64::MAX)
+        self.leaf(u64::MAX, false)
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, part: &T) -> Result<(), Stop> {
@@ -268,7 +282,7 @@ impl<'a, const HASHES: bool> Serializer for &'a mut Walk<HASHES> {
     }
 
     fn serialize_unit_variant(self, _: Name, index: u32, _: Name) -> Result<(), Stop> {
-        self.serialize_u32(index)
+        self.leaf(index.into(), true)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -394,7 +408,10 @@ impl<const HASHES: bool> ser::SerializeMap for Collection<'_, HASHES> {
     type Error = Stop;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
-        self.walk.descend(key)
+        let content = self.walk.survey.content;
+        self.walk.descend(key)?;
+        self.walk.survey.content = content;
+        Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
@@ -418,7 +435,7 @@ impl<const HASHES: bool> Fields<'_, HASHES> {
             let form = format!("`skip_serializing_if` on the field `{field}` of `{}`", self.name);
             return Err(Stop(EncodingError::needs_names(form).into()));
         }
-        self.walk.serialize_u64(u64::MAX)
+        self.walk.leaf(u64::MAX, false)
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::layout::{FieldCounts, TypeLayout};
 use super::survey::{ContentHash, Survey};
-use super::{DEPTH_MAX, Encoding, compact, marks, self_describing};
+use super::{DEPTH_MAX, Encoding, compact, marks, self_describing, stream};
 
 macro_rules! types {
     ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)] $item)*};
@@ -70,6 +70,9 @@ proptest! {
         );
         let bytes = named(&value);
         prop_assert_eq!(Encoding::decode(&bytes), Ok(value.clone()));
+        let survey = Survey::with_hash(&value, Encoding::SelfDescribing, DEPTH_MAX).unwrap();
+        let content = self_describing::read_content(stream::input(&mut &bytes[..], u64::MAX));
+        prop_assert_eq!(content, Some(survey.content));
         prop_assert_eq!(self_describing::decode_request(&bytes), Ok(value));
     }
 

@@ -42,6 +42,11 @@ impl StateDigest {
     }
 }
 
+/// Whether two states are equal, except perhaps for the order of a map or a `HashSet`.
+pub fn states_agree(one: StateDigest, other: StateDigest) -> bool {
+    one.bytes == other.bytes || (one.content.is_some() && one.content == other.content)
+}
+
 /// The report of a [`DivergenceCheck`](crate::DivergenceCheck) for its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Digests {

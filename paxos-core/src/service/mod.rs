@@ -4,7 +4,7 @@
 pub mod access;
 pub mod batch;
 pub(crate) mod context;
-mod default_restore;
+mod default_methods;
 pub(crate) mod drop_history;
 pub mod event_buffer;
 mod event_index;
@@ -18,4 +18,5 @@ pub mod replica;
 pub mod sessions;
 pub mod snapshot_schedule;
 pub mod state_machine;
+pub(crate) mod state_stream;
 pub mod values;

@@ -11,6 +11,7 @@ pub(crate) mod old_readers;
 mod persistence;
 mod recent_batches;
 mod snapshot;
+pub(crate) mod streams;
 mod types;
 mod verification;
 

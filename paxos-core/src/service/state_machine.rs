@@ -11,7 +11,7 @@ use crate::encoding::{Encoding, compact, marks};
 use crate::extension::migrated::StoredPart;
 use crate::service::access::{Access, AccessContext};
 pub use crate::service::context::Context;
-use crate::service::default_restore;
+use crate::service::default_methods;
 
 /// A replicated service: a deterministic state machine.
 ///
@@ -288,8 +288,12 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 
     /// Encodes the whole state in the form of this version of the service. If a service
     /// implements this, equal states must give equal bytes, also in programs of different versions.
+    ///
+    /// A node streams the state to and from its files, unless the service implements this or
+    /// [`restore`](Self::restore). Then it also needs memory for the encoding.
     fn snapshot(&self, version: u32) -> Vec<u8> {
         let _ = version;
+        default_methods::note_snapshot::<Self>();
         let encoded = if const { Self::ENCODING.is_compact() } {
             compact::encode(self, compact::STATE_DEPTH_MAX)
         } else {
@@ -304,13 +308,25 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// [`RestoreError`] if the bytes are not a snapshot of this state machine.
     fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
         let _ = version;
-        default_restore::note::<Self>(snapshot);
+        default_methods::note_restore::<Self>(snapshot);
         let decoded = if const { Self::ENCODING.is_compact() } {
             compact::decode_all(snapshot, usize::MAX)
         } else {
             Encoding::decode(snapshot)
         };
         decoded.map_err(|error| RestoreError(error.to_string()))
+    }
+
+    /// Whether `snapshot` and `restore` do what their defaults do. A wrapper that only forwards
+    /// them can forward this too.
+    #[doc(hidden)]
+    fn has_default_snapshots() -> bool {
+        let sample = Self::default();
+        let snapshot = default_methods::if_default::<Self, _>(|| sample.snapshot(Self::VERSION));
+        snapshot.is_some_and(|bytes| {
+            let restore = || Self::restore(&bytes, Self::VERSION);
+            default_methods::if_default::<Self, _>(restore).is_some()
+        })
     }
 
     /// The storage of a state that is not in memory. Only `paxos_actors::OnDisk` has one, and

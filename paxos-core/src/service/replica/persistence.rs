@@ -18,7 +18,7 @@ use crate::encoding::survey::ContentHash;
 use crate::encoding::{Encoding, compact, marks};
 use crate::protocol::value::Value;
 use crate::service::batch::Undecodable;
-use crate::service::default_restore;
+use crate::service::default_methods;
 use crate::service::drop_history::DropHistory;
 use crate::service::state_machine::{RestoreError, StateMachine, newest_version};
 
@@ -48,8 +48,16 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn encode_with(&self, machine: &[u8]) -> Bytes {
-        let has_layout = self.extension.types.is_some() && Encoding::of(machine).is_compact();
-        let snapshot = Snapshot {
+        self.snapshot_with(machine, Encoding::of(machine)).encode()
+    }
+
+    pub(super) fn snapshot_with<'a>(
+        &'a self,
+        machine: &'a [u8],
+        encoding: Encoding,
+    ) -> Snapshot<'a> {
+        let has_layout = self.extension.types.is_some() && encoding.is_compact();
+        Snapshot {
             next: self.next,
             time: self.stamp,
             leader: self.leader,
@@ -64,8 +72,7 @@ impl<S: StateMachine> Replica<S> {
             recent: self.recent.clone(),
             drops: Cow::Borrowed(&self.drops),
             layout: has_layout.then(|| Self::state_layout(self.version_in(self.next))).flatten(),
-        };
-        snapshot.encode()
+        }
     }
 
     /// Makes the next snapshot: applies `values` to the previous one, or to an empty state without
@@ -128,6 +135,13 @@ impl<S: StateMachine> Replica<S> {
     /// [`RestoreError`] if the bytes are not a valid snapshot.
     pub fn restore(bytes: &[u8]) -> Result<Self, RestoreError> {
         let snapshot = Snapshot::decode(bytes)?;
+        let machine = Self::restore_machine(&snapshot, Self::version_of(&snapshot)?)?;
+        let encoding = Encoding::of(snapshot.machine);
+        Ok(Self::assemble(snapshot, machine, encoding))
+    }
+
+    /// The version of the service in a snapshot, if this program has it.
+    pub(super) fn version_of(snapshot: &Snapshot<'_>) -> Result<u32, RestoreError> {
         let membership = snapshot.configurations.at(snapshot.next);
         if !membership.runs(S::NAME) || membership.service_version > newest_version::<S>() {
             let service = &membership.service;
@@ -139,8 +153,13 @@ impl<S: StateMachine> Replica<S> {
                 S::NAME
             )));
         }
+        Ok(membership.service_version)
+    }
+
+    /// `machine` is the state of the snapshot, and had this encoding there.
+    pub(super) fn assemble(snapshot: Snapshot<'_>, machine: S, encoding: Encoding) -> Self {
         let mut replica = Replica {
-            machine: Self::restore_machine(&snapshot, membership.service_version)?,
+            machine,
             sessions: snapshot.sessions.into_owned(),
             keyed_replies: snapshot.keyed_replies.into_owned(),
             keys: snapshot.keys.into_owned(),
@@ -161,14 +180,14 @@ impl<S: StateMachine> Replica<S> {
             replies: ContentHash::default(),
             replayed: Vec::new(),
         };
-        replica.compact.exists = Encoding::of(snapshot.machine).is_compact();
+        replica.compact.exists = encoding.is_compact();
         replica.compare_types();
-        Ok(replica)
+        replica
     }
 
     fn restore_machine(snapshot: &Snapshot<'_>, version: u32) -> Result<S, RestoreError> {
         let (restored, used_layout) =
-            default_restore::observe(snapshot.machine, || S::restore(snapshot.machine, version));
+            default_methods::observe(snapshot.machine, || S::restore(snapshot.machine, version));
         if let Some(stored) = &snapshot.layout
             && let Some(own) = used_layout
                 .map(|layout| layout())

@@ -1,6 +1,7 @@
 //! The layout of a replica's snapshot in each version of the framework.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -82,6 +83,9 @@ pub(super) struct Snapshot<'a> {
     pub(super) drops: Cow<'a, DropHistory>,
 }
 
+/// The fields of a [`Snapshot`] before `configurations`.
+type EarlierFields = (Slot, Time, Ballot, Sessions, KeyedReplies);
+
 /// The replicated state that [`FrameworkVersion::V2`] adds. It has its default before the switch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReplicaExtension {
@@ -121,6 +125,23 @@ impl<'a> Snapshot<'a> {
         bytes.into()
     }
 
+    /// The bytes before and after the field `machine`, which must be empty.
+    pub(super) fn encode_around_machine(&self) -> (Bytes, Bytes) {
+        let bytes = self.encode();
+        let body = VersionEnvelope::split(&bytes).map_or(&bytes[..], |envelope| envelope.body);
+        // It is the last field that serde sees, and its length takes one byte.
+        let end = bytes.len() - body.len() + encode(self).len();
+        (bytes.slice(..end - 1), bytes.slice(end..))
+    }
+
+    /// Where the beginning of a snapshot states the length of `machine`, and that length.
+    pub(super) fn find_machine(start: &[u8]) -> postcard::Result<(Range<usize>, u64)> {
+        let body = VersionEnvelope::split(start).map_or(start, |envelope| envelope.body);
+        let (_, field) = postcard::take_from_bytes::<(EarlierFields, Configurations)>(body)?;
+        let (length, after) = postcard::take_from_bytes(field)?;
+        Ok((start.len() - field.len()..start.len() - after.len(), length))
+    }
+
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, RestoreError> {
         let VersionEnvelope { version, body } = VersionEnvelope::split(bytes)
             .unwrap_or(VersionEnvelope::new(FrameworkVersion::V1, bytes));
@@ -152,7 +173,6 @@ impl<'a> Snapshot<'a> {
     /// The bytes before the field `configurations`, that field, and the bytes after it. `body` is
     /// the beginning of a snapshot without its envelope. `None` if it is too short or invalid.
     pub(super) fn split_at_configurations(body: &[u8]) -> Option<(&[u8], Configurations, &[u8])> {
-        type EarlierFields = (Slot, Time, Ballot, Sessions, KeyedReplies);
         let (_, rest) = postcard::take_from_bytes::<EarlierFields>(body).ok()?;
         let (configurations, after) = postcard::take_from_bytes(rest).ok()?;
         Some((&body[..body.len() - rest.len()], configurations, after))

@@ -5,10 +5,12 @@ use twox_hash::XxHash3_64;
 
 use super::Replica;
 use super::snapshot::Snapshot;
+use super::streams::streamed_digest;
 use crate::encoding::survey::Survey;
 use crate::encoding::{Encoding, compact, marks, self_describing};
 use crate::extension::digests::StateDigest;
 use crate::service::state_machine::{RestoreError, StateMachine};
+use crate::service::state_stream::StateEncoder;
 
 impl<S: StateMachine> Replica<S> {
     /// Checks that a snapshot of this replica would contain the whole state.
@@ -20,6 +22,9 @@ impl<S: StateMachine> Replica<S> {
         else {
             return Ok(());
         };
+        if self.state_encoder().is_some_and(|encoder| encoder.length().is_some()) {
+            return Ok(());
+        }
         let bytes = self.encoded_machine();
         // The service may call postcard itself.
         let is_postcard =
@@ -40,7 +45,7 @@ impl<S: StateMachine> Replica<S> {
     pub fn restore_verified(bytes: &[u8]) -> Result<Self, RestoreError> {
         let stored = Snapshot::decode(bytes)?.machine;
         let replica = Self::restore(bytes)?;
-        if !Encoding::of(stored).is_compact() {
+        if !Encoding::of(stored).is_compact() || Self::keeps_length(&replica.machine, stored) {
             return Ok(replica);
         }
         let again = replica.encoded_machine();
@@ -59,6 +64,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// The hashes of the state machine. This takes about as long as two snapshots.
     pub fn state_digest(&self) -> StateDigest {
+        if let Some(digest) = streamed_digest(self) {
+            return digest;
+        }
         let encoded = self.encoded_machine();
         let bytes = XxHash3_64::oneshot(&encoded);
         let encoding = Encoding::of(&encoded);
@@ -79,6 +87,9 @@ impl<S: StateMachine> Replica<S> {
         stored: &[u8],
         version: u32,
     ) -> Result<(), RestoreError> {
+        if Self::keeps_length(machine, stored) {
+            return Ok(());
+        }
         let again = machine.snapshot(version);
         // An older form can have fields that the `restore` of the service removes on purpose.
         if version < S::VERSION || Encoding::of(&again).is_compact() {
@@ -91,6 +102,14 @@ impl<S: StateMachine> Replica<S> {
     /// Whether these bytes are the state in this encoding, and no own form of the service.
     pub(super) fn is_default_form(machine: &S, bytes: &[u8], encoding: Encoding) -> bool {
         Self::default_form(machine, encoding).is_some_and(|default| default == bytes)
+    }
+
+    /// Whether a count shows that the state has the stored length. That saves a second encoding.
+    fn keeps_length(machine: &S, stored: &[u8]) -> bool {
+        let length = || StateEncoder::new(machine)?.length();
+        Encoding::of(stored) == S::ENCODING
+            && S::has_default_snapshots()
+            && length() == Some(stored.len() as u64)
     }
 
     fn default_form(machine: &S, encoding: Encoding) -> Option<Vec<u8>> {
