@@ -3,6 +3,7 @@
 
 pub(crate) mod actor;
 mod chunks;
+pub(crate) mod creation;
 mod replay;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,6 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use actix::{Message, Recipient};
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use paxos_core::internal::CommandPlace;
 use paxos_core::upkeep::UpkeepInput;
@@ -20,10 +20,10 @@ use paxos_core::{
 };
 
 use self::chunks::ChunkSender;
+use self::creation::LiveState;
 use crate::log::evicted::EvictedLog;
-use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots};
+use crate::log::{ChunkResult, SnapshotContent, SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;
-use crate::runtime::health::SERVICE_REASON;
 use crate::runtime::messages::{ApplyInput, SnapshotInput, SnapshotRequest};
 use crate::runtime::router::SharedRouter;
 use crate::runtime::service::{AnyReplica, AnyService, BoxedReplica};
@@ -92,6 +92,12 @@ pub(crate) struct SnapshotStore {
     drops: Vec<CommandPlace>,
 }
 
+/// The intact snapshot of a peer.
+struct Received {
+    restored: Result<BoxedReplica, RestoreError>,
+    export_offset: u64,
+}
+
 impl SnapshotStore {
     /// A store with these snapshots.
     pub(crate) fn new(
@@ -138,10 +144,8 @@ impl SnapshotStore {
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
         match job {
             SnapshotInput::Create { values, state } => {
-                self.router.snapshots.set_creating(true);
-                let created = self.create(values, state);
-                self.router.snapshots.set_creating(false);
-                created
+                let encoded = state.map(|(end, state)| LiveState::Encoded { end, state });
+                self.create(values, encoded.unwrap_or(LiveState::Unused))
             }
             SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset, bytes }) => {
                 self.write_chunk(&snapshot, offset, &bytes)
@@ -156,89 +160,6 @@ impl SnapshotStore {
             kind: self.kind.clone(),
             router: self.router.clone(),
         }
-    }
-
-    /// Saves the state. If it was not encoded yet, creates it from the previous snapshot and the
-    /// values applied since.
-    ///
-    /// Invariant: a snapshot is stored, and so allows a trim, only after it was decoded again.
-    fn create(
-        &mut self,
-        new_values: Vec<(Slot, Value)>,
-        state: Option<(Slot, Bytes)>,
-    ) -> Result<(), Failure> {
-        let mut values = std::mem::take(&mut self.unsaved);
-        values.extend(new_values);
-        let mut encoding = Ok(());
-        let newest = self.snapshots.lock().stored().last().cloned();
-        let needs_repair = self.router.snapshots.needs_repair();
-        let is_covered = |end| {
-            newest
-                .as_ref()
-                .is_some_and(|newest| newest.end > end || (newest.end == end && !needs_repair))
-        };
-        let (end, state) = match state {
-            // Meanwhile, a newer snapshot was fetched from a peer.
-            Some((end, _)) if is_covered(end) => {
-                let bytes = self.snapshots.lock().bytes();
-                self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
-                return Ok(());
-            }
-            Some(state) => state,
-            None => {
-                let previous = self.snapshots.lock().newest();
-                if let Err(SnapshotError::Damaged { path, .. }) = &previous {
-                    self.unsaved = values;
-                    let bytes = self.snapshots.lock().bytes();
-                    self.chunk_sender().request_repair(path);
-                    self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
-                    return Ok(());
-                }
-                let previous = previous?;
-                let mut replica =
-                    (self.service.from_snapshot)(previous.as_deref(), self.genesis.clone())?;
-                drop(previous);
-                replica.plan_drops(&self.drops);
-                if !self.replay(&mut *replica, &values)? {
-                    self.unsaved = values;
-                    let bytes = self.snapshots.lock().bytes();
-                    self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
-                    return Ok(());
-                }
-                encoding = replica.verify_encoding();
-                (replica.next(), replica.into_snapshot())
-            }
-        };
-        let verified = encoding.and_then(|()| (self.service.restore_verified)(&state));
-        let digest = verified.map(|replica| replica.state_digest());
-        let alarm = digest.as_ref().err().map(|error| unreadable(end, error));
-        self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(alarm.clone()));
-        let Ok(digest) = digest else {
-            tracing::error!(target: LOG_TARGET, why = alarm, "alarm");
-            self.unsaved = values;
-            // The next attempt is due at the same point as after a success.
-            self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
-            return Ok(());
-        };
-        self.router.snapshots.set_saving(true);
-        let saved = self.snapshots.lock().save(end, &state);
-        self.router.snapshots.set_saving(false);
-        match saved {
-            Err(error) if error.is_no_space() => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    %end, %error, "no space for a snapshot, retrying later"
-                );
-                self.router.send_to_state_machine(ApplyInput::SnapshotPostponed(values));
-                return Ok(());
-            }
-            saved => saved?,
-        }
-        self.router.upkeep.send(UpkeepInput::Snapshot(digest));
-        tracing::info!(target: LOG_TARGET, %end, bytes = state.len(), "snapshot saved");
-        self.router.send_to_state_machine(ApplyInput::SnapshotSaved(state.len() as u64));
-        self.report_stored(None);
-        Ok(())
     }
 
     /// Writes a chunk of a peer's snapshot. If there is no space, the snapshot is fetched again
@@ -279,12 +200,12 @@ impl SnapshotStore {
         let on_written =
             |offset| self.router.send_local(LocalMessage::ChunkWritten { end, offset });
         let appended = self.snapshots.lock().append_chunk(snapshot, offset, bytes, on_written)?;
-        let content = match appended {
+        let received = match appended {
             Some(ChunkResult::Written(_)) => return Ok(()),
             Some(_) => None,
-            None => self.snapshots.lock().received()?,
+            None => self.decode_received(snapshot)?,
         };
-        let Some(content) = content else {
+        let Some(received) = received else {
             tracing::warn!(
                 target: LOG_TARGET,
                 %end, "a fetched snapshot is corrupt, fetching it again"
@@ -292,20 +213,34 @@ impl SnapshotStore {
             self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
             return Ok(());
         };
-        self.store_fetched(content, snapshot.bytes)
+        self.store_fetched(snapshot, received)
+    }
+
+    /// Checks and decodes the completely received snapshot. A damaged one is removed.
+    fn decode_received(&self, snapshot: &Manifest) -> Result<Option<Received>, SnapshotError> {
+        let AnyService { read_snapshot, restore_verified, .. } = self.service;
+        if !self.kind.has_exports() && !SnapshotContent::has_export(self.files().read_received(0)) {
+            let file = StateFile::received(&self.snapshots, snapshot);
+            return match file.and_then(|file| file.decode(read_snapshot, restore_verified)) {
+                Err(SnapshotError::Damaged { .. }) => self.files().discard().map(|()| None),
+                restored => Ok(Some(Received { restored: restored?, export_offset: 0 })),
+            };
+        }
+        let Some(content) = self.files().received()? else { return Ok(None) };
+        let restored = if content.export_offset.is_some() == self.kind.has_exports() {
+            restore_verified(&content.state)
+        } else {
+            Err(RestoreError("only one of the programs has a database".to_owned()))
+        };
+        Ok(Some(Received { restored, export_offset: content.export_offset.unwrap_or(0) }))
     }
 
     /// Invariant: a snapshot is stored, and so allows a trim, only if it continues the history of
     /// this node.
-    fn store_fetched(&mut self, content: SnapshotContent, bytes: u64) -> Result<(), Failure> {
-        let SnapshotContent { end, state, export_offset, .. } = content;
+    fn store_fetched(&mut self, snapshot: &Manifest, received: Received) -> Result<(), Failure> {
+        let Manifest { end, bytes, .. } = *snapshot;
+        let Received { restored, export_offset } = received;
         // An unusable snapshot must not replace a usable one.
-        let restored = if export_offset.is_some() == self.kind.has_exports() {
-            (self.service.restore_verified)(&state)
-        } else {
-            Err(RestoreError("only one of the programs has a database".to_owned()))
-        };
-        drop(state);
         let mut replica = match restored {
             Ok(replica) => replica,
             Err(error) => {
@@ -321,7 +256,6 @@ impl SnapshotStore {
         if !self.router.forks.admit_snapshot(replica.lineage()) {
             return Ok(self.snapshots.lock().discard()?);
         }
-        let export_offset = export_offset.unwrap_or(0);
         if !self.kind.store_received(&mut self.snapshots.lock(), &mut *replica, export_offset)? {
             return Ok(());
         }
@@ -342,12 +276,4 @@ impl SnapshotStore {
         let files = self.snapshots.lock().stored().to_vec();
         self.kind.on_stored(files, fetched);
     }
-}
-
-/// The text of the alarm for a snapshot that cannot be decoded.
-fn unreadable(end: Slot, RestoreError(reason): &RestoreError) -> String {
-    format!(
-        "the service cannot decode its own snapshot of every slot below {end}. The node discards \
-         the snapshot and keeps its log, which grows in memory and on disk{SERVICE_REASON}{reason}"
-    )
 }

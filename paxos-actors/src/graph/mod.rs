@@ -5,6 +5,7 @@ mod diagram;
 mod listener;
 mod parts;
 mod recovery;
+mod state_thread;
 mod stores;
 mod unapplied;
 mod wiring;

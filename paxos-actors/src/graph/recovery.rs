@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use paxos_core::internal::{GateOptions, is_evicted};
 use paxos_core::{
     Applied, Configurations, DivergenceCheck, Effect, EventBufferOptions, ForkCheck,
@@ -17,7 +18,7 @@ use crate::actors::state::database::retention::Retention;
 use crate::config::start_error::StartError;
 use crate::database::progress::report_progress;
 use crate::log::writer::{evicted_log, open_log};
-use crate::log::{Disk, DiskSpace, Log, Snapshots};
+use crate::log::{Disk, DiskSpace, Log, Snapshots, StateFile};
 use crate::runtime::service::{ApplyError, BoxedReplica};
 use crate::runtime::slot_runner::SlotRunner;
 
@@ -25,7 +26,7 @@ use crate::runtime::slot_runner::SlotRunner;
 const LOG_TARGET: &str = "paxos_actors::start";
 
 /// A larger snapshot would delay the start. Its state is compared at the next snapshot.
-const HASHED_AT_START_MAX: usize = 16 << 20;
+const HASHED_AT_START_MAX: u64 = 16 << 20;
 
 /// The default of the setting `commit_bytes`.
 const COMMIT_BYTES: u64 = 1 << 20;
@@ -165,13 +166,15 @@ impl State {
         let options = &cluster.snapshots;
         // With a database, `keep` counts commits. An export is only needed once.
         let keep = if folder.is_some() { 1 } else { options.keep };
-        let mut snapshots = Snapshots::open(snapshots, cluster.cluster, keep)?;
+        let mut snapshots = Mutex::new(Snapshots::open(snapshots, cluster.cluster, keep)?);
         let mut replica = match folder {
             Some(folder) => {
-                folder.recover(service, &mut snapshots, genesis, recovered.trimmed, has_switched)?
+                let snapshots = snapshots.get_mut();
+                folder.recover(service, snapshots, genesis, recovered.trimmed, has_switched)?
             }
-            None => restore_newest(config, &mut snapshots, genesis, recovered.trimmed, divergence)?,
+            None => restore_newest(config, &snapshots, genesis, recovered.trimmed, divergence)?,
         };
+        let snapshots = snapshots.into_inner();
         divergence.on_restored(replica.log_digest());
         let restored = replica.restored();
         let next = restored.next;
@@ -289,21 +292,29 @@ fn snapshot_sync(me: NodeId, bytes_per_second: u64, has_database: bool) -> Snaps
 /// The replica of a service in memory.
 fn restore_newest(
     config: &GraphConfig,
-    snapshots: &mut Snapshots,
+    snapshots: &Mutex<Snapshots>,
     genesis: Configurations,
     trimmed: Slot,
     divergence: &mut DivergenceCheck,
 ) -> Result<BoxedReplica, StartError> {
     let begun = Instant::now();
-    let newest = snapshots.newest()?;
-    let replica = config.service.recover(newest.as_deref(), genesis)?;
+    let newest = StateFile::newest(snapshots)?;
+    let is_hashed = newest.as_ref().is_some_and(|file| file.bytes() <= HASHED_AT_START_MAX);
+    let service = &config.service;
+    let replica = match newest {
+        Some(file) => {
+            file.decode(service.read_snapshot, |bytes| service.recover(Some(bytes), genesis))??
+        }
+        None => service.recover(None, genesis)?,
+    };
+    let snapshots = snapshots.lock();
     let seconds = begun.elapsed().as_secs_f64();
     tracing::info!(
         target: LOG_TARGET,
         "newest snapshot: {}, restored in {seconds:.3} s", snapshots.read_times()
     );
     snapshots.reaches(trimmed)?;
-    if newest.is_some_and(|state| state.len() <= HASHED_AT_START_MAX) {
+    if is_hashed {
         divergence.on_snapshot(replica.state_digest());
     }
     Ok(replica)

@@ -24,7 +24,7 @@ pub(super) struct ChosenStore {
     pub(super) for_gateway: StoreRules,
 }
 
-/// What a database needs of its node.
+/// What a store needs of its node.
 pub(super) struct DatabaseWiring {
     pub(super) has_threads: bool,
     pub(super) status: watch::Sender<ExportStatus>,
@@ -40,8 +40,9 @@ pub(super) fn choose(
 ) -> ChosenStore {
     let Some((mut committer, retention)) = state.database.take() else {
         let store = MemoryStore::new(router.clone(), state.snapshots.bytes());
+        let jobs = wiring.has_threads.then_some(wiring.snapshot_store);
         return ChosenStore {
-            for_apply: Box::new(store.clone()),
+            for_apply: Box::new(store.clone().with_threads(jobs)),
             for_snapshots: Arc::new(store),
             for_gateway: StoreRules::default(),
         };

@@ -33,6 +33,7 @@ use tokio::sync::watch;
 
 use super::listener::Listener;
 use super::recovery::{self, Run};
+use super::state_thread::StateThread;
 use super::stores::{self, DatabaseWiring};
 use super::{GraphConfig, diagram, parts};
 use crate::actors::apply::ApplyActor;
@@ -78,7 +79,15 @@ impl Graph {
     ) -> Result<Self, StartError> {
         let Environment { credentials, disk, snapshots, lock, writes, clock, network, .. } =
             environment;
-        let (run, mut log, state) = recovery::recover(config, disk, snapshots)?;
+        let has_threads = matches!(writes, Writes::Thread);
+        let no_thread = StartError::lacks("thread");
+        let recover = || recovery::recover(config, disk, snapshots);
+        let (recovered, state_thread) = if has_threads && config.database.is_none() {
+            StateThread::after(recover).map_err(&no_thread)?
+        } else {
+            (recover(), StateThread::default())
+        };
+        let (run, mut log, state) = recovered?;
         let mailboxes = Mailboxes::new(run.hosted);
         let replica = state.as_ref().map(|state| state.replica.summary());
         let upkeep = parts::upkeep(config, &run, log.version(), replica);
@@ -97,8 +106,6 @@ impl Graph {
         };
         let (router, failures) = mailboxes.router(config, &run, known, clock, environment.observer);
         let leader = Arc::new(AtomicU64::new(0));
-        let has_threads = matches!(writes, Writes::Thread);
-        let no_thread = StartError::lacks("thread");
 
         // Network
         let nonce = network.entropy.draw().map_err(StartError::lacks("random numbers"))?;
@@ -169,7 +176,7 @@ impl Graph {
                 router.clone(),
             )
             .with_log(log_for_apply);
-            thread = has_threads.then(Arbiter::try_new).transpose().map_err(&no_thread)?;
+            thread = has_threads.then(|| state_thread.take()).transpose().map_err(&no_thread)?;
             mailboxes.snapshot_store.run(store);
             run_apply(apply, mailboxes.apply, thread.as_ref());
         }

@@ -71,6 +71,7 @@ pub use segment_report::{LocatedRecord, SegmentReport};
 pub use snapshot_content::SnapshotContent;
 pub(crate) use snapshot_content::split_export;
 pub(crate) use snapshot_file::{end_of as snapshot_end, name_of as snapshot_name};
+pub(crate) use snapshots::state_file::StateFile;
 pub use snapshots::{
     ChunkResult, SNAPSHOTS, SnapshotError, SnapshotOptions, SnapshotReport, Snapshots,
 };

@@ -1,6 +1,7 @@
 //! Snapshots on disk. A snapshot gets its final name only after all of it is written and synced.
 
 mod backup_copy;
+pub(super) mod state_file;
 mod streams;
 
 use std::io;
@@ -168,10 +169,7 @@ impl Snapshots {
         cluster: ClusterId,
         keep: usize,
     ) -> Result<Self, SnapshotError> {
-        let names = match disk.list() {
-            Err(error) if error.is_not_found() => Vec::new(),
-            listed => listed?,
-        };
+        let names = names_in(&mut *disk)?;
         let mut stored: Vec<Manifest> = Vec::new();
         for name in &names {
             if let Some(end) = end_of(name) {
@@ -218,10 +216,7 @@ impl Snapshots {
         cluster: ClusterId,
         whole: bool,
     ) -> Result<Vec<SnapshotReport>, DiskError> {
-        let names = match disk.list() {
-            Err(error) if error.is_not_found() => Vec::new(),
-            listed => listed?,
-        };
+        let names = names_in(&mut *disk)?;
         let mut found = Vec::new();
         for (end, name) in names.into_iter().filter_map(|name| Some((end_of(&name)?, name))) {
             let path = disk.path().join(&name);
@@ -329,12 +324,19 @@ impl Snapshots {
 
     /// Stores the snapshot that this node has written, or removes it if the disk is full.
     fn finish(&mut self, written: Result<Manifest, DiskError>) -> Result<(), SnapshotError> {
-        if written.as_ref().is_err_and(DiskError::is_no_space)
-            && self.disk.list()?.iter().any(|name| name == UNFINISHED)
-        {
-            self.disk.remove(UNFINISHED)?;
+        if written.as_ref().is_err_and(DiskError::is_no_space) {
+            self.remove_unfinished()?;
         }
         self.publish(UNFINISHED, written?)
+    }
+
+    /// Removes the snapshot that this node was writing, if it exists.
+    pub(crate) fn remove_unfinished(&mut self) -> Result<(), SnapshotError> {
+        let names = names_in(&mut *self.disk)?;
+        if names.iter().any(|name| name == UNFINISHED) {
+            self.disk.remove(UNFINISHED)?;
+        }
+        Ok(())
     }
 
     fn write(&mut self, bytes: u64, header: &[u8], state: &[u8]) -> Result<(), DiskError> {
@@ -529,5 +531,13 @@ impl Snapshots {
         let checked = timed(&mut read_times.checked, || check(cluster, manifest, &header, &state));
         self.read_times = read_times;
         Ok(checked.map(|()| state))
+    }
+}
+
+/// The directory exists only from the first snapshot on.
+fn names_in(disk: &mut dyn Disk) -> Result<Vec<String>, DiskError> {
+    match disk.list() {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        listed => listed,
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 pub(crate) struct SnapshotStatus {
     is_creating: AtomicBool,
     is_saving: AtomicBool,
+    differs_from_live: AtomicBool,
     newest: Mutex<NewestSnapshot>,
 }
 
@@ -86,6 +87,15 @@ impl SnapshotStatus {
     /// Whether a snapshot is being written. A log without space then leaves the rest to it.
     pub(crate) fn is_saving(&self) -> bool {
         self.is_saving.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_differs_from_live(&self, differs: bool) {
+        self.differs_from_live.store(differs, Ordering::Relaxed);
+    }
+
+    /// Whether the last comparison has shown that a replay does not lead to the live state.
+    pub(crate) fn differs_from_live(&self) -> bool {
+        self.differs_from_live.load(Ordering::Relaxed)
     }
 
     pub(crate) fn on_stored(&self) {

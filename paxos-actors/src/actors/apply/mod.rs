@@ -360,6 +360,10 @@ impl ApplyActor {
 
     fn save_if_due(&mut self) -> Result<(), ApplyError> {
         self.report_new_drops();
+        // The snapshot store needs their memory for its replay.
+        if !self.fetched.is_empty() {
+            self.remove_fetched();
+        }
         self.store.save_if_due(&mut *self.replica, &mut self.snapshot_schedule)?;
         self.router.backpressure.set_unsaved(self.snapshot_schedule.unsaved());
         Ok(())

@@ -1,29 +1,43 @@
 //! A state in memory. Each snapshot is a file with the whole state.
 
-use bytes::Bytes;
-use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Time};
+use std::thread;
+
+use actix::Recipient;
+use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Time, Value};
 
 use super::{OfferedQueries, StateStore};
-use crate::actors::snapshot_store::SnapshotKind;
+use crate::actors::snapshot_store::creation::LiveState;
+use crate::actors::snapshot_store::{SnapshotKind, StoreJob};
 use crate::database::progress::ProgressScope;
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
 use crate::runtime::messages::{ApplyInput, QueryGroup, SnapshotInput, SnapshotRequest};
-use crate::runtime::router::SharedRouter;
+use crate::runtime::router::{STACK_BYTES, SharedRouter};
+use crate::runtime::service::pipe::pipe;
 use crate::runtime::service::{AnyReplica, ApplyError, BoxedReplica};
+
+/// A state with a longer encoding is large: a further copy of it would matter.
+const LARGE_BYTES: u64 = 8 << 20;
 
 /// It has no state of its own, so the apply actor and the snapshot store each get a copy.
 #[derive(Clone)]
 pub(crate) struct MemoryStore {
     router: SharedRouter,
+    /// The snapshot store, if it has its own thread. Otherwise no state counts as large.
+    jobs: Option<Recipient<StoreJob>>,
 }
 
 impl MemoryStore {
     /// `snapshot_bytes` is the size of the newest snapshot.
     pub(crate) fn new(router: SharedRouter, snapshot_bytes: u64) -> Self {
-        let store = MemoryStore { router };
+        let store = MemoryStore { router, jobs: None };
         store.report_size(snapshot_bytes);
         store
+    }
+
+    /// The same store for a node with threads.
+    pub(crate) fn with_threads(self, jobs: Option<Recipient<StoreJob>>) -> Self {
+        MemoryStore { jobs, ..self }
     }
 
     /// The retained log leaves room for the next snapshot, which may have doubled.
@@ -31,24 +45,45 @@ impl MemoryStore {
         self.router.chosen_log.retained.set_state(snapshot_bytes, snapshot_bytes.saturating_mul(2));
     }
 
-    /// `None` if the state has no complete encoding. The snapshot store raises the alarm for that.
-    fn encode(&self, replica: &dyn AnyReplica, is_small: bool) -> Option<(Slot, Bytes)> {
-        // A large state can take longer than a call that counts as blocked.
-        let is_excused = !is_small && self.router.upkeep.step().is_some();
+    /// Runs work on the whole live state. It can take longer than a call that counts as blocked.
+    fn pause_for(&self, work: impl FnOnce()) {
+        let is_excused = self.router.upkeep.step().is_some();
         if is_excused {
             self.router.upkeep.become_idle();
         }
-        if !is_small {
-            self.router.backpressure.begin_encoding();
-        }
-        let state = replica.verify_encoding().ok().map(|()| replica.snapshot());
-        if !is_small {
-            self.router.backpressure.end_encoding(&self.router.clock);
-        }
+        self.router.backpressure.begin_encoding();
+        work();
+        self.router.backpressure.end_encoding(&self.router.clock);
         if is_excused {
             self.router.upkeep.begin_step();
         }
-        Some((replica.next(), state?))
+    }
+
+    /// Begins a snapshot of the live state.
+    ///
+    /// A large state is only hashed, so that the replica does not wait for the disk. With
+    /// `replaces_file`, the previous snapshot does not lead to this state, and the replica waits.
+    fn save_live(&self, replica: &dyn AnyReplica, values: Vec<(Slot, Value)>, replaces_file: bool) {
+        let end = replica.next();
+        if let Some(jobs) = &self.jobs
+            && let Some(encoder) = replica.snapshot_encoder()
+            && encoder.bytes() > LARGE_BYTES
+        {
+            let create =
+                |live| jobs.do_send(StoreJob(Box::new(|store| store.create(values, live))));
+            if replaces_file {
+                let (mut to, from) = pipe();
+                create(LiveState::Piped { end, bytes: encoder.bytes(), from });
+                // The store notices an incomplete state, and handles its own errors.
+                encoder.write(&mut to).ok();
+            } else {
+                create(LiveState::Hashed(replica.state_digest()));
+            }
+            return;
+        }
+        // The snapshot store raises the alarm for a state without a complete encoding.
+        let state = replica.verify_encoding().ok().map(|()| (end, replica.snapshot()));
+        self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
     }
 }
 
@@ -73,10 +108,18 @@ impl StateStore for MemoryStore {
         let Some(values) = schedule.due() else { return Ok(()) };
         let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
         let turn = self.router.upkeep.status().turn;
-        let encodes = is_current
-            && (schedule.encodes_live_state(turn) || self.router.snapshots.needs_repair());
-        let state = if encodes { self.encode(replica, schedule.has_small_state()) } else { None };
-        self.router.send_to_snapshot_store(SnapshotInput::Create { values, state });
+        let snapshots = &self.router.snapshots;
+        // A difference stays visible only if later snapshots build on the live state.
+        let replaces_file =
+            snapshots.needs_repair() || (snapshots.differs_from_live() && turn.is_some());
+        let uses_live_state = is_current && (schedule.encodes_live_state(turn) || replaces_file);
+        if !uses_live_state {
+            self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
+        } else if schedule.has_small_state() {
+            self.save_live(replica, values, replaces_file);
+        } else {
+            self.pause_for(|| self.save_live(replica, values, replaces_file));
+        }
         Ok(())
     }
 
@@ -99,6 +142,16 @@ impl StateStore for MemoryStore {
         fetched: BoxedReplica,
     ) -> Result<(), ApplyError> {
         *live = fetched;
+        // The allocator keeps the memory of the old state for this thread. The snapshot store needs
+        // that of the fetched state for its next replay, or the node would occupy three states.
+        if self.jobs.is_some() {
+            self.pause_for(|| {
+                if live.snapshot_encoder().is_some_and(|encoder| encoder.bytes() > LARGE_BYTES) {
+                    let encoder = thread::Builder::new().name("state-copy".to_owned());
+                    live.reallocate(encoder.stack_size(STACK_BYTES));
+                }
+            });
+        }
         Ok(())
     }
 

@@ -2,14 +2,16 @@
 
 mod logged_command;
 pub(crate) mod panics;
+pub(crate) mod pipe;
 mod timed;
 mod watch;
 
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxos_core::encoding::marks;
-use paxos_core::internal::{self, CommandPlace, DropHistory};
+use paxos_core::internal::{self, CommandPlace, DropHistory, SnapshotEncoder, SnapshotSource};
 use paxos_core::service::replica::service_of_snapshot;
 use paxos_core::service::values::decode_request;
 use paxos_core::upkeep::ReplicaSummary;
@@ -44,6 +46,8 @@ pub(crate) struct AnyService {
     pub(crate) check_command: fn(&[u8], u32) -> Result<(), Rejection>,
     pub(crate) from_snapshot: fn(Option<&[u8]>, Configurations) -> Restoration,
     pub(crate) restore_verified: fn(&[u8]) -> Restoration,
+    /// `None` if the snapshot needs one of the two functions above.
+    pub(crate) read_snapshot: fn(&mut dyn SnapshotSource) -> Option<BoxedReplica>,
     /// Opens its database with the default configuration; `None` if its state is in memory.
     pub(crate) opener: fn() -> Option<Opener>,
 }
@@ -65,6 +69,7 @@ impl AnyService {
                 Ok(Box::new(Replica::<Timed<S>>::from_snapshot(snapshot, genesis)?))
             },
             restore_verified: |bytes| Ok(Box::new(Replica::<Timed<S>>::restore_verified(bytes)?)),
+            read_snapshot: |from| Some(Box::new(internal::read_snapshot::<Timed<S>>(from)?)),
             opener: || Some(S::default().external_state()?.downcast_ref::<Database>()?.opener()),
         }
     }
@@ -196,6 +201,11 @@ pub(crate) trait AnyReplica: Send {
     fn verify_encoding(&self) -> Result<(), RestoreError>;
     fn snapshot(&self) -> Bytes;
     fn into_snapshot(self: Box<Self>) -> Bytes;
+    /// `None` if the state cannot be streamed.
+    fn snapshot_encoder(&self) -> Option<SnapshotEncoder<'_>>;
+    /// Replaces the state by a copy that this thread allocates, while a new thread encodes it.
+    /// Keeps a state that cannot be streamed.
+    fn reallocate(&mut self, encoder: thread::Builder);
     fn database(&mut self) -> Option<&mut Database>;
 }
 
@@ -339,6 +349,24 @@ impl<S: StateMachine> AnyReplica for Replica<S> {
 
     fn into_snapshot(self: Box<Self>) -> Bytes {
         Replica::into_snapshot(*self)
+    }
+
+    fn snapshot_encoder(&self) -> Option<SnapshotEncoder<'_>> {
+        SnapshotEncoder::new(self)
+    }
+
+    fn reallocate(&mut self, encoder: thread::Builder) {
+        // A state need not be `Sync`, so the other thread gets the only reference.
+        let original = &mut *self;
+        let mut copy = None;
+        let is_complete = pipe::connect(
+            encoder,
+            &mut move |mut to| internal::write_state(original, &mut to),
+            &mut |mut from| copy = internal::read_state::<S>(&mut from, u64::MAX),
+        );
+        if is_complete && let Some(copy) = copy {
+            internal::replace_state(self, copy);
+        }
     }
 
     fn database(&mut self) -> Option<&mut Database> {

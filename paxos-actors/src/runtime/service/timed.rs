@@ -123,6 +123,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     fn restore(snapshot: &[u8], version: u32) -> Result<Self, RestoreError> {
         S::restore(snapshot, version).map(Timed)
     }
+
+    fn has_default_snapshots() -> bool {
+        S::has_default_snapshots()
+    }
 }
 
 impl<S: StateMachine> Timed<S> {

@@ -222,10 +222,9 @@ impl StateMachine for Forgetful {
     fn query(&self, (): ()) {}
 }
 
-#[actix_rt::test]
-async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
+async fn assert_live_difference_raises_an_alarm(padding: usize) {
     let cluster = Cluster::started::<Forgetful>(3).await;
-    for command in [(300_000, 10), (0, 0)] {
+    for command in [(padding, 10), (0, 0)] {
         cluster.run::<Forgetful>(1, command).await;
         cluster.catch_up().await;
         for node in 1..=3 {
@@ -234,4 +233,14 @@ async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
     }
     assert_says(cluster.alarm("the states of node").await, &["not deterministic"]);
     cluster.stop_all().await;
+}
+
+#[actix_rt::test]
+async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
+    assert_live_difference_raises_an_alarm(300_000).await;
+}
+
+#[actix_rt::test]
+async fn a_live_state_that_is_only_hashed_raises_that_alarm_too() {
+    assert_live_difference_raises_an_alarm(9 << 20).await;
 }
