@@ -299,7 +299,7 @@ fn restore_newest(
 ) -> Result<BoxedReplica, StartError> {
     let begun = Instant::now();
     let newest = StateFile::newest(snapshots)?;
-    let is_hashed = newest.as_ref().is_some_and(|file| file.bytes() <= HASHED_AT_START_MAX);
+    let is_hashed = newest.as_ref().is_some_and(|file| file.size() <= HASHED_AT_START_MAX);
     let service = &config.service;
     let replica = match newest {
         Some(file) => {

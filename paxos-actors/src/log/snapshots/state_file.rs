@@ -101,7 +101,7 @@ impl<'a> StateFile<'a> {
     }
 
     /// The size in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.manifest.bytes - HEADER as u64
     }
 
@@ -118,7 +118,7 @@ impl<'a> StateFile<'a> {
         if let Some(decoded) = decoded {
             return Ok(Ok(decoded));
         }
-        let mut bytes = Vec::with_capacity(self.bytes() as usize);
+        let mut bytes = Vec::with_capacity(self.size() as usize);
         for index in 0..self.sums.len() - 1 {
             self.load(index)?;
             bytes.extend_from_slice(&self.chunk);
@@ -196,7 +196,7 @@ impl<'a> StateFile<'a> {
 
 impl Read for StateFile<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.position >= self.bytes() {
+        if self.position >= self.size() {
             return Ok(0);
         }
         if let Err(error) = self.load((self.position / CHUNK as u64) as usize) {
@@ -213,7 +213,7 @@ impl Seek for StateFile<'_> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let position = match to {
             SeekFrom::Start(position) => Some(position),
-            SeekFrom::End(step) => self.bytes().checked_add_signed(step),
+            SeekFrom::End(step) => self.size().checked_add_signed(step),
             SeekFrom::Current(step) => self.position.checked_add_signed(step),
         };
         self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
