@@ -2,10 +2,11 @@
 //! `tests/soak/large-state`. Prints their figures as JSON.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Parser;
 use disk_kv::{Store, StoreCommand, StoreQuery, StoreReply};
@@ -56,6 +57,9 @@ struct LoadOptions {
     /// Let a further client append the numbers from 0 on, so that a lost or repeated command shows
     #[arg(long)]
     appends: bool,
+    /// Also report the longest call that was open in each second
+    #[arg(long)]
+    timeline: bool,
 }
 
 struct SharedLoad {
@@ -65,6 +69,19 @@ struct SharedLoad {
     /// The microseconds until each reply. The first includes the wait for earlier calls.
     since_due: RefCell<Histogram<u64>>,
     since_sent: RefCell<Histogram<u64>>,
+    /// By Unix time.
+    longest_ms: RefCell<BTreeMap<u64, u64>>,
+}
+
+impl SharedLoad {
+    fn add_to_timeline(&self, took: Duration) {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let mut longest_ms = self.longest_ms.borrow_mut();
+        for second in now.saturating_sub(took).as_secs()..=now.as_secs() {
+            let longest = longest_ms.entry(second).or_default();
+            *longest = (*longest).max(took.as_millis() as u64);
+        }
+    }
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -77,7 +94,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let since_due = Histogram::new(3)?.into();
     let since_sent = Histogram::new(3)?.into();
     let began = Instant::now();
-    let load = Rc::new(SharedLoad { options, calls: 0.into(), began, since_due, since_sent });
+    let load = Rc::new(SharedLoad {
+        options,
+        calls: 0.into(),
+        began,
+        since_due,
+        since_sent,
+        longest_ms: RefCell::default(),
+    });
     std::thread::spawn(move || {
         std::io::read_to_string(std::io::stdin()).ok();
         IS_STOPPED.store(true, Ordering::Relaxed);
@@ -105,6 +129,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         "p99_ms": since_due.value_at_quantile(0.99) as f64 / 1e3,
         "p99_since_sent_ms": since_sent.value_at_quantile(0.99) as f64 / 1e3,
         "appended": appended,
+        "longest_ms": load.longest_ms.take(),
     });
     println!("{report}");
     Ok(())
@@ -127,6 +152,9 @@ async fn call_often(client: Client, load: Rc<SharedLoad>, number: u64) {
         }
         let sent = Instant::now();
         call(&client, &load.options, format!("{key:016x}"), &mut random).await;
+        if load.options.timeline {
+            load.add_to_timeline(sent.elapsed());
+        }
         for (times, from) in [(&load.since_due, due.unwrap_or(sent)), (&load.since_sent, sent)] {
             times.borrow_mut().record(from.elapsed().as_micros() as u64).expect("it grows");
         }
