@@ -1,8 +1,8 @@
 //! Snapshot transfers between nodes that export their databases on demand.
 
 use paxos_core::{
-    Effect, Envelope, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot, SnapshotMessage,
-    SnapshotSync, SnapshotSyncOptions, Time,
+    Effect, Envelope, ExtendedInput, Input, LocalMessage, Manifest, Message, NodeId, Role, Slot,
+    SnapshotMessage, SnapshotSync, SnapshotSyncOptions, Time,
 };
 
 const EXPORT: Manifest = Manifest { end: Slot(50), bytes: 1000, crc32c: 7 };
@@ -130,6 +130,18 @@ fn no_export_is_requested_while_another_peer_may_have_the_log() {
         local(&mut receiver, 0, event);
         let requests = [2, 3].map(|second| local(&mut receiver, second, missing(2, 90)));
         assert_eq!(requests.map(|effects| requested_offset(&effects)), [None, Some(0)]);
+    }
+}
+
+#[test]
+fn a_removed_export_is_made_again_without_a_further_commit() {
+    let mut sender = node(1, vec![EXPORT]);
+    let commit = Manifest::unexported(EXPORT.end);
+    for (exports, expected) in [(vec![EXPORT], EXPORT), (Vec::new(), commit)] {
+        local(&mut sender, 0, LocalMessage::SnapshotsStored { snapshots: vec![expected.clone()] });
+        sender.handle_extended(Time(0), &ExtendedInput::Exports(exports), &mut Vec::new());
+        let answer = deliver(offer(&mut node(3, Vec::new()), 1), &mut sender, 0);
+        assert_eq!(read(&answer), Some((expected, 0)));
     }
 }
 

@@ -107,6 +107,31 @@ fn d9_one_export_is_enough_despite_trims_and_restarts_during_its_copy() {
 }
 
 #[test]
+fn an_older_export_stays_only_while_it_is_read() {
+    in_virtual_time(async {
+        let node = NODES[0];
+        let members = Membership::of_voters([(node, node_address(node))]).unwrap();
+        let spec = ClusterSpec::of::<OnDisk<DiskCounters>>(members);
+        let trace = Trace::new(Printed::Nothing);
+        let (mut cluster, _) = VirtualCluster::new(spec, 1, trace, |_| NoCheckers).unwrap();
+        cluster.start(node).unwrap();
+        let admin = cluster.admin().unwrap();
+        let mut ends = Vec::new();
+        for counter in 0..2 {
+            increment(&mut cluster, counter).await;
+            admin.take_snapshot(node).await.unwrap();
+            pass(&mut cluster, 1000).await;
+            ends.push(admin.snapshot_chunk(node, None, 0).await.unwrap().0.end);
+        }
+        for (millis, is_kept) in [(40_000, true), (40_000, true), (62_000, false)] {
+            pass(&mut cluster, millis).await;
+            assert_eq!(admin.snapshot_chunk(node, Some(ends[0]), 0).await.is_ok(), is_kept);
+        }
+        admin.snapshot_chunk(node, Some(ends[1]), 0).await.unwrap();
+    });
+}
+
+#[test]
 fn a_node_needs_no_snapshot_while_the_disks_have_the_log() {
     for (catch_up_bytes, restores) in [(1 << 20, 0), (100_000, 1)] {
         in_virtual_time(async {
