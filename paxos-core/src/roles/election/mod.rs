@@ -583,6 +583,7 @@ impl Role for Election {
             ExtendedInput::LeaseStored
             | ExtendedInput::Exports(_)
             | ExtendedInput::Beat
+            | ExtendedInput::Logged(_)
             | ExtendedInput::AnnouncesDates => {}
         }
         self.on_time(now, out);
