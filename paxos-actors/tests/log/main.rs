@@ -6,6 +6,7 @@
 mod crash;
 mod damage;
 mod directory;
+mod evicted;
 mod fetches;
 mod format;
 mod golden;

@@ -20,6 +20,16 @@ pub trait Bug: Send + Sync {
     /// Changes a node after it has handled an input.
     fn handled(&self, _kind: RoleKind, _before: &Node, _after: &mut Node) {}
 
+    /// The records that a read of evicted votes finds instead of these.
+    fn reads(&self, records: Vec<Record>) -> Vec<Record> {
+        records
+    }
+
+    /// Whether such a read is given up after a trim of its slots.
+    fn notices_trims(&self) -> bool {
+        true
+    }
+
     /// The incarnation that a restarted node uses, and the records that it reads from its disk.
     fn restarts(&self, incarnation: u64, records: Vec<Record>) -> (u64, Vec<Record>) {
         (incarnation, records)

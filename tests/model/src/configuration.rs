@@ -13,6 +13,9 @@ use paxos_core::{
 use super::change::Change;
 use super::compaction::Compaction;
 
+/// The bytes of memory that hold one vote, but not two.
+const ONE_VOTE: usize = 400;
+
 /// The proposers, the acceptors, and the bounds of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Configuration {
@@ -57,6 +60,8 @@ pub struct Configuration {
     pub reads: bool,
     /// The members and bounds of a search with snapshots. It replaces `placement` and `change`.
     pub compaction: Option<Compaction>,
+    /// The bytes of votes that an acceptor keeps in memory; `None`: all.
+    pub vote_bytes: Option<usize>,
     /// A search fails unless it finds more states than this.
     pub too_few_states: usize,
 }
@@ -93,6 +98,7 @@ impl Configuration {
         change: None,
         reads: false,
         compaction: None,
+        vote_bytes: None,
         too_few_states: 0,
     };
 
@@ -124,6 +130,29 @@ impl Configuration {
         ..Self::AHEAD
     };
 
+    /// Two acceptors that crash, and keep no vote in memory.
+    pub const EVICTED: Configuration = Configuration {
+        name: "evicted",
+        vote_bytes: Some(0),
+        crashes: true,
+        unsynced: 1,
+        ..Self::PAIR
+    };
+
+    /// One such acceptor without crashes, and four ballots: a slot has several votes on the disk.
+    pub const EVICTED_ROUNDS: Configuration = Configuration {
+        name: "evicted-rounds",
+        vote_bytes: Some(0),
+        acceptors: 1,
+        phase1: 1,
+        campaigns: 2,
+        ..Self::PAIR
+    };
+
+    /// Like `recovered`, without votes in memory: trims overtake reads.
+    pub const EVICTED_TRIMS: Configuration =
+        Configuration { name: "evicted-trims", vote_bytes: Some(0), ..Self::RECOVERED };
+
     /// The configurations that `cargo run --release -p paxos-tests --bin model` searches.
     pub fn standard() -> Vec<Configuration> {
         let majority = Self::SMALL;
@@ -149,6 +178,10 @@ impl Configuration {
             Self::RIVALS.with_nacks().named("refused"),
             Self::RIVALS.with_restarts().named("resumed"),
             Self::RIVALS.with_crashes(1).named("unsynced"),
+            Self::EVICTED,
+            Self::EVICTED_ROUNDS,
+            Self::EVICTED_TRIMS,
+            Configuration { vote_bytes: Some(ONE_VOTE), ..pages }.named("evicted-pages"),
         ];
         [&without_snapshots[..], &Self::standard_with_snapshots()].concat()
     }
@@ -166,6 +199,7 @@ impl Configuration {
             majority.with_learners().named("learners-majority"),
             majority.with_two_slots().named("slots-majority"),
             Self::JOINED.with_nacks().named("joined-refused"),
+            Configuration { vote_bytes: Some(0), ..Self::WITNESS }.named("evicted-witness"),
         ];
         [&without_snapshots[..], &Self::large_with_snapshots()].concat()
     }
@@ -247,6 +281,7 @@ impl Configuration {
             (self.learners && self.compaction.is_none(), "learners"),
             (self.compaction.is_some(), "snapshots"),
             (self.reads, "reads"),
+            (self.vote_bytes.is_some(), "evicts"),
         ];
         let words: Vec<_> = features.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
         words.join(", ")

@@ -12,6 +12,7 @@ pub mod change;
 pub mod compaction;
 pub mod configuration;
 pub mod drops;
+mod eviction;
 mod interner;
 pub mod lease_lengths;
 pub mod leases;

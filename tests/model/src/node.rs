@@ -1,13 +1,15 @@
 //! One node of the model: its roles, its disk, and a driver that follows the rules of the
 //! production driver.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
+use paxos_core::internal::{VoteFetch, evict_recovered, limit_votes};
 use paxos_core::{
-    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, Input, Learner, LearnerMessage,
-    LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer, ProposerOptions, ReadLevel,
-    Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync, Time, Value, receivers,
+    Acceptor, AcceptorOptions, Ballot, Effect, Envelope, ExtendedEffect, Input, Learner,
+    LearnerMessage, LearnerOptions, LocalMessage, Message, NodeId, Persist, Proposer,
+    ProposerOptions, ReadLevel, Record, Recovered, Restored, Role, RoleKind, Slot, SnapshotSync,
+    Time, Value, receivers,
 };
 
 use super::bug::Bug;
@@ -40,6 +42,8 @@ pub struct Node {
     pub synced: Vec<Record>,
     /// The records that wait to be written and synced, and the messages that depend on them.
     pub unsynced: VecDeque<Persist>,
+    /// The last page of evicted votes that each proposer has requested, until it is read.
+    pub(super) vote_reads: BTreeMap<NodeId, VoteRead>,
     /// The number of campaigns that it has started.
     pub campaigns: u64,
     /// The state of each command that it received from clients. The index of a command is its
@@ -47,6 +51,14 @@ pub struct Node {
     pub commands: Vec<CommandState>,
     /// The linearizable read that it received from a client.
     pub read: Option<Read>,
+}
+
+/// A page of a promise that waits for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct VoteRead {
+    pub(super) fetch: VoteFetch,
+    /// The number of unsynced writes before it.
+    pub(super) writes: usize,
 }
 
 /// A linearizable read.
@@ -93,7 +105,7 @@ impl Node {
         mut store: Store,
         of: &Configuration,
     ) -> Self {
-        let recovered = recover(&synced);
+        let mut recovered = recover(&synced);
         let hosts = |kind| of.hosts(me, kind).then_some(());
         let proposer = ProposerOptions::default();
         let beside_acceptor = of.hosts(me, RoleKind::Acceptor);
@@ -112,6 +124,9 @@ impl Node {
         let chosen = learner.iter().flat_map(|learner| learner.chosen(end));
         store.applied.extend(chosen.map(|(slot, value)| (slot, value.clone())));
         let compaction = of.compaction.filter(|_| beside_replica);
+        if of.vote_bytes.is_some() {
+            evict_recovered(&mut recovered);
+        }
         let mut node = Node {
             me,
             incarnation,
@@ -126,10 +141,14 @@ impl Node {
             is_wiped: false,
             synced,
             unsynced: VecDeque::new(),
+            vote_reads: BTreeMap::new(),
             campaigns: 0,
             commands: Vec::new(),
             read: None,
         };
+        if let (Some(acceptor), Some(bytes)) = (&mut node.acceptor, of.vote_bytes) {
+            limit_votes(acceptor, bytes);
+        }
         node.meet_peers(of.peers(me, RoleKind::SnapshotSync));
         node
     }
@@ -148,6 +167,16 @@ impl Node {
     pub fn unsynced_records(&self) -> usize {
         self.unsynced.iter().map(|persist| persist.records.len()).sum()
     }
+
+    /// Queues the page that the acceptor leaves to its driver, after the writes so far.
+    pub(super) fn take_vote_fetch(&mut self) {
+        if let Some(acceptor) = &mut self.acceptor
+            && let Some(ExtendedEffect::ReadVotes(fetch)) = acceptor.poll_extended()
+        {
+            let read = VoteRead { fetch, writes: self.unsynced.len() };
+            self.vote_reads.insert(fetch.ballot.node, read);
+        }
+    }
 }
 
 /// One event at a node, and the messages that the node sends as a result.
@@ -155,7 +184,7 @@ pub(super) struct Step<'a> {
     pub(super) node: Node,
     pub(super) sent: Vec<Envelope>,
     pub(super) configuration: &'a Configuration,
-    bug: &'a dyn Bug,
+    pub(super) bug: &'a dyn Bug,
 }
 
 impl<'a> Step<'a> {
@@ -213,6 +242,9 @@ impl<'a> Step<'a> {
         let Some(persist) = self.node.unsynced.pop_front() else { return };
         append(&mut self.node.synced, persist.records);
         self.normalize_log();
+        for read in self.node.vote_reads.values_mut() {
+            read.writes = read.writes.saturating_sub(1);
+        }
         persist.then.into_iter().for_each(|envelope| self.send(envelope));
     }
 
@@ -292,6 +324,7 @@ impl<'a> Step<'a> {
                 effects.iter().for_each(|effect| store.apply(effect));
             }
             effects.into_iter().for_each(|effect| self.perform(effect));
+            self.node.take_vote_fetch();
         }
         while self.configuration.unsynced == 0 && !self.node.unsynced.is_empty() {
             self.sync();
@@ -414,7 +447,7 @@ fn append(log: &mut Vec<Record>, records: impl IntoIterator<Item = Record>) {
     }
 }
 
-fn recover(records: &[Record]) -> Recovered {
+pub(super) fn recover(records: &[Record]) -> Recovered {
     let mut recovered = Recovered::default();
     records.iter().for_each(|record| recovered.absorb(record.clone()));
     recovered

@@ -14,6 +14,7 @@ use super::compaction::planted::{
     AddsLocal, FillsWithLaterValues, ForgetsTrim, KeepsMemberships, RestoresEarly, SettlesAlone,
 };
 use super::configuration::Configuration;
+use super::eviction::EvictionBug;
 use super::node::Node;
 use super::planted_changes::{
     AnyBase, CountsByFirstMembership, CountsOpenSlots, PromisedOnce, ReadsUseTheirOwnRound,
@@ -202,6 +203,31 @@ impl BugSearch {
             &[Configuration::REMOVED, Configuration::SHRUNK],
             Rule::Survival,
             Arc::new(SettlesAlone),
+        );
+
+        add(
+            "a promise omits evicted votes",
+            &[Configuration::EVICTED],
+            Rule::Agreement,
+            Arc::new(EvictionBug::PromisesFromMemory),
+        );
+        add(
+            "evicted votes are read before the promise is synced",
+            &[Configuration::EVICTED],
+            Rule::Durability,
+            Arc::new(EvictionBug::ReadsBeforeSync),
+        );
+        add(
+            "a read takes the first vote of a slot",
+            &[Configuration::EVICTED_ROUNDS],
+            Rule::Reported,
+            Arc::new(EvictionBug::TakesFirstVote),
+        );
+        add(
+            "a read continues after a trim of its slots",
+            &[Configuration::EVICTED_TRIMS],
+            Rule::Agreement,
+            Arc::new(EvictionBug::IgnoresTrim),
         );
         searches
     }

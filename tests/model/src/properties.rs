@@ -21,7 +21,7 @@ use super::compaction::properties::{
 use super::configuration::Configuration;
 use super::node::{CommandState, NodeFacts};
 use super::system::{State, System};
-use paxos_probes::durability;
+use paxos_probes::{durability, promises};
 
 /// A rule that must hold in every state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,11 +57,13 @@ pub enum Rule {
     /// A chosen value remains in votes or snapshots after every loss of disks that the cluster
     /// tolerates, in addition to the wiped disk of a removed member.
     Survival,
+    /// A page of a promise has the highest earlier vote of each of its slots, and no later vote.
+    Reported,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Rule; 12] = [
+    pub const ALL: [Rule; 13] = [
         Rule::Agreement,
         Rule::Learned,
         Rule::Validity,
@@ -74,6 +76,7 @@ impl Rule {
         Rule::States,
         Rule::Restartable,
         Rule::Survival,
+        Rule::Reported,
     ];
 
     /// The name of the rule in reports.
@@ -91,6 +94,7 @@ impl Rule {
             Rule::States => "states consist of chosen values",
             Rule::Restartable => "stored before it is trimmed",
             Rule::Survival => "chosen values survive",
+            Rule::Reported => "promises hide no vote",
         }
     }
 
@@ -100,6 +104,7 @@ impl Rule {
             Rule::Promised | Rule::Window | Rule::Memberships => bounds.has_change(),
             Rule::States | Rule::Restartable | Rule::Survival => bounds.compaction.is_some(),
             Rule::Reads => bounds.reads,
+            Rule::Reported => bounds.vote_bytes.is_some(),
             _ => true,
         }
     }
@@ -121,6 +126,7 @@ impl Rule {
                 .filter_map(|known| known.node.read)
                 .all(|read| read.ready.is_none_or(|next| next >= read.known)),
             Rule::States => states(&chain(system, &nodes), &nodes),
+            Rule::Reported => reported(system, state, &nodes),
             Rule::Restartable => restartable(&nodes),
             Rule::Survival => survival(&chain(system, &nodes), &nodes),
         }
@@ -376,7 +382,7 @@ macro_rules! conditions {
     ($check:ident: $($index:literal)*) => { [$($check::<$index>),*] };
 }
 
-const RULES: [Condition; Rule::ALL.len()] = conditions!(check_rule: 0 1 2 3 4 5 6 7 8 9 10 11);
+const RULES: [Condition; Rule::ALL.len()] = conditions!(check_rule: 0 1 2 3 4 5 6 7 8 9 10 11 12);
 
 const GOALS: [Condition; Goal::ALL.len()] =
     conditions!(check_goal: 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22);
@@ -491,6 +497,14 @@ fn durability(system: &System, state: &State, nodes: &[&NodeFacts]) -> bool {
         let envelope = &envelopes[*id as usize];
         let sender = nodes.iter().find(|known| known.node.me == envelope.from);
         sender.is_some_and(|known| durability::check(&envelope.message, &known.durable).is_ok())
+    })
+}
+
+fn reported(system: &System, state: &State, nodes: &[&NodeFacts]) -> bool {
+    !is_sent(system, state, |envelope| {
+        let sender = nodes.iter().filter(|known| known.node.me == envelope.from);
+        let votes = sender.flat_map(|known| &known.votes).map(|vote| (vote.slot, vote.ballot));
+        promises::check(&envelope.message, votes).is_err()
     })
 }
 

@@ -67,6 +67,8 @@ pub enum Event {
     ConfirmAgain,
     /// The oldest pending write is written and synced.
     Sync,
+    /// The disk is read for the promise to this proposer.
+    ReadVotes(NodeId),
     /// The node crashes and restarts.
     Crash {
         /// The number of unsynced records that survive on the disk.
@@ -140,6 +142,7 @@ impl System {
             Event::Read { known } => format!("receives a read that needs every slot below {known}"),
             Event::ConfirmAgain => "starts another confirmation round".to_owned(),
             Event::Sync => "syncs".to_owned(),
+            Event::ReadVotes(proposer) => format!("reads its votes for {proposer}"),
             Event::Snapshot { end } => format!("stores a snapshot of every slot below {end}"),
             Event::Stall => "gives up the fetch of a snapshot".to_owned(),
             Event::Wipe => "is removed, and its disk is wiped".to_owned(),
@@ -176,6 +179,7 @@ impl System {
             Event::Read { known } => step.read(known),
             Event::ConfirmAgain => step.confirm_again(),
             Event::Sync => step.sync(),
+            Event::ReadVotes(proposer) => step.read_votes(proposer),
             Event::Crash { kept } => step.crash(kept),
             Event::Snapshot { end } => step.take_snapshot(end),
             Event::Stall => step.stall(),
@@ -280,6 +284,11 @@ impl System {
         }
         if !node.unsynced.is_empty() {
             add(Event::Sync);
+        }
+        for (proposer, read) in &node.vote_reads {
+            if read.writes == 0 {
+                add(Event::ReadVotes(*proposer));
+            }
         }
         // One more round is enough: a further one would give the same result.
         let waits = |read: Read| read.ready.is_none() && !read.repeated && node.next() > read.next;

@@ -31,6 +31,10 @@ struct Arguments {
     #[arg(long, conflicts_with = "service")]
     failing_commands: bool,
 
+    /// Keep almost no votes and values in memory, so that nodes read them from their logs
+    #[arg(long)]
+    eviction: bool,
+
     #[command(flatten)]
     seeds: SeedArguments,
 }
@@ -52,7 +56,7 @@ enum Kind {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seeds, service, mixed_frameworks, rejoins, failing_commands } =
+    let Arguments { seeds, service, mixed_frameworks, rejoins, failing_commands, eviction } =
         Arguments::parse();
     let kind = if mixed_frameworks {
         Kind::MixedFrameworks
@@ -61,7 +65,7 @@ fn main() -> ExitCode {
     } else {
         service
     };
-    let runs = Simulations::new(kind, failing_commands);
+    let runs = Simulations::new(kind, failing_commands, eviction);
     match seeds.seed {
         Some(seed) => run_one(seed, &runs),
         None => run_range(&runs, seeds),
@@ -72,11 +76,12 @@ fn main() -> ExitCode {
 struct Simulations {
     kind: Kind,
     has_failing_commands: bool,
+    has_eviction: bool,
     arguments: Vec<&'static str>,
 }
 
 impl Simulations {
-    fn new(kind: Kind, has_failing_commands: bool) -> Self {
+    fn new(kind: Kind, has_failing_commands: bool, has_eviction: bool) -> Self {
         let mut arguments = match kind {
             Kind::Sum => vec![],
             Kind::Counter => vec!["--service", "counter"],
@@ -88,7 +93,10 @@ impl Simulations {
         if has_failing_commands {
             arguments.push("--failing-commands");
         }
-        Simulations { kind, has_failing_commands, arguments }
+        if has_eviction {
+            arguments.push("--eviction");
+        }
+        Simulations { kind, has_failing_commands, has_eviction, arguments }
     }
 
     fn change(&self, plan: Plan) -> Plan {
@@ -100,11 +108,12 @@ impl Simulations {
             Kind::MixedFrameworks => plan.with_mixed_frameworks(),
             Kind::Rejoins => plan.with_rejoins(),
         };
-        if self.has_failing_commands {
+        let plan = if self.has_failing_commands {
             plan.with_failing_commands().with_adaptation().with_retained_log()
         } else {
             plan.with_adaptation().with_retained_log().with_late_faults()
-        }
+        };
+        if self.has_eviction { plan.with_eviction() } else { plan }
     }
 }
 
@@ -227,6 +236,7 @@ impl Sums {
             late_batches,
             direct_snapshots,
             slots_from_disk,
+            promises_from_disk,
             hash_reports,
             blocked_services,
             planned_steps: _,
@@ -244,7 +254,7 @@ impl Sums {
             "{} runs with the latest framework, {keys} idempotency keys, {repeated_keys} repeats \
              of them, {} quiet hours, {late_batches} late batches, {direct_snapshots} snapshots \
              encoded directly, {hash_reports} reports of hashes, {closed_ports} of closed ports; \
-             {slots_from_disk} trimmed slots read from disk; \
+             {slots_from_disk} slots and {promises_from_disk} pages of promises read from disk; \
              {strandings} leaders with stranded batches, {refused_copies} copies refused after an \
              expiry, {old_disks} disks rolled back, {stopped_at_forks} nodes stopped at a fork, \
              {rejoins} rejoins, {rejoined_witnesses} of them by witnesses, \

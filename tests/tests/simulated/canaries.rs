@@ -121,6 +121,7 @@ fn each_checker_detects_a_canary() {
         ("last-good-copy-is-replaced", "ancestry"),
         ("resigns-without-electors", "outages"),
         ("slot-is-noted-late", "drops"),
+        ("failed-read-is-an-empty-page", "promises"),
     ];
     for (id, checker) in quick {
         assert_detected_by(id, checker);

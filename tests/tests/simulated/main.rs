@@ -7,6 +7,7 @@ mod catching_up;
 mod database;
 mod distant_clients;
 mod drop_files;
+mod eviction;
 mod failing_commands;
 mod failing_services;
 mod fuzz_corpus;

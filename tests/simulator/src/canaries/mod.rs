@@ -8,6 +8,7 @@ mod acceptors;
 mod disks;
 mod divergence;
 mod drops;
+mod eviction;
 mod frameworks;
 mod late_faults;
 mod leaderships;
@@ -99,6 +100,7 @@ pub fn all() -> impl Iterator<Item = &'static Canary> {
         late_faults::CANARIES,
         upkeep::CANARIES,
         drops::CANARIES,
+        eviction::CANARIES,
     ]
     .into_iter()
     .flatten()

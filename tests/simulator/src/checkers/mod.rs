@@ -34,10 +34,10 @@ pub mod tokens;
 pub mod watches;
 pub mod window;
 
-pub use paxos_probes::durability;
+pub use paxos_probes::{durability, promises};
 
 /// The names with which the error messages of the checkers begin.
-pub const CHECKERS: [&str; 29] = [
+pub const CHECKERS: [&str; 30] = [
     "agreement",
     "alarms",
     "ancestry",
@@ -56,6 +56,7 @@ pub const CHECKERS: [&str; 29] = [
     "memory",
     "outages",
     "progress",
+    "promises",
     "recovery",
     "replication",
     "rooms",

@@ -3,6 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
+use paxos_core::internal::VoteFetch;
 use paxos_core::{Envelope, NodeId, RoleKind, Time};
 
 use super::gates::GateTimer;
@@ -61,6 +62,8 @@ pub(super) enum Event {
     PollFollower(usize),
     /// All faults end.
     EndFaults,
+    /// An incarnation reads a page of a promise from its disk.
+    ReadVotes(NodeId, u64, Box<VoteFetch>),
 }
 
 /// Scheduled events, ordered by time and then by insertion.

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use paxos_actors::internal::open_log;
 use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
@@ -21,6 +22,7 @@ use paxos_core::{
 
 use super::clock::Clock;
 use super::gates::GatedTasks;
+use super::node_eviction::NodeEviction;
 use super::old_disks::point_of;
 use super::plan::Plan;
 use super::planted_bug::{AnyRole, PlantedBug};
@@ -144,8 +146,10 @@ impl Host {
         let segment_bytes = plan.retains_for_state.map_or(SEGMENT, |_| SEGMENT / 4);
         let options = LogOptions { segment_bytes, ..LogOptions::default() };
         let disk = bug.disk(self.me, &self.disk);
-        let (log, mut recovered, _) =
-            Log::open(disk, CLUSTER, self.me, options).map_err(|error| error.to_string())?;
+        let memory_bytes =
+            if self.release > FrameworkVersion::V1 { plan.log_memory_bytes } else { None };
+        let (log, mut recovered, _) = open_log(disk, CLUSTER, self.me, options, memory_bytes)
+            .map_err(|error| error.to_string())?;
         let snapshot_disk = bug.disk(self.me, &self.disk);
         let snapshots = Snapshots::open(snapshot_disk, CLUSTER, plan.settings.snapshots.keep)
             .map_err(|error| error.to_string())?;
@@ -159,6 +163,9 @@ impl Host {
         }
         if running.learner.is_some() {
             running.forks.on_restored(running.replica.lineage(), running.replica.date());
+        }
+        if let Some(eviction) = &mut running.eviction {
+            recovered = eviction.with_values(recovered).map_err(|error| error.to_string())?;
         }
         Ok((running, recovered))
     }
@@ -243,6 +250,8 @@ pub struct Running {
     log: Log,
     /// `None` if the node serves no trimmed slots.
     pub(super) chosen_reader: Option<ChosenReader>,
+    /// `None` if the node keeps its untrimmed log in memory.
+    pub(super) eviction: Option<NodeEviction>,
     /// When its holds have last aged.
     pub(super) holds_aged_at: Option<Time>,
     /// Whether its disk is full. The log then accepts no values.
@@ -281,13 +290,16 @@ impl Running {
         }
         let restored = replica.restored();
         let options = settings.learner;
-        let learner =
+        let mut learner =
             host.role.learns().then(|| Learner::recover(me, options, restored, recovered));
+        let eviction = NodeEviction::start(&log, recovered, learner.as_mut())
+            .map_err(|error| error.to_string())?;
+        let memory_bytes = eviction.as_ref().map(|eviction| eviction.log.memory_bytes());
         let membership_status = learner.as_ref().map(Learner::membership_status);
         let configurations =
             membership_status.as_ref().map_or_else(initial, |status| status.configurations.clone());
         let hosted = HostedRoles::of(me, host.role, &configurations);
-        let roles = RoleAssembly { me, incarnation, hosted, genesis, memory_bytes: None };
+        let roles = RoleAssembly { me, incarnation, hosted, genesis, memory_bytes };
         let retains = hosted.learns && host.release > FrameworkVersion::V1;
         let chosen_reader = plan.retains_for_state.filter(|_| retains).and_then(|bytes| {
             log.retained().set_state(bytes, 0);
@@ -337,6 +349,7 @@ impl Running {
             restored: BTreeMap::new(),
             log,
             chosen_reader,
+            eviction,
             holds_aged_at: None,
             full: false,
             reported_full: false,
@@ -366,8 +379,10 @@ impl Running {
     /// The chosen slots that the snapshot of a starting node lacks.
     pub(super) fn unapplied(&self) -> Vec<(Slot, Value)> {
         let Some(learner) = &self.learner else { return Vec::new() };
+        let from_disk = self.eviction.iter().flat_map(|eviction| &eviction.unapplied);
         learner
             .chosen(self.replica.next())
+            .chain(from_disk.map(|(slot, value)| (*slot, value)))
             .take_while(|(slot, _)| self.forks.replays(*slot))
             .map(|(slot, value)| (slot, value.clone()))
             .collect()
@@ -407,6 +422,9 @@ impl Running {
         self.recent_events.add(slot, &result.events);
         self.snapshot_schedule.add(slot, value, self.replica.configurations());
         bug.align(&mut self.snapshot_schedule, self.replica.log_bytes());
+        if let Some(eviction) = &self.eviction {
+            bug.evict(&eviction.log, &mut self.snapshot_schedule, slot);
+        }
         AppliedSlot {
             slot,
             result,
@@ -462,6 +480,12 @@ impl Running {
             .map_err(|error| error.to_string())?;
         plan_drops(&mut replica, drop_history(&self.replica).places().iter().copied());
         let next = replica.next();
+        let values = match (&mut self.eviction, values.last()) {
+            (Some(eviction), Some((last, _))) => &eviction
+                .without_gaps(next..last.next(), values)
+                .map_err(|error| format!("snapshots: {error}"))?,
+            _ => values,
+        };
         for (slot, value) in values.iter().filter(|(slot, _)| *slot >= next) {
             bug.apply(self.me, &mut replica, *slot, value).map_err(|error| error.to_string())?;
         }
@@ -592,6 +616,9 @@ impl Running {
     /// Starts to write everything in the queue. Returns false if the queue is empty.
     pub fn start_write(&mut self) -> bool {
         self.writing = self.queue.drain(..).collect();
+        if let Some(eviction) = &mut self.eviction {
+            eviction.syncing.append(&mut eviction.queued);
+        }
         !self.writing.is_empty()
     }
 

@@ -85,6 +85,8 @@ pub struct Plan {
     /// Nodes retain trimmed log as for a state of this many bytes. `None`: they offer only
     /// snapshots, as release 0.2.0 does.
     pub retains_for_state: Option<u64>,
+    /// The bytes of values that a role keeps in memory; `None`: all.
+    pub log_memory_bytes: Option<usize>,
     /// Whether a node with a lost or damaged disk rejoins.
     pub rejoins: bool,
     /// If set, programs fail at some commands, and each replica has a gate.
@@ -270,6 +272,7 @@ impl Plan {
             wrong_dates: minority(&mut third, membership.members.len() as u64),
             adaptation: Adaptation { seed: third.draw(), ..Adaptation::default() },
             retains_for_state: None,
+            log_memory_bytes: None,
             late_faults: LateFaults::default(),
             has_planned_steps: false,
             rejoins: false,

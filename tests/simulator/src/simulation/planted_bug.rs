@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use chat::cursor::RoomUpdate;
 use parking_lot::Mutex;
-use paxos_actors::internal::StoredGate;
+use paxos_actors::internal::{EvictedLog, StoredGate};
 use paxos_actors::log::{Disk, DiskError, MemoryDisk};
-use paxos_core::internal::GateDecision;
+use paxos_core::internal::{GateDecision, VoteFetch};
 use paxos_core::upkeep::{Readings, UpkeepEffect, UpkeepInput, UpkeepStatus};
 use paxos_core::{
-    Acceptor, Applied, Effect, Election, EventBuffer, ExtendedEffect, ExtendedInput,
+    Acceptor, Applied, Effect, Election, Envelope, EventBuffer, ExtendedEffect, ExtendedInput,
     FrameworkVersion, Input, Learner, LocalMessage, Membership, NodeId, Page, Position, Proposer,
     Recovered, Replica, Role, RoleKind, Slot, SnapshotSchedule, SnapshotSync, Status, Time,
     TopicFilter, Undecodable, Upkeep, Value,
@@ -109,6 +109,20 @@ pub trait PlantedBug {
     /// Tells the snapshot schedule the size of the log after a slot.
     fn align(&mut self, schedule: &mut SnapshotSchedule, log_bytes: Option<u64>) {
         schedule.align(log_bytes);
+    }
+
+    /// Removes the values from a schedule that the log has. `slot` was just added.
+    fn evict(&mut self, log: &EvictedLog, schedule: &mut SnapshotSchedule, _slot: Slot) {
+        log.evict_from(schedule);
+    }
+
+    /// Reads a page of a promise from the log.
+    fn read_promise(
+        &mut self,
+        log: &mut EvictedLog,
+        fetch: VoteFetch,
+    ) -> Result<Option<Envelope>, DiskError> {
+        log.promise(fetch)
     }
 
     /// The message that asks the proposer for the next batch without commands.

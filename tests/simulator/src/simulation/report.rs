@@ -78,6 +78,8 @@ pub struct Counts {
     pub direct_snapshots: u64,
     /// Trimmed slots that nodes read from their disks for peers.
     pub slots_from_disk: u64,
+    /// The pages of promises that were read from a disk.
+    pub promises_from_disk: u64,
     /// Reports of hashes that nodes received.
     pub hash_reports: u64,
     /// Calls into the service that lasted long enough for an alarm.

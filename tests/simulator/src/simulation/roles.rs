@@ -15,7 +15,7 @@ use super::node::{ROLE_KINDS, Running};
 use super::state_machine::StateMachineTask;
 use super::world::World;
 use crate::checkers::memory;
-use crate::checkers::{durability, window};
+use crate::checkers::{durability, promises, window};
 
 impl World<'_> {
     pub(super) fn deliver(&mut self, envelope: Envelope, incarnation: u64) -> Result<(), String> {
@@ -132,6 +132,11 @@ impl World<'_> {
             }
             Some(ExtendedEffect::Beat { .. }) => self.on_beat(node),
             Some(ExtendedEffect::ReadLog(fetch)) => self.read_log(node, fetch)?,
+            Some(ExtendedEffect::ReadVotes(fetch)) => {
+                if let Some(eviction) = &mut running.eviction {
+                    eviction.queued.push(fetch);
+                }
+            }
             Some(ExtendedEffect::Stamps { stamp, at }) => {
                 self.upkeep_input(node, UpkeepInput::Stamps { stamp, at })?;
             }
@@ -223,7 +228,13 @@ impl World<'_> {
             return Ok(());
         }
         if let Some(host) = self.hosts.get(&envelope.from) {
-            durability::check(&self.unmarked(&envelope).0.message, &host.durable)?;
+            let (plain, _) = self.unmarked(&envelope);
+            durability::check(&plain.message, &host.durable)?;
+            if self.plan.log_memory_bytes.is_some() {
+                let votes =
+                    host.durable.accepted.iter().map(|(slot, (ballot, _))| (*slot, *ballot));
+                promises::check(&plain.message, votes)?;
+            }
         }
         if self.has_all_votes() {
             let next = self.replication.next(envelope.from);
@@ -340,10 +351,11 @@ impl World<'_> {
             }
         }
         then.into_iter().try_for_each(|envelope| self.send(envelope))?;
+        self.schedule_vote_reads(node);
         if self.running.get_mut(&node).is_some_and(Running::start_write) {
             self.schedule_sync(node);
         }
-        Ok(())
+        self.report_logged(node)
     }
 }
 

@@ -103,6 +103,8 @@ impl World<'_> {
             }
             Ok(None) if running.due_snapshot.is_some() => self.retry_snapshot(node),
             Ok(None) => {}
+            // A replay has lacked evicted values.
+            Err(error) if error.starts_with("snapshots: ") => return Err(error),
             Err(error) => self.stop_on_error(node, &error)?,
         }
         self.snapshot_if_due(node)

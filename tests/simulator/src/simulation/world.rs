@@ -353,6 +353,7 @@ impl<'a> World<'a> {
         let node = match &event {
             Event::Deliver(envelope, _) => envelope.to,
             Event::DeliverHeld(held) => held.node,
+            Event::ReadVotes(node, ..) => *node,
             Event::Timer(node, _) | Event::Synced(node, _) | Event::Snapshot(node, _) => *node,
             Event::Upkeep(node, ..) | Event::Gate(node, ..) | Event::LeaseStored(node, _) => *node,
             _ => return Some(event),
@@ -393,6 +394,9 @@ impl<'a> World<'a> {
             }
             Event::Timer(node, kind) => self.on_timer_event(node, kind),
             Event::Synced(node, incarnation) => self.synced(node, incarnation),
+            Event::ReadVotes(node, incarnation, fetch) => {
+                self.read_votes(node, incarnation, *fetch)
+            }
             Event::Snapshot(node, incarnation) => self.take_snapshot(node, incarnation),
             Event::CheckDiskSpace(node, incarnation) => self.check_space(node, incarnation),
             Event::DiskSpaceFreed(node) => self.free_disk(node),

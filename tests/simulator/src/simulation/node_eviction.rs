@@ -1,0 +1,64 @@
+//! The part of a simulated node that reads evicted values.
+
+use std::ops::Range;
+
+use paxos_actors::internal::{EvictedLog, evicted_log};
+use paxos_actors::log::{DiskError, Log};
+use paxos_core::internal::{LogPage, VoteFetch, is_evicted};
+use paxos_core::{Learner, Recovered, Slot, Value};
+
+#[derive(Debug)]
+pub(super) struct NodeEviction {
+    pub(super) log: EvictedLog,
+    /// The promises that wait for the next write, and for the current one.
+    pub(super) queued: Vec<VoteFetch>,
+    pub(super) syncing: Vec<VoteFetch>,
+    /// The values after the snapshot, if the node has started without them.
+    pub(super) unapplied: Vec<(Slot, Value)>,
+}
+
+impl NodeEviction {
+    /// `None` if the node evicts nothing.
+    pub(super) fn start(
+        log: &Log,
+        recovered: &Recovered,
+        learner: Option<&mut Learner>,
+    ) -> Result<Option<Self>, DiskError> {
+        let Some(mut log) = evicted_log(log) else { return Ok(None) };
+        let mut unapplied = Vec::new();
+        if let Some(learner) = learner
+            && is_evicted(recovered)
+        {
+            while let page = log.advance(learner)?
+                && !page.is_empty()
+            {
+                unapplied.extend(page);
+            }
+        }
+        Ok(Some(NodeEviction { log, queued: Vec::new(), syncing: Vec::new(), unapplied }))
+    }
+
+    /// For the checkers: the recovered state with all values that the reader finds.
+    pub(super) fn with_values(&mut self, recovered: Recovered) -> Result<Recovered, DiskError> {
+        if !is_evicted(&recovered) {
+            return Ok(recovered);
+        }
+        let all = LogPage::new(recovered.trimmed..Slot(u64::MAX), usize::MAX, usize::MAX);
+        Ok(self.log.fill(all)?.expect("nothing trims the log at a start").restore(recovered))
+    }
+
+    /// The values of these slots, without the gaps of `in_memory`.
+    pub(super) fn without_gaps(
+        &mut self,
+        slots: Range<Slot>,
+        in_memory: &[(Slot, Value)],
+    ) -> Result<Vec<(Slot, Value)>, DiskError> {
+        let mut values = Vec::new();
+        while let next = slots.start.plus(values.len() as u64)
+            && next < slots.end
+        {
+            values.extend(self.log.chosen(next..slots.end, in_memory)?);
+        }
+        Ok(values)
+    }
+}
