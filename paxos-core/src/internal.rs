@@ -9,7 +9,7 @@ pub use crate::drops::verdicts::LoggedVerdicts;
 pub use crate::extension::digests::states_agree;
 pub use crate::extension::drops::{CommandPlace, DropEntry, DropMessage, SlotHold};
 pub use crate::extension::link_survey::{SurveyAnswer, SurveyRound};
-pub use crate::protocol::log_page::{LogPage, value_of};
+pub use crate::protocol::log_page::{LoggedPage, value_of};
 pub use crate::protocol::logged_slots::{LoggedSlots, memory_of};
 pub use crate::protocol::record::{evict_recovered, is_evicted};
 pub use crate::protocol::vote_fetch::VoteFetch;

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Range;
 
-use paxos_core::internal::{LogPage, LoggedSlots, VoteFetch, evict_scheduled, pass_logged};
+use paxos_core::internal::{LoggedPage, LoggedSlots, VoteFetch, evict_scheduled, pass_logged};
 use paxos_core::{Envelope, Learner, Recovered, Slot, SnapshotSchedule, Value};
 
 use super::checksum::Checksum;
@@ -106,7 +106,7 @@ impl EvictedLog {
     ///
     /// # Errors
     /// Disk errors, and damage.
-    pub fn fill(&mut self, mut page: LogPage) -> Result<Option<LogPage>, DiskError> {
+    pub fn fill(&mut self, mut page: LoggedPage) -> Result<Option<LoggedPage>, DiskError> {
         let read = self.read_spans(&mut page);
         // This check comes last: a trim can remove spans and their files during the read.
         if self.log.with_slots(|index| index.trimmed() <= page.slots().start) != Some(true) {
@@ -118,14 +118,14 @@ impl EvictedLog {
     /// One page of chosen values, up to the first slot that the log lacks.
     fn consecutive(&mut self, slots: Range<Slot>) -> Result<Vec<(Slot, Value)>, DiskError> {
         let first = slots.start;
-        let Some(page) = self.fill(LogPage::new(slots, PAGE_VALUES, PAGE_BYTES))? else {
+        let Some(page) = self.fill(LoggedPage::new(slots, PAGE_VALUES, PAGE_BYTES))? else {
             return Ok(Vec::new());
         };
         let chosen = page.restore(Recovered::default()).chosen(first);
         Ok(chosen.into_iter().map(|(slot, (_, value))| (slot, value)).collect())
     }
 
-    fn read_spans(&mut self, page: &mut LogPage) -> Result<(), DiskError> {
+    fn read_spans(&mut self, page: &mut LoggedPage) -> Result<(), DiskError> {
         let mut after = FramePlace::default();
         while let Some((place, length)) =
             self.log.with_slots(|index| index.find(&page.slots(), after)).flatten()
@@ -140,7 +140,7 @@ impl EvictedLog {
         &mut self,
         (number, start): FramePlace,
         length: usize,
-        page: &mut LogPage,
+        page: &mut LoggedPage,
     ) -> Result<(), DiskError> {
         let name = segment::name(number);
         let bytes = self.disk.read_at(&name, start, length)?;

@@ -10,9 +10,9 @@ use crate::protocol::value::Value;
 /// The records of a range of slots. A log is not ordered by slot: the highest vote of a slot can
 /// follow any number of later slots. So a full page gives up its last slots, and stays open.
 ///
-/// Invariant: it has every added record of [`LogPage::slots`], and never gives up its only slot.
+/// Invariant: it has every added record of [`LoggedPage::slots`], and never gives up its only slot.
 #[derive(Clone, Debug)]
-pub struct LogPage {
+pub struct LoggedPage {
     slots: Range<Slot>,
     values_max: usize,
     bytes_max: usize,
@@ -22,12 +22,12 @@ pub struct LogPage {
     bytes: usize,
 }
 
-impl LogPage {
+impl LoggedPage {
     /// A page that ends after `values_max` slots with records, or with the one that reaches
     /// `bytes_max`.
     pub fn new(slots: Range<Slot>, values_max: usize, bytes_max: usize) -> Self {
         let records = BTreeMap::new();
-        LogPage { slots, values_max, bytes_max, votes_below: None, records, bytes: 0 }
+        LoggedPage { slots, values_max, bytes_max, votes_below: None, records, bytes: 0 }
     }
 
     /// The slots of which the page needs all records. The end can only decrease.
@@ -58,7 +58,7 @@ impl LogPage {
     }
 
     pub(crate) fn of_votes_below(self, ballot: Ballot) -> Self {
-        LogPage { votes_below: Some(ballot), ..self }
+        LoggedPage { votes_below: Some(ballot), ..self }
     }
 
     fn shorten(&mut self) {

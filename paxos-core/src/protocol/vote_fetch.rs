@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{Ballot, NodeId, Slot};
 use crate::base::life::Life;
-use crate::protocol::log_page::LogPage;
+use crate::protocol::log_page::LoggedPage;
 use crate::protocol::message::{AcceptedValue, Promise, ProposerMessage};
 use crate::protocol::record::Recovered;
 use crate::protocol::routing::{Envelope, Message};
@@ -35,13 +35,13 @@ pub struct VoteFetch {
 
 impl VoteFetch {
     /// The page to fill.
-    pub fn page(&self) -> LogPage {
-        LogPage::new(self.first.max(self.trimmed)..self.end, self.values_max, self.bytes_max)
+    pub fn page(&self) -> LoggedPage {
+        LoggedPage::new(self.first.max(self.trimmed)..self.end, self.values_max, self.bytes_max)
             .of_votes_below(self.ballot)
     }
 
     /// The `Promise` with the votes of the filled page.
-    pub fn answer(self, page: LogPage) -> Envelope {
+    pub fn answer(self, page: LoggedPage) -> Envelope {
         let end = page.slots().end;
         let votes = page.restore(Recovered::default()).accepted.into_iter();
         let votes = votes.map(|(slot, (ballot, value))| AcceptedValue { slot, ballot, value });

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use paxos_actors::internal::{EvictedLog, evicted_log};
 use paxos_actors::log::{DiskError, Log};
-use paxos_core::internal::{LogPage, VoteFetch, is_evicted};
+use paxos_core::internal::{LoggedPage, VoteFetch, is_evicted};
 use paxos_core::{Learner, Recovered, Slot, Value};
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl NodeEviction {
         if !is_evicted(&recovered) {
             return Ok(recovered);
         }
-        let all = LogPage::new(recovered.trimmed..Slot(u64::MAX), usize::MAX, usize::MAX);
+        let all = LoggedPage::new(recovered.trimmed..Slot(u64::MAX), usize::MAX, usize::MAX);
         Ok(self.log.fill(all)?.expect("nothing trims the log at a start").restore(recovered))
     }
 
