@@ -5,6 +5,7 @@ pub mod ballast;
 pub mod bare_store;
 pub mod disk_counters;
 pub mod failures;
+pub mod map;
 pub mod memory_counters;
 pub mod odd_sql;
 pub mod ready_counters;

@@ -1,4 +1,4 @@
-//! Clients of a cluster of `disk_kv` or `sql`, for `tests/peers/stores` and
+//! Clients of a cluster of `disk_kv`, `sql` or the README's service, for `tests/peers/stores` and
 //! `tests/soak/large-state`. Prints their figures as JSON.
 
 use std::cell::{Cell, RefCell};
@@ -15,6 +15,7 @@ use paxos_actors::{ClusterFile, Credentials, OnDisk};
 use paxos_core::{Random, ReadLevel};
 use paxos_net::{Client, ClientConfig};
 use paxos_sqlite::SqlStore;
+use paxos_test_stores::map::MapStore;
 use serde_json::json;
 use sql::{SqlCommand, SqlText, SqlValue};
 use tokio::task::{JoinSet, LocalSet};
@@ -54,6 +55,9 @@ struct LoadOptions {
     /// Insert the values into the table `items` of `sql`, instead
     #[arg(long)]
     inserts: bool,
+    /// Call the service of the README instead of `disk_kv`
+    #[arg(long)]
+    map: bool,
     /// Let a further client append the numbers from 0 on, so that a lost or repeated command shows
     #[arg(long)]
     appends: bool,
@@ -162,6 +166,9 @@ async fn call_often(client: Client, load: Rc<SharedLoad>, number: u64) {
 }
 
 async fn call(client: &Client, options: &LoadOptions, key: String, random: &mut Random) {
+    if options.map {
+        return call_map(client, options, key, random).await;
+    }
     if options.gets.is_some() {
         let query = StoreQuery::Get { key };
         let read = client.query_as::<OnDisk<Store>>(&query, ReadLevel::Linearizable).await;
@@ -175,6 +182,15 @@ async fn call(client: &Client, options: &LoadOptions, key: String, random: &mut 
         return assert_eq!(reply.expect("the cluster answers").changes, 1);
     }
     execute(client, StoreCommand::Put { key, value }).await;
+}
+
+async fn call_map(client: &Client, options: &LoadOptions, key: String, random: &mut Random) {
+    if options.gets.is_some() {
+        let read = client.query_as::<MapStore>(&key, ReadLevel::Linearizable).await;
+        return assert!(read.expect("the cluster answers").answer.is_some());
+    }
+    let put = (key, random_text(random, options.value_bytes));
+    client.execute_as::<MapStore>(&put).await.expect("the cluster answers");
 }
 
 /// Each character has 6 random bits.

@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use paxos_actors::{ClusterFile, Credentials, NodeId, ReadLevel};
 use paxos_net::{Client, ClientConfig};
+use paxos_test_stores::map::MapStore;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-
-use crate::Store;
 
 const WRITERS: usize = 256;
 const READ_PAUSE: Duration = Duration::from_millis(10);
@@ -44,7 +43,7 @@ impl Measurement {
     pub fn run(&self) -> Result<Value, Box<dyn Error>> {
         let Some(folder) = &self.folder else {
             // `collect` fills the nodes of the tree, so this is the smallest such map.
-            let _store = black_box(Store((0..self.entries).map(|at| self.entry(at)).collect()));
+            let _store = black_box(MapStore((0..self.entries).map(|at| self.entry(at)).collect()));
             return Ok(json!({ "status": fs::read_to_string("/proc/self/status")? }));
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -79,7 +78,7 @@ impl Measurement {
         for index in (first..self.entries * self.rounds).step_by(WRITERS) {
             let entry = self.entry(index % self.entries);
             let sent = Instant::now();
-            client.execute_as::<Store>(&entry).await.expect("the cluster answers");
+            client.execute_as::<MapStore>(&entry).await.expect("the cluster answers");
             longest = longest.max(sent.elapsed());
         }
         longest
@@ -97,7 +96,7 @@ async fn longest_read(client: Client, key: String) -> Duration {
     let mut longest = Duration::ZERO;
     while !HAS_WRITTEN.load(Ordering::Relaxed) {
         let sent = Instant::now();
-        client.query_as::<Store>(&key, ReadLevel::Linearizable).await.expect("the node answers");
+        client.query_as::<MapStore>(&key, ReadLevel::Linearizable).await.expect("the node answers");
         longest = longest.max(sent.elapsed());
         tokio::time::sleep(READ_PAUSE).await;
     }
