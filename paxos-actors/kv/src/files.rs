@@ -61,9 +61,20 @@ pub(crate) struct TreeFiles {
     writing: RwLock<()>,
     /// The tables that belong to a version of the tree.
     complete: Mutex<BTreeSet<u64>>,
+    /// Only the thread of the compactions takes this lock.
+    replaced: Mutex<Vec<ReplacedTables>>,
     interruption: Interruption,
     keyspace: Keyspace,
     database: Database,
+}
+
+/// Keeps the files that a compaction has replaced. fjall would remove them under a lock that every
+/// read needs, and after an export they can be gigabytes.
+struct ReplacedTables {
+    /// No reader from this number on needs them.
+    unread_from: SeqNo,
+    /// fjall does not export its type.
+    _version: Box<dyn Send>,
 }
 
 impl TreeShape {
@@ -90,6 +101,7 @@ impl TreeFiles {
         let files = TreeFiles {
             writing: RwLock::new(()),
             complete: Mutex::default(),
+            replaced: Mutex::default(),
             interruption,
             keyspace,
             database,
@@ -128,7 +140,7 @@ impl TreeFiles {
         let leveled = Leveled::default().with_l0_threshold(FIRST_LEVEL_TABLES);
         let strategy = Arc::new(leveled.with_table_target_size(TABLE_BYTES));
         let compact = || Ok(self.keyspace.tree.compact(strategy, oldest_read)?);
-        Ok(self.has_room(shape.bytes.min(COMPACTION_BYTES_MAX), true) && self.write(compact)?)
+        Ok(self.has_room(shape.bytes.min(COMPACTION_BYTES_MAX), true) && self.merge(compact)?)
     }
 
     /// Merges all tables, which frees the space of all deleted and replaced values. At most about
@@ -143,7 +155,7 @@ impl TreeFiles {
         let fits = self.can_rewrite(shape, 0)
             || self.has_room(shape.bytes.saturating_sub(deleted), true)
                 && self.has_room_for_values()?;
-        Ok(fits && self.write(rewrite)?)
+        Ok(fits && self.merge(rewrite)?)
     }
 
     /// Ends the running compaction or rewrite at its next value, and all later ones.
@@ -159,7 +171,10 @@ impl TreeFiles {
     /// Removes the tables that only versions from before this number have.
     pub(crate) fn remove_unread(&self, oldest_read: SeqNo) -> io::Result<()> {
         let mut versions = self.keyspace.tree.get_version_history_lock();
-        versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)
+        versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)?;
+        drop(versions);
+        self.replaced.lock().retain(|tables| oldest_read < tables.unread_from);
+        Ok(())
     }
 
     /// Fails if another program has removed a table, or has copied an older tree over this one.
@@ -222,6 +237,17 @@ impl TreeFiles {
             let rest = if keeps_reserve { reserve } else { 256 << 10 };
             disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes + bytes / 16 + rest
         })
+    }
+
+    /// Runs a write that replaces tables. [`TreeFiles::remove_unread`] removes them later.
+    fn merge(&self, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
+        let before = self.keyspace.tree.current_version();
+        let is_written = self.write(write)?;
+        if self.keyspace.tree.current_version().id() != before.id() {
+            let unread_from = self.database.visible_seqno();
+            self.replaced.lock().push(ReplacedTables { unread_from, _version: Box::new(before) });
+        }
+        Ok(is_written)
     }
 
     fn write(&self, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
