@@ -28,6 +28,11 @@ const QUERY_COMMIT_PAUSE: u32 = 2;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const RETRY_FACTOR: u32 = 4;
 
+/// A database with spare copies also keeps a quarter of its size free, up to this many bytes. It
+/// passes its limit before the leader notices, and the logs of the nodes differ in size. Without a
+/// margin, the copies of a full database would never fit.
+const MARGIN_BYTES_MAX: u64 = 256 << 20;
+
 /// The commits of a replica. Small ones keep pauses and the replay after a crash short. Those at
 /// which a service in memory would take a snapshot also allow a trim.
 pub(crate) struct Committer {
@@ -211,9 +216,10 @@ impl Committer {
             let files = self.folder.bytes();
             let stored = router.exports.borrow().bytes;
             let bytes = bytes.unwrap_or(files);
+            let total = (1 + copies) * bytes + MARGIN_BYTES_MAX.min(bytes / 4);
             // The exports and the temporary files of the database are among the copies.
             let written = self.folder.export_bytes().saturating_sub(stored);
-            ((1 + copies) * bytes).saturating_sub(files + stored.min(bytes) + written.min(bytes))
+            total.saturating_sub(files + stored.min(bytes) + written.min(bytes))
         });
         if self.has_threads {
             self.folder.report_size(&router.chosen_log.retained, needed.unwrap_or(0));
