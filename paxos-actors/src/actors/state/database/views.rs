@@ -62,7 +62,7 @@ impl ViewLender {
     pub(super) fn remove_unused_exports(&mut self) {
         let router = &self.transfer.router;
         let status = *router.exports.borrow();
-        let is_short = router.backpressure.database_space() == DiskSpace::Short;
+        let is_short = router.backpressure.database_space() != DiskSpace::Enough;
         if status.removals == self.removals
             && let Some(through) = unused_through(&status, router.clock.now(), is_short)
         {
