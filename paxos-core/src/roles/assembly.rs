@@ -47,9 +47,12 @@ impl RoleAssembly<'_> {
 
     /// Only a node that can lead needs it.
     pub fn proposer(&self, options: ProposerOptions) -> Proposer {
+        // The votes in flight must fit into the memory of an acceptor. Otherwise each repeated
+        // `Accept` is written again, and evicts the vote that is repeated next.
+        let reported_bytes_max = self.memory_bytes.map(|bytes| bytes / 2);
         Proposer::new(self.me, self.incarnation, options, self.first_configurations())
             .with_early_batches()
-            .with_reported_bytes_max(self.memory_bytes)
+            .with_reported_bytes_max(reported_bytes_max)
     }
 
     /// `service_version` is the version of the service that the node offers.

@@ -169,10 +169,11 @@ impl LeaderState {
         self.promises.get(&acceptor).copied().unwrap_or(Some(self.first))
     }
 
-    /// The size of the reported values that still have to be proposed, in the slots below `end`.
+    /// The size of the values that are reported or in flight, in the slots below `end`.
     pub(crate) fn reported_bytes(&self, end: Slot) -> usize {
         let waiting = self.reported.range(self.next_to_propose.min(end)..end);
-        waiting.map(|(_, (_, value))| value.size()).sum()
+        let in_flight = self.in_flight.range(..end).map(|(_, flight)| &flight.value);
+        waiting.map(|(_, (_, value))| value).chain(in_flight).map(Value::size).sum()
     }
 
     /// Whether a phase 1 quorum has promised, each acceptor with at least one page.
@@ -375,6 +376,7 @@ impl Rounds {
 mod tests {
     use super::*;
     use crate::cluster::membership::Membership;
+    use crate::protocol::value::Batch;
 
     /// `count` open rounds; the first one has read 7.
     fn open_rounds(count: usize) -> Rounds {
@@ -391,6 +393,20 @@ mod tests {
     fn confirms(rounds: &mut Rounds, number: u64) -> Vec<(u64, Slot)> {
         assert_eq!(rounds.answer(Time(6), NodeId(1), RoundId(number), false), []);
         rounds.answer(Time(7), NodeId(2), RoundId(number), false)
+    }
+
+    #[test]
+    fn a_reported_value_delays_later_pages_until_it_is_chosen() {
+        let batch = Batch { stamp: Time(0), by: Ballot::ZERO, bytes: vec![0; 100].into() };
+        let mut state = LeaderState::new(Ballot::ZERO, None, Slot(1), Time(0));
+        let bytes = |state: &LeaderState| [1, 2].map(|end| state.reported_bytes(Slot(end)));
+        state.reported.insert(Slot(1), (Ballot::ZERO, Value::Commands(batch)));
+        assert_eq!(bytes(&state), [0, 100]);
+        let value = state.required_value(Slot(1)).unwrap();
+        state.in_flight.insert(Slot(1), InFlight { value, sent: Time(0), attempts: 0 });
+        assert_eq!(bytes(&state), [0, 100]);
+        state.remove_below(Slot(2));
+        assert_eq!(bytes(&state), [0, 0]);
     }
 
     #[test]

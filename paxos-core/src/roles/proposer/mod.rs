@@ -120,8 +120,8 @@ pub struct Proposer {
     /// See [`ExtendedInput::AnnouncesDates`].
     #[serde(default)]
     announces_dates: bool,
-    /// A page of a promise is requested only if at most this many bytes of reported values wait
-    /// before it.
+    /// A page of a promise is requested only if at most this many bytes of reported values
+    /// before it are not chosen yet.
     #[serde(default)]
     reported_bytes_max: Option<usize>,
 }
