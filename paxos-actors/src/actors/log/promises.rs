@@ -50,8 +50,11 @@ impl PromiseReads {
         Ok(PromiseReads { pending: Vec::new(), reader })
     }
 
+    /// The repeats of a `Prepare` share one read, even if new votes have moved the end of the log.
     fn admit(&mut self, fetch: VoteFetch) -> bool {
-        let is_admitted = self.pending.len() < PAGES_MAX && !self.pending.contains(&fetch);
+        let start_of = |fetch: &VoteFetch| (fetch.ballot, fetch.page().slots().start);
+        let is_repeat = self.pending.iter().any(|pending| start_of(pending) == start_of(&fetch));
+        let is_admitted = self.pending.len() < PAGES_MAX && !is_repeat;
         if is_admitted {
             self.pending.push(fetch);
         }
