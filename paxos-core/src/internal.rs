@@ -15,7 +15,7 @@ pub use crate::protocol::record::{evict_recovered, is_evicted};
 pub use crate::protocol::vote_fetch::VoteFetch;
 pub use crate::roles::acceptor::limit_votes;
 pub use crate::roles::assembly::RoleAssembly;
-pub use crate::roles::learner::pass_logged;
+pub use crate::roles::learner::{pass_logged, untrimmed_slots};
 pub use crate::service::drop_history::{DropHistory, DropRecord};
 pub use crate::service::replica::conversion::change_service;
 pub use crate::service::replica::cursor::LogClocks;

@@ -432,6 +432,11 @@ pub fn pass_logged(learner: &mut Learner, value: &Value) {
     learner.next = learner.next.next();
 }
 
+/// The number of chosen values that a learner has not trimmed, including the evicted ones.
+pub fn untrimmed_slots(learner: &Learner) -> u64 {
+    learner.next.0 - learner.chosen_from.0
+}
+
 /// The memberships after the value of this slot; `None` if the value does not change them.
 fn after_value(known: &Configurations, slot: Slot, value: &Value) -> Option<Configurations> {
     let Value::Reconfigure(change) = value else { return None };

@@ -10,7 +10,7 @@ use paxos_actors::log::{
     self, ChosenReader, DataIdentity, DiskSpace, Log, LogError, LogOptions, MemoryDisk,
     RetainedLog, Snapshots,
 };
-use paxos_core::internal::{RoleAssembly, drop_history, plan_drops};
+use paxos_core::internal::{RoleAssembly, drop_history, plan_drops, untrimmed_slots};
 use paxos_core::upkeep::{AppliedSlots, ReplicaSummary, UpkeepOptions};
 use paxos_core::{
     Acceptor, Applied, Ballot, ClusterId, Configurations, DivergenceCheck, Effect, Election,
@@ -654,9 +654,14 @@ impl Running {
         self.log.look_for_space();
     }
 
-    /// The number of chosen values in the memory of its learner.
-    pub fn values_in_memory(&self) -> usize {
-        self.learner.iter().flat_map(|learner| learner.chosen(Slot::FIRST)).count()
+    /// The number of chosen values that its learner has in memory, or has evicted.
+    pub fn untrimmed_values(&self) -> usize {
+        let Some(learner) = &self.learner else { return 0 };
+        if self.eviction.is_some() {
+            untrimmed_slots(learner) as usize
+        } else {
+            learner.chosen(Slot::FIRST).count()
+        }
     }
 
     /// The number of queued and current writes.

@@ -101,7 +101,7 @@ impl World<'_> {
             && new.all(|(node, running)| {
                 memory::log(
                     *node,
-                    running.values_in_memory(),
+                    running.untrimmed_values(),
                     snapshots.every_bytes,
                     snapshots.keep,
                 )

@@ -177,7 +177,7 @@ impl World<'_> {
         self.check_memory()?;
         let SnapshotSettings { every_bytes, keep } = self.plan.settings.snapshots;
         for (node, running) in &self.running {
-            memory::log(*node, running.values_in_memory(), every_bytes, keep)?;
+            memory::log(*node, running.untrimmed_values(), every_bytes, keep)?;
         }
         let learners = self.running.values().filter(|running| running.next().is_some());
         let mut states = learners.map(|running| running.replica.snapshot());
