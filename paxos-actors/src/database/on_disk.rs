@@ -169,6 +169,10 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
         restored.map(|()| state).map_err(|error| RestoreError(error.to_string()))
     }
 
+    fn has_default_snapshots() -> bool {
+        false
+    }
+
     fn external_state(&mut self) -> Option<&mut dyn Any> {
         Some(self.database.get_mut())
     }

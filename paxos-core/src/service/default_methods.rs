@@ -5,6 +5,9 @@
 
 use std::any::TypeId;
 use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::panic::catch_unwind;
+use std::sync::{Mutex, PoisonError};
 
 use serde::de::DeserializeOwned;
 
@@ -29,6 +32,19 @@ pub(super) fn note_snapshot<T: 'static>() {
 pub(super) fn note_restore<T: DeserializeOwned + 'static>(bytes: &[u8]) {
     SERVICE.set(Some(TypeId::of::<T>()));
     LAST.set(Some((bytes.len(), TypeLayout::of::<T>)));
+}
+
+/// The result of `probe` for the service `T`. It is kept, because even an empty state can be large.
+/// A panic counts as false: an own method may not expect an empty state.
+pub(super) fn probe_once<T: 'static>(probe: fn() -> bool) -> bool {
+    static RESULTS: Mutex<BTreeMap<TypeId, bool>> = Mutex::new(BTreeMap::new());
+    let results = || RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = results().get(&TypeId::of::<T>()).copied();
+    known.unwrap_or_else(|| {
+        let result = catch_unwind(probe).unwrap_or(false);
+        results().insert(TypeId::of::<T>(), result);
+        result
+    })
 }
 
 /// Calls `snapshot` or `restore` of `T`. Returns the result if that method is the default.

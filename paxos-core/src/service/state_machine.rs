@@ -321,11 +321,13 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// them can forward this too.
     #[doc(hidden)]
     fn has_default_snapshots() -> bool {
-        let sample = Self::default();
-        let snapshot = default_methods::if_default::<Self, _>(|| sample.snapshot(Self::VERSION));
-        snapshot.is_some_and(|bytes| {
-            let restore = || Self::restore(&bytes, Self::VERSION);
-            default_methods::if_default::<Self, _>(restore).is_some()
+        default_methods::probe_once::<Self>(|| {
+            let sample = Self::default();
+            let snapshot = move || sample.snapshot(Self::VERSION);
+            default_methods::if_default::<Self, _>(snapshot).is_some_and(|bytes| {
+                let restore = || Self::restore(&bytes, Self::VERSION);
+                default_methods::if_default::<Self, _>(restore).is_some()
+            })
         })
     }
 

@@ -66,6 +66,27 @@ impl StateMachine for Wrapper {
     }
 }
 
+/// Its own `restore` does not expect an empty state.
+#[derive(Default, Serialize, Deserialize)]
+struct NeverEmpty(Option<u8>);
+
+impl StateMachine for NeverEmpty {
+    type Command = u8;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, number: u8) {
+        self.0 = Some(number);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn restore(snapshot: &[u8], _: u32) -> Result<Self, RestoreError> {
+        Ok(NeverEmpty(Some(snapshot[1])))
+    }
+}
+
 macro_rules! types {
     ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)] $item)*};
 }
@@ -152,4 +173,11 @@ fn a_stream_accepts_a_new_field_and_no_dropped_one() {
     assert_eq!(upgraded.machine().0, [After::Job { id: 1, tries: 0 }]);
     let after = replica_with::<List<_, true>>(After::Job { id: 1, tries: 2 }).snapshot();
     assert!(read::<List<Before, true>>(&after).is_none());
+}
+
+#[test]
+fn a_service_that_cannot_restore_an_empty_state_still_opens_its_snapshot() {
+    let bytes = replica_with::<NeverEmpty>(7).snapshot();
+    assert!(read::<NeverEmpty>(&bytes).is_none());
+    assert_eq!(Replica::<NeverEmpty>::restore_verified(&bytes).unwrap().machine().0, Some(7));
 }
