@@ -57,6 +57,11 @@ pub(crate) trait SnapshotKind: Send + Sync {
         export_offset: u64,
     ) -> Result<bool, Failure>;
 
+    /// Whether [`SnapshotStore::on_released`] follows each [`FetchedState`].
+    fn reports_releases(&self) -> bool {
+        false
+    }
+
     /// Tells the roles about the stored files, and then about a fetched state.
     fn on_stored(&self, files: Vec<Manifest>, fetched: Option<Restored>);
 }
@@ -84,6 +89,10 @@ pub(crate) struct SnapshotStore {
     router: SharedRouter,
     /// The peer's snapshot of which the last chunk was written.
     fetching: Option<Slot>,
+    /// Whether the apply actor has a fetched state besides its own. No third one is decoded then.
+    awaits_release: bool,
+    /// The completely received snapshot that waits for that reason.
+    undecoded: Option<Manifest>,
     /// The values of snapshots that could not be decoded. The next snapshot needs them.
     unsaved: Vec<(Slot, Value)>,
     /// It has the values that the schedule has evicted.
@@ -116,6 +125,8 @@ impl SnapshotStore {
             apply,
             router,
             fetching: None,
+            awaits_release: false,
+            undecoded: None,
             unsaved: Vec::new(),
             log: None,
             drops: Vec::new(),
@@ -141,6 +152,18 @@ impl SnapshotStore {
         Ok(())
     }
 
+    /// The apply actor has installed or discarded the fetched state.
+    pub(super) fn on_released(&mut self) -> Result<(), Failure> {
+        self.awaits_release = false;
+        let Some(snapshot) = self.undecoded.take() else { return Ok(()) };
+        // Another fetch or a newer snapshot may have removed the file.
+        if self.files().partial() != Some((&snapshot, snapshot.bytes)) {
+            return Ok(());
+        }
+        let completed = self.complete_fetch(&snapshot);
+        self.retry_if_full(snapshot.end, completed)
+    }
+
     fn run(&mut self, job: SnapshotInput) -> Result<(), Failure> {
         match job {
             SnapshotInput::Create { values, state } => {
@@ -148,7 +171,8 @@ impl SnapshotStore {
                 self.create(values, encoded.unwrap_or(LiveState::Unused))
             }
             SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset, bytes }) => {
-                self.write_chunk(&snapshot, offset, &bytes)
+                let written = self.write_chunk(&snapshot, offset, &bytes);
+                self.retry_if_full(snapshot.end, written)
             }
             _ => self.chunk_sender().run(job),
         }
@@ -162,17 +186,10 @@ impl SnapshotStore {
         }
     }
 
-    /// Writes a chunk of a peer's snapshot. If there is no space, the snapshot is fetched again
-    /// later.
-    fn write_chunk(
-        &mut self,
-        snapshot: &Manifest,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<(), Failure> {
-        match self.try_write_chunk(snapshot, offset, bytes) {
+    /// If a step of a fetch has found no space, the snapshot is fetched again later.
+    fn retry_if_full(&self, end: Slot, step: Result<(), Failure>) -> Result<(), Failure> {
+        match step {
             Err(Failure::Snapshot(error)) if error.is_no_space() => {
-                let end = snapshot.end;
                 tracing::warn!(
                     target: LOG_TARGET,
                     %end, %error, "no space for a peer's snapshot, retrying later"
@@ -184,7 +201,7 @@ impl SnapshotStore {
         }
     }
 
-    fn try_write_chunk(
+    fn write_chunk(
         &mut self,
         snapshot: &Manifest,
         offset: u64,
@@ -200,20 +217,29 @@ impl SnapshotStore {
         let on_written =
             |offset| self.router.send_local(LocalMessage::ChunkWritten { end, offset });
         let appended = self.snapshots.lock().append_chunk(snapshot, offset, bytes, on_written)?;
-        let received = match appended {
-            Some(ChunkResult::Written(_)) => return Ok(()),
-            Some(_) => None,
-            None => self.decode_received(snapshot)?,
-        };
-        let Some(received) = received else {
-            tracing::warn!(
-                target: LOG_TARGET,
-                %end, "a fetched snapshot is corrupt, fetching it again"
-            );
-            self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
+        match appended {
+            Some(ChunkResult::Written(_)) => {}
+            Some(_) => self.on_corrupt(end),
+            None if self.awaits_release => self.undecoded = Some(snapshot.clone()),
+            None => self.complete_fetch(snapshot)?,
+        }
+        Ok(())
+    }
+
+    fn complete_fetch(&mut self, snapshot: &Manifest) -> Result<(), Failure> {
+        let Some(received) = self.decode_received(snapshot)? else {
+            self.on_corrupt(snapshot.end);
             return Ok(());
         };
         self.store_fetched(snapshot, received)
+    }
+
+    fn on_corrupt(&self, end: Slot) {
+        tracing::warn!(
+            target: LOG_TARGET,
+            %end, "a fetched snapshot is corrupt, fetching it again"
+        );
+        self.router.send_local(LocalMessage::ChunkWritten { end, offset: 0 });
     }
 
     /// Checks and decodes the completely received snapshot. A damaged one is removed.
@@ -267,6 +293,7 @@ impl SnapshotStore {
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot fetched");
         // Invariant: the state is in the mailbox of the apply actor before the learner knows it.
         self.apply.do_send(FetchedState(replica));
+        self.awaits_release = self.kind.reports_releases();
         self.report_stored(Some(restored));
         Ok(())
     }

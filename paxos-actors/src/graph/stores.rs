@@ -39,10 +39,10 @@ pub(super) fn choose(
     router: &SharedRouter,
 ) -> ChosenStore {
     let Some((mut committer, retention)) = state.database.take() else {
-        let store = MemoryStore::new(router.clone(), state.snapshots.bytes());
         let jobs = wiring.has_threads.then_some(wiring.snapshot_store);
+        let store = MemoryStore::new(router.clone(), state.snapshots.bytes()).with_threads(jobs);
         return ChosenStore {
-            for_apply: Box::new(store.clone().with_threads(jobs)),
+            for_apply: Box::new(store.clone()),
             for_snapshots: Arc::new(store),
             for_gateway: StoreRules::default(),
         };

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use paxos_core::Effect;
+use paxos_core::{Effect, Slot};
 
 use crate::runtime::backpressure::QueueBytes;
 use crate::runtime::messages::effect_size;
@@ -34,6 +34,14 @@ impl HeldEffects {
         self.effects.front()
     }
 
+    /// The first slot after the waiting values; `None` also if a fetched state precedes them.
+    pub(super) fn end(&self) -> Option<Slot> {
+        match (self.effects.front()?, self.effects.back()?) {
+            (Effect::Apply { .. }, Effect::Apply { slot, .. }) => Some(slot.next()),
+            _ => None,
+        }
+    }
+
     pub(super) fn pop(&mut self) -> Option<Effect> {
         let effect = self.effects.pop_front()?;
         self.bytes -= effect_size(&effect);
@@ -52,7 +60,7 @@ impl HeldEffects {
 
 #[cfg(test)]
 mod tests {
-    use paxos_core::{Slot, Value};
+    use paxos_core::Value;
 
     use super::*;
 

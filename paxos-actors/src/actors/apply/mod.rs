@@ -310,9 +310,10 @@ impl ApplyActor {
         Ok(())
     }
 
-    /// Removes the fetched states that are not newer than the applied one.
+    /// Removes the fetched states that the learner has passed. It will not restore them.
     fn remove_fetched(&mut self) {
-        let newer = self.fetched.split_off(&self.replica.next().next());
+        let learned = self.held.end().unwrap_or_else(|| self.replica.next());
+        let newer = self.fetched.split_off(&learned.next());
         for end in std::mem::replace(&mut self.fetched, newer).into_keys() {
             self.store.discard(end);
         }

@@ -6,6 +6,7 @@
 //! decodes the new file.
 
 use std::io::{self, Write};
+use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
 use paxos_core::internal::states_agree;
@@ -24,8 +25,8 @@ use crate::runtime::service::pipe::PipeReader;
 pub(crate) enum LiveState {
     /// The store applies the values to the previous snapshot.
     Unused,
-    /// The same, and it compares the result with the live state.
-    Hashed(StateDigest),
+    /// The same, and it compares the result with the live state, which is hashed meanwhile.
+    Hashed(Receiver<StateDigest>),
     Encoded {
         end: Slot,
         state: Bytes,
@@ -54,6 +55,13 @@ enum DraftError {
     File(#[from] SnapshotError),
 }
 
+impl LiveState {
+    /// Waits for the hash, if there is one. Frees an encoding, and closes a pipe.
+    fn into_digest(self) -> Option<StateDigest> {
+        if let LiveState::Hashed(digest) = self { digest.recv().ok() } else { None }
+    }
+}
+
 impl SnapshotStore {
     /// Saves the state after the values that were applied since the previous snapshot.
     pub(crate) fn create(
@@ -70,7 +78,11 @@ impl SnapshotStore {
         created
     }
 
-    fn create_after(&mut self, values: Vec<(Slot, Value)>, live: LiveState) -> Result<(), Failure> {
+    fn create_after(
+        &mut self,
+        values: Vec<(Slot, Value)>,
+        mut live: LiveState,
+    ) -> Result<(), Failure> {
         let end = match live {
             LiveState::Encoded { end, .. } | LiveState::Piped { end, .. } => Some(end),
             LiveState::Unused | LiveState::Hashed(_) => values.last().map(|(last, _)| last.next()),
@@ -81,12 +93,12 @@ impl SnapshotStore {
             return Ok(());
         }
         let has_live_state = !matches!(live, LiveState::Unused);
-        let live_digest = if let LiveState::Hashed(digest) = live { Some(digest) } else { None };
-        let Some(Draft { end, bytes, written }) = self.draft(&values, live)? else {
+        let Some(Draft { end, bytes, written }) = self.draft(&values, &mut live)? else {
             self.unsaved = values;
             self.keep_newest();
             return Ok(());
         };
+        let live_digest = live.into_digest();
         let stored = match written.and_then(|manifest| self.verify_and_store(manifest)) {
             Ok(stored) => stored,
             Err(error) => return self.abandon(end, bytes, values, error),
@@ -117,7 +129,7 @@ impl SnapshotStore {
     fn draft(
         &mut self,
         values: &[(Slot, Value)],
-        live: LiveState,
+        live: &mut LiveState,
     ) -> Result<Option<Draft>, Failure> {
         let draft = match live {
             LiveState::Unused | LiveState::Hashed(_) => {
@@ -135,10 +147,10 @@ impl SnapshotStore {
                 self.write_replica(replica)
             }
             LiveState::Encoded { end, state } => {
-                self.write(end, state.len() as u64, &mut |to| to.write_all(&state))
+                self.write(*end, state.len() as u64, &mut |to| to.write_all(state))
             }
-            LiveState::Piped { end, bytes, mut from } => {
-                self.write(end, bytes, &mut |to| io::copy(&mut from, to).map(drop))
+            LiveState::Piped { end, bytes, from } => {
+                self.write(*end, *bytes, &mut |to| io::copy(&mut *from, to).map(drop))
             }
         };
         Ok(Some(draft))

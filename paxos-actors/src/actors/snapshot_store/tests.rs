@@ -27,6 +27,13 @@ impl Handler<FetchedState> for Apply {
     }
 }
 
+/// A test reports the releases itself.
+impl Handler<StoreJob> for Apply {
+    type Result = ();
+
+    fn handle(&mut self, _: StoreJob, _: &mut Context<Self>) {}
+}
+
 fn genesis() -> Configurations {
     let members = Membership::of_voters([(NodeId(1), "n1:1".to_owned())]).unwrap();
     Configurations::genesis(members.with_service(Sum::NAME, 1))
@@ -49,15 +56,17 @@ fn snapshots() -> Snapshots {
     Snapshots::open(Box::new(MemoryDisk::new().shared()), ClusterId(1), 1).unwrap()
 }
 
+fn fetch(store: &mut SnapshotStore, peer: &Replica<Sum>) {
+    let mut sent = snapshots();
+    sent.save(peer.next(), &peer.snapshot()).unwrap();
+    let snapshot = sent.stored()[0].clone();
+    let bytes = sent.read_chunk(&snapshot, 0, snapshot.bytes).unwrap().unwrap().into();
+    store.run(SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset: 0, bytes })).unwrap();
+}
+
 #[actix_rt::test]
 async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
     for (rounds, continues) in [([1, 1, 1, 2], true), ([1, 1, 2, 2], false)] {
-        let peer = replica(&rounds);
-        let mut sent = snapshots();
-        sent.save(peer.next(), &peer.snapshot()).unwrap();
-        let snapshot = sent.stored()[0].clone();
-        let bytes = sent.read_chunk(&snapshot, 0, snapshot.bytes).unwrap().unwrap().into();
-
         let router = router();
         let (sender, fetched) = mpsc::channel();
         let apply = Apply(sender).start();
@@ -71,12 +80,37 @@ async fn a_fetched_snapshot_is_stored_only_if_it_continues_the_history() {
             apply.recipient(),
             router.clone(),
         );
-        store
-            .run(SnapshotInput::Effect(Effect::WriteChunk { snapshot, offset: 0, bytes }))
-            .unwrap();
+        fetch(&mut store, &replica(&rounds));
         assert_eq!(store.snapshots.lock().stored().len(), usize::from(continues));
         tokio::task::yield_now().await;
         assert_eq!(fetched.try_iter().count(), usize::from(continues));
         assert_eq!(router.alarms().len(), usize::from(!continues));
     }
+}
+
+#[actix_rt::test]
+async fn a_second_fetched_snapshot_is_decoded_only_after_the_first_state_is_released() {
+    let router = router();
+    let (sender, fetched) = mpsc::channel();
+    let apply = Apply(sender).start();
+    router.forks.on_restored(replica(&[1, 1, 1]).lineage(), None);
+    let kind = MemoryStore::new(router.clone(), 0).with_threads(Some(apply.clone().recipient()));
+    let mut store = SnapshotStore::new(
+        AnyService::newest_of::<Sum>(),
+        snapshots(),
+        Arc::new(kind),
+        genesis(),
+        apply.recipient(),
+        router,
+    );
+    let ends = || fetched.try_iter().map(|state| state.0.next()).collect::<Vec<_>>();
+    let first = replica(&[1, 1, 1, 2]);
+    let second = replica(&[1, 1, 1, 2, 2]);
+    fetch(&mut store, &first);
+    fetch(&mut store, &second);
+    tokio::task::yield_now().await;
+    assert_eq!(ends(), [first.next()]);
+    store.on_released().unwrap();
+    tokio::task::yield_now().await;
+    assert_eq!(ends(), [second.next()]);
 }

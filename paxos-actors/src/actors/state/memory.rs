@@ -1,5 +1,6 @@
 //! A state in memory. Each snapshot is a file with the whole state.
 
+use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use actix::Recipient;
@@ -7,7 +8,7 @@ use paxos_core::{LocalMessage, Manifest, Restored, Slot, SnapshotSchedule, Time,
 
 use super::{OfferedQueries, StateStore};
 use crate::actors::snapshot_store::creation::LiveState;
-use crate::actors::snapshot_store::{SnapshotKind, StoreJob};
+use crate::actors::snapshot_store::{SnapshotKind, SnapshotStore, StoreJob};
 use crate::database::progress::ProgressScope;
 use crate::log::Snapshots;
 use crate::runtime::failure::Failure;
@@ -45,6 +46,13 @@ impl MemoryStore {
         self.router.chosen_log.retained.set_state(snapshot_bytes, snapshot_bytes.saturating_mul(2));
     }
 
+    /// The apply actor has only one state again.
+    fn report_release(&self) {
+        if let Some(jobs) = &self.jobs {
+            jobs.do_send(StoreJob(Box::new(SnapshotStore::on_released)));
+        }
+    }
+
     /// Runs work on the whole live state. It can take longer than a call that counts as blocked.
     fn pause_for(&self, work: impl FnOnce()) {
         let is_excused = self.router.upkeep.step().is_some();
@@ -77,7 +85,9 @@ impl MemoryStore {
                 // The store notices an incomplete state, and handles its own errors.
                 encoder.write(&mut to).ok();
             } else {
-                create(LiveState::Hashed(replica.state_digest()));
+                let (to, from) = sync_channel(1);
+                create(LiveState::Hashed(from));
+                to.send(replica.state_digest()).ok();
             }
             return;
         }
@@ -141,21 +151,25 @@ impl StateStore for MemoryStore {
         live: &mut BoxedReplica,
         fetched: BoxedReplica,
     ) -> Result<(), ApplyError> {
-        *live = fetched;
+        let old = std::mem::replace(live, fetched);
         // The allocator keeps the memory of the old state for this thread. The snapshot store needs
         // that of the fetched state for its next replay, or the node would occupy three states.
         if self.jobs.is_some() {
             self.pause_for(|| {
+                drop(old);
                 if live.snapshot_encoder().is_some_and(|encoder| encoder.bytes() > LARGE_BYTES) {
                     let encoder = thread::Builder::new().name("state-copy".to_owned());
                     live.reallocate(encoder.stack_size(STACK_BYTES));
                 }
             });
         }
+        self.report_release();
         Ok(())
     }
 
-    fn discard(&self, _: Slot) {}
+    fn discard(&self, _: Slot) {
+        self.report_release();
+    }
 }
 
 impl SnapshotKind for MemoryStore {
@@ -187,6 +201,10 @@ impl SnapshotKind for MemoryStore {
     ) -> Result<bool, Failure> {
         snapshots.store()?;
         Ok(true)
+    }
+
+    fn reports_releases(&self) -> bool {
+        self.jobs.is_some()
     }
 
     fn on_stored(&self, files: Vec<Manifest>, fetched: Option<Restored>) {
