@@ -18,9 +18,18 @@ use paxos_tests as _;
 
 const USAGE: &str = "usage: model [NAME... | --small | --large | --planted | --help]";
 
-/// The default configurations with more than 500,000 states.
-const LONG_SEARCHES: [&str; 8] =
-    ["nacks", "crashes", "inside", "pages", "rounds", "drop-rounds", "drop-leave-3", "drop-join-2"];
+/// The default configurations with more than 400,000 states.
+const LONG_SEARCHES: [&str; 9] = [
+    "nacks",
+    "crashes",
+    "inside",
+    "pages",
+    "rounds",
+    "evicted-pages",
+    "drop-rounds",
+    "drop-leave-3",
+    "drop-join-2",
+];
 
 enum Width {
     Left(usize),
@@ -74,7 +83,7 @@ Exit codes: 0 all passed, 1 a rule is violated or a planted bug is missed, 64 us
 Examples:
   model              check all configurations
   model nacks        check one configuration
-  model --small      omit the configurations with more than 500,000 states
+  model --small      omit the configurations with more than 400,000 states
   model --large      check larger configurations, which takes a few minutes
   model --planted    check that each planted bug is found";
 
