@@ -21,22 +21,28 @@ use crate::values::{StoredValue, size_of_value, values_of};
 pub(crate) const WRITE_OBJECT: &str = "REPLACE INTO sqlite_master \
     (rowid, type, name, tbl_name, rootpage, sql) VALUES (?, ?, ?, ?, ?, ?)";
 
-/// It commits after this many bytes, so that the write-ahead log stays small.
-const COMMIT_BYTES: usize = 16 << 20;
+/// It commits after a 64th of the disk, within these limits. The write-ahead log must stay small,
+/// because a full store has little room besides its copies.
+const COMMIT_BYTES_MIN: u64 = 256 << 10;
+const COMMIT_BYTES_MAX: u64 = 16 << 20;
 
 /// Takes the [exported columns](StoredTable::exported_columns) of one row.
 pub(crate) type InsertRow<'a> = &'a mut dyn FnMut(&[ValueRef<'_>]) -> io::Result<()>;
 
 pub(crate) struct RowLoader {
     connection: GuardedConnection,
+    commit_bytes: usize,
     _work: LongWork,
 }
 
 impl RowLoader {
     /// Opens a connection without triggers, checks and the limits of commands.
     pub(crate) fn open(file: &Path) -> io::Result<Self> {
-        let loader =
-            RowLoader { connection: GuardedConnection::open(file)?, _work: LongWork::on(file) };
+        let connection = GuardedConnection::open(file)?;
+        let disk = rustix::fs::statvfs(file)?;
+        let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+        let commit_bytes = (disk_bytes / 64).clamp(COMMIT_BYTES_MIN, COMMIT_BYTES_MAX) as usize;
+        let loader = RowLoader { connection, commit_bytes, _work: LongWork::on(file) };
         loader.configure().map_err(failed)?;
         Ok(loader)
     }
@@ -74,6 +80,8 @@ impl RowLoader {
         for (limit, _) in LIMITS {
             raw.set_limit(limit, i32::MAX)?;
         }
+        // A checkpoint follows each commit with a quarter of those bytes, in pages of 4 KiB.
+        raw.pragma_update(None, "wal_autocheckpoint", (self.commit_bytes / 4 / 4096) as u32)?;
         raw.execute_batch(
             "PRAGMA synchronous = NORMAL; PRAGMA cache_size = -16384; \
              PRAGMA ignore_check_constraints = ON",
@@ -133,7 +141,7 @@ impl RowLoader {
             };
             insert.execute(params_from_iter(row)).map_err(failed)?;
             bytes += row.iter().copied().map(size_of_value).sum::<usize>();
-            if bytes > COMMIT_BYTES {
+            if bytes > self.commit_bytes {
                 bytes = 0;
                 raw.execute_batch("COMMIT; BEGIN").map_err(failed)?;
             }
