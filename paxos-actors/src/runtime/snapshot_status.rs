@@ -89,11 +89,12 @@ impl SnapshotStatus {
         self.is_saving.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_differs_from_live(&self, differs: bool) {
-        self.differs_from_live.store(differs, Ordering::Relaxed);
+    pub(crate) fn on_difference_from_live(&self) {
+        self.differs_from_live.store(true, Ordering::Relaxed);
+        self.newest.lock().needs_repair = true;
     }
 
-    /// Whether the last comparison has shown that a replay does not lead to the live state.
+    /// Whether a comparison has shown that a replay does not lead to the live state.
     pub(crate) fn differs_from_live(&self) -> bool {
         self.differs_from_live.load(Ordering::Relaxed)
     }

@@ -17,7 +17,7 @@ use super::{LOG_TARGET, SnapshotStore};
 use crate::log::{SnapshotError, Snapshots, StateFile};
 use crate::runtime::failure::Failure;
 use crate::runtime::health::SERVICE_REASON;
-use crate::runtime::messages::ApplyInput;
+use crate::runtime::messages::{ApplyInput, SnapshotRequest};
 use crate::runtime::service::BoxedReplica;
 use crate::runtime::service::pipe::PipeReader;
 
@@ -53,6 +53,8 @@ enum DraftError {
     Unreadable(#[from] RestoreError),
     #[error(transparent)]
     File(#[from] SnapshotError),
+    #[error("the replayed state differs from the live one")]
+    DiffersFromLive,
 }
 
 impl LiveState {
@@ -92,23 +94,19 @@ impl SnapshotStore {
             self.keep_newest();
             return Ok(());
         }
-        let has_live_state = !matches!(live, LiveState::Unused);
         let Some(Draft { end, bytes, written }) = self.draft(&values, &mut live)? else {
             self.unsaved = values;
             self.keep_newest();
             return Ok(());
         };
         let live_digest = live.into_digest();
-        let stored = match written.and_then(|manifest| self.verify_and_store(manifest)) {
+        let stored = match written.and_then(|manifest| self.verify_and_store(manifest, live_digest))
+        {
             Ok(stored) => stored,
             Err(error) => return self.abandon(end, bytes, values, error),
         };
-        let differing = live_digest.filter(|live| !states_agree(*live, stored));
-        if has_live_state {
-            self.router.snapshots.set_differs_from_live(differing.is_some());
-        }
         self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(None));
-        self.router.upkeep.send(UpkeepInput::Snapshot(differing.unwrap_or(stored)));
+        self.router.upkeep.send(UpkeepInput::Snapshot(stored));
         tracing::info!(target: LOG_TARGET, %end, bytes, "snapshot saved");
         self.router.send_to_state_machine(ApplyInput::SnapshotSaved(bytes));
         self.report_stored(None);
@@ -194,10 +192,17 @@ impl SnapshotStore {
         Draft { end, bytes, written }
     }
 
-    fn verify_and_store(&self, manifest: Manifest) -> Result<StateDigest, DraftError> {
+    fn verify_and_store(
+        &self,
+        manifest: Manifest,
+        live: Option<StateDigest>,
+    ) -> Result<StateDigest, DraftError> {
         let digest = StateFile::unfinished(&self.snapshots, &manifest)?
             .decode(self.service.read_snapshot, self.service.restore_verified)??
             .state_digest();
+        if live.is_some_and(|live| !states_agree(live, digest)) {
+            return Err(DraftError::DiffersFromLive);
+        }
         self.files().store_unfinished(manifest)?;
         self.router.snapshots.set_saving(false);
         Ok(digest)
@@ -218,6 +223,14 @@ impl SnapshotStore {
                 self.router.upkeep.send(UpkeepInput::UnreadableSnapshot(Some(alarm)));
                 self.unsaved = values;
                 // The next attempt is due at the same point as after a success.
+                ApplyInput::SnapshotSaved(bytes)
+            }
+            // No alarm yet: a type may change when it is decoded, for example by sorting itself.
+            DraftError::DiffersFromLive => {
+                tracing::info!(target: LOG_TARGET, %end, "{error}, saving the live state");
+                self.router.snapshots.on_difference_from_live();
+                self.kind.on_request(SnapshotRequest::Take);
+                self.unsaved = values;
                 ApplyInput::SnapshotSaved(bytes)
             }
             DraftError::File(SnapshotError::Damaged { reason, .. }) => {

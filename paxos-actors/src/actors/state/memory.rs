@@ -119,10 +119,10 @@ impl StateStore for MemoryStore {
         let is_current = values.last().is_none_or(|(last, _)| last.next() == replica.next());
         let turn = self.router.upkeep.status().turn;
         let snapshots = &self.router.snapshots;
+        let needs_repair = snapshots.needs_repair();
         // A difference stays visible only if later snapshots build on the live state.
-        let replaces_file =
-            snapshots.needs_repair() || (snapshots.differs_from_live() && turn.is_some());
-        let uses_live_state = is_current && (schedule.encodes_live_state(turn) || replaces_file);
+        let replaces_file = needs_repair || snapshots.differs_from_live();
+        let uses_live_state = is_current && (schedule.encodes_live_state(turn) || needs_repair);
         if !uses_live_state {
             self.router.send_to_snapshot_store(SnapshotInput::Create { values, state: None });
         } else if schedule.has_small_state() {

@@ -244,3 +244,42 @@ async fn a_large_live_state_that_differs_from_its_snapshots_raises_an_alarm() {
 async fn a_live_state_that_is_only_hashed_raises_that_alarm_too() {
     assert_live_difference_raises_an_alarm(9 << 20).await;
 }
+
+/// Sorts its texts when it is decoded.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(from = "Vec<String>")]
+struct SortedTexts(Vec<String>);
+
+impl From<Vec<String>> for SortedTexts {
+    fn from(mut texts: Vec<String>) -> Self {
+        texts.sort();
+        SortedTexts(texts)
+    }
+}
+
+impl StateMachine for SortedTexts {
+    type Command = usize;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, length: usize) {
+        self.0.push("x".repeat(length));
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[actix_rt::test]
+async fn a_hashed_state_that_changes_when_it_is_decoded_raises_no_alarm() {
+    let cluster = Cluster::started::<SortedTexts>(3).await;
+    for length in [9 << 20, 2, 1] {
+        cluster.run::<SortedTexts>(1, length).await;
+        cluster.catch_up().await;
+        for node in 1..=3 {
+            cluster.snapshot(node).await;
+        }
+    }
+    assert_eq!(cluster.alarms().await, [""; 0]);
+    cluster.stop_all().await;
+}
