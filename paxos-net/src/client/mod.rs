@@ -64,7 +64,7 @@ use crate::wire::protocol::{Call, Refused, Response};
 
 use self::calls::{FailedCall, check_size, reply_of};
 use self::nodes::Nodes;
-use self::sessions::{Session, SessionPool};
+use self::sessions::{Session, SessionPermit, SessionPool};
 use self::window::Windows;
 use self::wire::{Dialer, Wire};
 
@@ -341,10 +341,19 @@ impl Client {
         let window = self.inner.windows.of_size(command.len());
         let deadline = self.deadline();
         let limit = || self.extended(self.postponed(window, deadline));
-        let Some(permit) = self.inner.sessions.reserve(limit).await else {
+        let Some(permit) = self.inner.sessions.reserve(&limit).await else {
             return Err(ClientError::Busy);
         };
-        let deadline = self.postponed(window, deadline);
+        // Under overload most commands wait, and their new memory costs more than this allocation.
+        Box::pin(self.run_in_session(permit, command, self.postponed(window, deadline))).await
+    }
+
+    async fn run_in_session(
+        &self,
+        permit: SessionPermit<'_>,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, ClientError> {
         // All sessions use this call, because the first clone of the command would allocate.
         let mut call =
             Call::Operate(Operation::Run { session: SessionId(0), sequence: 0, command });

@@ -1,5 +1,7 @@
 //! The sessions of a client.
 
+use std::pin::pin;
+
 use parking_lot::Mutex;
 use paxos_core::{Operation, SessionId};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -47,8 +49,8 @@ impl SessionPool {
             Ok(permit) => permit,
             Err(_) => {
                 let answer_time = deadline().saturating_duration_since(Instant::now()) / TIME_PARTS;
-                let last_start = move || deadline() - answer_time;
-                Box::pin(within_moving(last_start, self.permits.acquire())).await?.ok()?
+                let last_start = || deadline() - answer_time;
+                within_moving(&last_start, pin!(self.permits.acquire())).await?.ok()?
             }
         };
         Some(SessionPermit { sessions: self, _permit: permit })

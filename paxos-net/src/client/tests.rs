@@ -220,7 +220,7 @@ async fn a_successful_first_attempt_needs_only_a_small_future() {
     }
     assert_eq!(BOXED_REPEATS.get() - before, 1, "only the first call waits for a connection");
     let size = size_of_val(&client.execute(Bytes::new()));
-    assert!(size <= 768, "{size} bytes");
+    assert!(size <= 512, "{size} bytes");
 }
 
 #[tokio::test]
