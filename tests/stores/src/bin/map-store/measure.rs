@@ -31,6 +31,9 @@ pub struct Measurement {
     /// The folder with the cluster file and `client/` [default: measure a map in this process]
     #[arg(long)]
     folder: Option<PathBuf>,
+    /// The map in this process first has entries of this size
+    #[arg(long)]
+    first_bytes: Option<usize>,
     /// How often each entry is written
     #[arg(long, default_value_t = 1)]
     rounds: usize,
@@ -42,12 +45,20 @@ pub struct Measurement {
 impl Measurement {
     pub fn run(&self) -> Result<Value, Box<dyn Error>> {
         let Some(folder) = &self.folder else {
-            // `collect` fills the nodes of the tree, so this is the smallest such map.
-            let _store = black_box(MapStore((0..self.entries).map(|at| self.entry(at)).collect()));
+            let _store = black_box(self.map_alone());
             return Ok(json!({ "status": fs::read_to_string("/proc/self/status")? }));
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(self.load(folder))
+    }
+
+    /// `collect` fills the nodes of the tree, so this is the smallest such map.
+    fn map_alone(&self) -> MapStore {
+        let entry_bytes = self.first_bytes.unwrap_or(self.entry_bytes);
+        let first = Measurement { entry_bytes, ..self.clone() };
+        let mut store = MapStore((0..self.entries).map(|at| first.entry(at)).collect());
+        store.0.extend((0..self.entries).map(|at| self.entry(at)));
+        store
     }
 
     async fn load(&self, folder: &Path) -> Result<Value, Box<dyn Error>> {
