@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
@@ -18,6 +19,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::interruption::Interruption;
 use crate::layers::{Changes, Layers, failed};
+use crate::pacing::CompactionPace;
 use crate::stored_keys::{APPLIED_POSITION, are_unordered, stored_key, stored_value};
 use crate::system;
 
@@ -62,19 +64,20 @@ pub(crate) struct TreeFiles {
     /// The tables that belong to a version of the tree.
     complete: Mutex<BTreeSet<u64>>,
     /// Only the thread of the compactions takes this lock.
-    replaced: Mutex<Vec<ReplacedTables>>,
+    replaced: Mutex<Vec<ReplacedTable>>,
     interruption: Interruption,
     keyspace: Keyspace,
     database: Database,
 }
 
-/// Keeps the files that a compaction has replaced. fjall would remove them under a lock that every
-/// read needs, and after an export they can be gigabytes.
-struct ReplacedTables {
-    /// No reader from this number on needs them.
+/// Keeps a file that a compaction has replaced. fjall would remove gigabytes of them at once, under
+/// a lock that every read needs.
+struct ReplacedTable {
+    bytes: u64,
+    /// No reader from this number on needs it.
     unread_from: SeqNo,
     /// fjall does not export its type.
-    _version: Box<dyn Send>,
+    _table: Box<dyn Send>,
 }
 
 impl TreeShape {
@@ -132,7 +135,8 @@ impl TreeFiles {
     }
 
     pub(crate) fn ingest(&self, batch: &ChangeBatch) -> io::Result<bool> {
-        Ok(self.has_room(batch.bytes as u64, false) && self.write(|| self.write_table(batch))?)
+        Ok(self.has_room(batch.bytes as u64, false)
+            && self.write(None, || self.write_table(batch))?)
     }
 
     /// Runs the next usual compaction, if one is due.
@@ -158,6 +162,10 @@ impl TreeFiles {
         Ok(fits && self.merge(rewrite)?)
     }
 
+    pub(crate) fn pace(&self) -> &CompactionPace {
+        &self.interruption.pace
+    }
+
     /// Ends the running compaction or rewrite at its next value, and all later ones.
     pub(crate) fn interrupt_compactions(&self) {
         self.interruption.request();
@@ -173,7 +181,14 @@ impl TreeFiles {
         let mut versions = self.keyspace.tree.get_version_history_lock();
         versions.maintenance(self.keyspace.path(), oldest_read).map_err(failed)?;
         drop(versions);
-        self.replaced.lock().retain(|tables| oldest_read < tables.unread_from);
+        let mut replaced = self.replaced.lock();
+        for table in replaced.extract_if(.., |table| table.unread_from <= oldest_read) {
+            let pause = self.pace().pause_after_removal(table.bytes);
+            drop(table);
+            if !self.interruption.is_requested() {
+                thread::sleep(pause);
+            }
+        }
         Ok(())
     }
 
@@ -242,17 +257,26 @@ impl TreeFiles {
     /// Runs a write that replaces tables. [`TreeFiles::remove_unread`] removes them later.
     fn merge(&self, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
         let before = self.keyspace.tree.current_version();
-        let is_written = self.write(write)?;
-        if self.keyspace.tree.current_version().id() != before.id() {
-            let unread_from = self.database.visible_seqno();
-            self.replaced.lock().push(ReplacedTables { unread_from, _version: Box::new(before) });
-        }
+        let is_written = self.write(Some(self.pace()), write)?;
+        let after = self.keyspace.tree.current_version();
+        let kept: BTreeSet<u64> = after.iter_tables().map(|table| table.id()).collect();
+        let unread_from = self.database.visible_seqno();
+        let replaced = before.iter_tables().filter(|table| !kept.contains(&table.id()));
+        self.replaced.lock().extend(replaced.map(|table| ReplacedTable {
+            bytes: table.metadata.file_size,
+            unread_from,
+            _table: Box::new(table.clone()),
+        }));
         Ok(is_written)
     }
 
-    fn write(&self, write: impl FnOnce() -> fjall::Result<()>) -> io::Result<bool> {
+    fn write(
+        &self,
+        pace: Option<&CompactionPace>,
+        write: impl FnOnce() -> fjall::Result<()>,
+    ) -> io::Result<bool> {
         let writing = self.writing.read();
-        let written = system::with_frequent_syncs(&self.tables(), || write().map_err(failed));
+        let written = system::with_frequent_syncs(&self.tables(), pace, || write().map_err(failed));
         self.note_complete_tables();
         drop(writing);
         match written {

@@ -1,4 +1,4 @@
-//! Ends a compaction early, so that a node does not wait for gigabytes when it stops.
+//! Interrupts a compaction: briefly for its syncs, and for good when the node stops.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -8,18 +8,25 @@ use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
 
+use crate::pacing::CompactionPace;
+
 /// A filter that keeps every entry until [`Interruption::request`], and then fails. After an error
 /// of a filter, fjall keeps the old tables, and removes the new ones at its next start. fjall does
 /// not call a filter for deleted keys, so it first reads on to the next value.
 ///
 /// Do not use fjall's stop signal instead: the compaction would install its incomplete tables.
 #[derive(Clone, Default)]
-pub(crate) struct Interruption(Arc<AtomicBool>);
+pub(crate) struct Interruption {
+    is_requested: Arc<AtomicBool>,
+    pub(crate) pace: Arc<CompactionPace>,
+    /// Each compaction counts in its own clone.
+    written_bytes: usize,
+}
 
 impl Interruption {
     /// Applies to the running compaction and to all later ones.
     pub(crate) fn request(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.is_requested.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn has_caused(&self, error: &io::Error) -> bool {
@@ -27,12 +34,14 @@ impl Interruption {
     }
 
     pub(crate) fn is_requested(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.is_requested.load(Ordering::Relaxed)
     }
 }
 
 impl CompactionFilter for Interruption {
-    fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
+    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
+        self.written_bytes += item.key().len() + item.value()?.len();
+        self.pace.on_written(&mut self.written_bytes);
         if self.is_requested() {
             Err(io::Error::from(ErrorKind::Interrupted).into())
         } else {

@@ -41,6 +41,7 @@ mod export;
 mod files;
 mod interruption;
 mod layers;
+mod pacing;
 mod reader;
 mod service;
 mod store;

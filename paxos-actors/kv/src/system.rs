@@ -7,6 +7,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use crate::pacing::CompactionPace;
+
 /// A table that is being written is synced this often.
 const SYNC_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -25,12 +27,16 @@ pub(crate) fn lower_priority() {}
 /// its end, and a sync of the log would wait behind all its bytes.
 pub(crate) fn with_frequent_syncs<T>(
     tables: &Path,
+    pace: Option<&CompactionPace>,
     write: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
     let (is_writing, ended) = mpsc::channel::<()>();
     let sync = move || {
         while ended.recv_timeout(SYNC_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            sync_newest(tables)?;
+            match pace {
+                Some(pace) => pace.sync(|| sync_newest(tables))?,
+                None => sync_newest(tables)?,
+            }
         }
         io::Result::Ok(())
     };

@@ -256,6 +256,8 @@ impl SharedTree {
                 |work| !work.is_closing && !work.cannot_compact,
                 delay,
             );
+            let holds_commands = runs > USUAL_RUNS && work.batches.len() >= FROZEN_MAX;
+            self.files.pace().set_urgent(holds_commands || delay == DELAY_MAX);
             let write = || io::Result::Ok(runs < RUNS_MAX && self.ingest(&batch)?);
             work.lacks_space = !MutexGuard::unlocked(&mut work, write)?;
             if work.lacks_space {
