@@ -3,7 +3,8 @@
 //! Each round measures the capacity, and then offers a quarter of it, twice of it, and a quarter
 //! again, for long enough that the backlog can drain.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use clap::Args;
 use futures_util::FutureExt;
 use hdrhistogram::Histogram;
 use paxos_net::client::{Client, ClientConfig, ClientError};
-use tokio::task::{JoinSet, LocalSet, yield_now};
+use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio::time::sleep;
 
 use crate::counter::Cluster;
@@ -57,6 +58,10 @@ struct Period {
     refused: Histogram<u64>,
     failed: u64,
     last_success: Instant,
+    /// The successes of all periods, from the start of this one until its last success. Some
+    /// connections drain their backlog early, and then serve later calls.
+    successes_meanwhile: Range<u64>,
+    all_successes: Rc<Cell<u64>>,
 }
 
 /// An open loop of increments.
@@ -68,7 +73,8 @@ struct Arrivals {
     sent: usize,
     /// The end of the last period.
     end: Instant,
-    calls: JoinSet<()>,
+    has_call_limit: bool,
+    successes: Rc<Cell<u64>>,
 }
 
 impl Overload {
@@ -131,7 +137,8 @@ impl Overload {
             command,
             sent: 0,
             end: Instant::now(),
-            calls: JoinSet::new(),
+            has_call_limit: self.call_limit > 0,
+            successes: Rc::default(),
         };
         let before = arrivals.offer(capacity / NORMAL_DIVISOR, duration / 4).await?;
         let during = arrivals.offer(OVERLOAD_FACTOR * capacity, duration).await?;
@@ -139,12 +146,13 @@ impl Overload {
         for _ in 0..(RECOVERY_FACTOR * duration).as_millis() / STEP.as_millis() {
             after.push(arrivals.offer(capacity / NORMAL_DIVISOR, STEP).await?);
         }
-        arrivals.calls.join_all().await;
+        arrivals.await_calls().await;
         let changes = leader_changes(&observer).await? - changes_before;
 
         let during = during.borrow();
         let seconds = duration.max(during.last_success - during.start).as_secs_f64();
-        let per_second = during.succeeded.len() as f64 / seconds;
+        let successes = &during.successes_meanwhile;
+        let per_second = (successes.end - successes.start) as f64 / seconds;
         let offered = during.succeeded.len() + during.refused.len() + during.failed;
         let before = before.borrow();
         let is_normal = |step: &Rc<RefCell<Period>>| step.borrow().is_like(&before);
@@ -185,9 +193,16 @@ impl Overload {
 impl Arrivals {
     /// Starts calls at this rate. The period is complete once they have ended.
     async fn offer(&mut self, rate: f64, length: Duration) -> anyhow::Result<Rc<RefCell<Period>>> {
-        let (start, succeeded, refused) = (self.end, Histogram::new(2)?, Histogram::new(2)?);
-        let period = Period { start, succeeded, refused, failed: 0, last_success: start };
-        let period = Rc::new(RefCell::new(period));
+        let start = self.end;
+        let period = Rc::new(RefCell::new(Period {
+            start,
+            succeeded: Histogram::new(2)?,
+            refused: Histogram::new(2)?,
+            failed: 0,
+            last_success: start,
+            successes_meanwhile: self.successes.get()..self.successes.get(),
+            all_successes: self.successes.clone(),
+        }));
         self.end += length;
         let mut now = Instant::now();
         for number in 0..(rate * length.as_secs_f64()) as u64 {
@@ -197,7 +212,6 @@ impl Arrivals {
                     Some(wait) => sleep(wait).await,
                     None => yield_now().await,
                 }
-                while self.calls.try_join_next().is_some() {}
                 now = Instant::now();
             }
             self.start_call(due, period.clone());
@@ -209,13 +223,25 @@ impl Arrivals {
         let client = self.clients[self.sent / self.sessions % self.clients.len()].clone();
         let command = self.command.clone();
         self.sent += 1;
-        let mut call = Box::pin(async move {
+        let call = async move {
             let result = client.execute(command).await;
             period.borrow_mut().record(due, &result);
-        });
-        // The nodes need the same processors, so a call that ends at once gets no task.
+        };
+        if !self.has_call_limit {
+            spawn_local(call);
+            return;
+        }
+        // The nodes need the same processors, so a call that is refused at once gets no task.
+        let mut call = Box::pin(call);
         if call.as_mut().now_or_never().is_none() {
-            self.calls.spawn_local(call);
+            spawn_local(call);
+        }
+    }
+
+    /// Each call holds its client until it ends.
+    async fn await_calls(&self) {
+        while self.clients.iter().any(|client| Rc::strong_count(client) > 1) {
+            sleep(STEP).await;
         }
     }
 }
@@ -228,6 +254,8 @@ impl Period {
             Ok(_) => {
                 self.succeeded += micros;
                 self.last_success = now;
+                self.all_successes.update(|count| count + 1);
+                self.successes_meanwhile.end = self.all_successes.get();
             }
             Err(ClientError::Busy) => self.refused += micros,
             Err(_) => self.failed += 1,
